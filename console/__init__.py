@@ -1,2 +1,5 @@
-"""The web console of the operator's staff and of businesses. Pages are rendered here, and what they change goes through
-the nodes' gRPC services under the certificate of whoever is logged in. See docs/staff/console.md."""
+"""This package is the web console for the operator's staff and for businesses.
+
+Pages are rendered on the server. Every change goes through the nodes' gRPC services, under the certificate of the
+logged-in user. See docs/staff/console.md.
+"""

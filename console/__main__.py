@@ -1,4 +1,4 @@
-"""`python -m console --config FILE`: the web console, served by uvicorn (uvloop, httptools)."""
+"""Run the web console: `python -m console --config FILE`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def main() -> int:
         parts = AppState(config, registry)
     except (OSError, sqlite3.Error) as error:
         refuse("review", error)
-    sys.setswitchinterval(0.001)  # a page waits this long for its turn, many times, while the index catches up
+    sys.setswitchinterval(0.001)  # while the index catches up, a page waits this long for the GIL many times
     http.serve(application(parts), config.http_address, connections_max=CONNECTIONS_MAX, request_s=REQUEST_S)
     return 0
 

@@ -1,4 +1,7 @@
-"""Puts the console together: a Starlette application. No token, password or cookie is ever in an address or a log."""
+"""This module builds the console's Starlette application.
+
+No token, password or cookie ever appears in a URL or a log.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ def _health(ctx: RequestContext) -> Response:
 
 @pages.get("/static/{name}", ANYBODY)
 def _static(ctx: RequestContext) -> Response:
-    """Pages name it with its version, so a browser may keep it."""
+    """Serve a static file. Its URL contains its version, so a browser may cache it permanently."""
     if (name := ctx.in_path("name")) not in STATIC:
         raise not_found()
     kept = {"cache-control": "max-age=31536000, immutable"}
@@ -73,7 +76,7 @@ ROUTES = (
 
 
 def application(parts: AppState, *, follows: bool = True) -> Starlette:
-    """`follows`: it keeps its index up to date, and reads the labels of the fraud check."""
+    """Return the application. If `follows` is true, it keeps the search index up to date and reads the fraud labels."""
     config = parts.config
 
     @asynccontextmanager
@@ -94,9 +97,10 @@ def application(parts: AppState, *, follows: bool = True) -> Starlette:
     sessions = Middleware(
         SessionMiddleware,
         secret_key=secrets.token_hex(32),
-        session_cookie=f"kibubu_review_{config.http_address[1]}",  # the consoles of one host share their cookies
+        # consoles on one host share their cookies, so the name has the port
+        session_cookie=f"kibubu_review_{config.http_address[1]}",
         max_age=int(LOGIN_S),
-        same_site="lax" if config.sso_secret else "strict",  # the provider sends people back from its own site
+        same_site="lax" if config.sso_secret else "strict",  # the identity provider redirects from its own site
         https_only=config.file.behind_tls,
     )
     return Starlette(

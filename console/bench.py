@@ -1,4 +1,4 @@
-"""Keeps `python -m console.bench` working. The benchmark itself is cluster/bench/console.py."""
+"""This module keeps `python -m console.bench` working. The benchmark itself is cluster/bench/console.py."""
 
 import runpy
 

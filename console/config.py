@@ -1,4 +1,4 @@
-"""The console's configuration: what its file may hold, and what the process makes of it."""
+"""This module defines the console's configuration file, and loads and validates it."""
 
 from __future__ import annotations
 
@@ -81,12 +81,12 @@ class ConsoleConfig:
     http_address: tuple[str, int]
     metrics_address: tuple[str, int]
     tls: TlsFiles
-    host_names: tuple[str, ...]  # as browsers call this server: its address, and what a proxy before it is called
+    host_names: tuple[str, ...]  # the accepted Host headers: the listen address and the proxy's names
     sso_secret: str
 
 
 def load_config(path: Path) -> ConsoleConfig:
-    """Raises ConfigError."""
+    """Return the validated configuration. Raises ConfigError."""
     with reading(path, ConsoleFile) as file:
         host, port = host_and_port(file.listen.http)
         if not file.behind_tls and not is_loopback(host):
@@ -96,7 +96,7 @@ def load_config(path: Path) -> ConsoleConfig:
             )
         if file.people_file is not None and file.data_dir is None:
             raise ConfigError("data_dir: missing, and people_file needs it")
-        own_names = [f"{host}:{port}", *([] if file.behind_tls else [f"localhost:{port}"])]  # passkeys need a name
+        own_names = [f"{host}:{port}", *([] if file.behind_tls else [f"localhost:{port}"])]  # passkeys need a host name
         return ConsoleConfig(
             file=file,
             http_address=(host, port),

@@ -1,4 +1,4 @@
-"""How a page says no."""
+"""This module defines the error with which a page refuses a request."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from console.languages import N_, Sentence
 
 
 class RefusedError(Exception):
-    """Nothing was changed. `field`: the name of the form's field that breaks a rule."""
+    """The request was refused, and nothing was changed. `field` names the invalid form field, if there is one."""
 
     def __init__(self, template: str, /, *, field: str = "", status: int = 400, **values: object) -> None:
         super().__init__(template)

@@ -1,5 +1,7 @@
-"""Work that takes longer than a page may: each in a thread, known by a key. A job ends with the process; those that
-move money can be begun again, and go on where they were."""
+"""This module runs work that takes too long for a request, each job in a thread and under a key.
+
+Jobs end with the process. Those that move money can be started again, and resume where they stopped.
+"""
 
 from __future__ import annotations
 
@@ -47,20 +49,23 @@ class Jobs:
         return self._jobs.get(key)
 
     def forget(self, key: str) -> None:
-        """One that runs stays, or it could be begun a second time beside itself."""
+        """Remove a finished job. A running job stays, or it could be started twice."""
         with self._turn:
             if key in self._jobs and not self._jobs[key].is_running:
                 del self._jobs[key]
 
     def start(self, key: str, connect: Callable[[], Caller], work: Work, *, fresh_s: float = 0.0) -> Job:
-        """Unless one with this key runs, or began within `fresh_s` and did not fail. Waits a moment for its end."""
+        """Start a job, unless one with this key is running, or started within `fresh_s` and did not fail.
+
+        Wait briefly for it to finish, and return it.
+        """
         with self._turn:
             job = self._jobs.get(key)
             is_fresh = job is not None and not job.problem and time.monotonic() - job.began_s < fresh_s
             if job is None or not (job.is_running or is_fresh):
                 caller = self._with_room(key, connect)
                 job = self._jobs[key] = Job()
-                run = contextvars.copy_context().run  # the job keeps the reason that was given on its form
+                run = contextvars.copy_context().run  # the job inherits the audit reason from its form
                 threading.Thread(target=run, args=(_run, job, caller, work), daemon=True, name="kibubu-job").start()
         job.ended.wait(JOB_WAIT_S)
         return job
@@ -72,7 +77,7 @@ class Jobs:
                 N_("The console is busy with other tasks, so this one was not started. Try again in a minute."),
                 status=503,
             )
-        caller = connect()  # first, so that nothing is forgotten where it fails
+        caller = connect()  # connect first, so that no job is removed if this fails
         if self._jobs.pop(key, None) is None and len(self._jobs) >= JOBS_MAX:
             del self._jobs[ended[0]]
         return caller
@@ -85,7 +90,7 @@ def _run(job: Job, caller: Caller, work: Work) -> None:
     except RefusedError as error:
         job.problem = error.sentence
     except (CallError, ClusterError, BatchStoppedError, TableError) as error:
-        job.problem = str(error) or type(error).__name__  # without a problem it would count as done
+        job.problem = str(error) or type(error).__name__  # an empty problem would count as success
     except Exception:
         _log.exception("a job has failed")
         job.problem = Sentence(

@@ -1,5 +1,7 @@
-"""The ledger's numbers in the console's words. Templates translate them. A tone is a colour: good, wait, bad or
-none."""
+"""This module maps the ledger's enums to the console's labels, which templates translate.
+
+A tone selects a colour: "good", "wait", "bad" or "".
+"""
 
 from __future__ import annotations
 

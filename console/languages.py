@@ -1,5 +1,7 @@
-"""The console's languages. Its catalogues lie beside the menu's, whose sentences it uses to say what a phone was
-told."""
+"""This module translates the console's text.
+
+Its catalogues are stored beside the USSD menu's, which it uses to show what a phone displayed.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ _FOLDER = Path(ussd_edge.__file__).parent / "locale"
 
 @dataclass(frozen=True, slots=True)
 class Sentence:
-    """Not translated yet."""
+    """A template and its values, to be translated later."""
 
     template: str
     values: Mapping[str, object] = field(default_factory=dict)
@@ -32,7 +34,7 @@ def catalogue(language: str, domain: str = DOMAIN) -> gettext.NullTranslations:
 
 
 def say(language: str, template: str | Sentence, /, **values: object) -> str:
-    """Plain text, which a page escapes as a whole."""
+    """Return the translated and formatted text. It is plain text, which the page escapes as a whole."""
     if isinstance(template, Sentence):
         return say(language, template.template, **template.values)
     translated = catalogue(language).gettext(template) if template else ""
@@ -40,6 +42,8 @@ def say(language: str, template: str | Sentence, /, **values: object) -> str:
 
 
 def chosen(cookie: str, accepted: str) -> str:
-    """`accepted`: the header Accept-Language, whose order browsers keep."""
+    """Return the language from the cookie, or else the first supported one in `accepted`, the Accept-Language
+    header.
+    """
     wanted = (cookie, *(one.strip()[:2].lower() for one in accepted.split(",")))
     return next((code for code in wanted if code in LANGUAGES), "en")

@@ -1,4 +1,4 @@
-"""The menu of each role. The first item is where its day begins."""
+"""This module defines each role's menu. The first item is the role's home page."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from kibubu_admin.access.console_users import ANALYST, BUSINESS, CARE, FINANCE, 
 
 STAFF = (CARE, ANALYST, FINANCE, OPERATIONS)
 EVERYBODY = (*STAFF, BUSINESS)
-BY_TOKEN = "analyst by token"  # has no second factor, and so no page but the held payments
+BY_TOKEN = "analyst by token"  # has no second factor, so it may see only held payments
 _SEARCH, _HELD = ("/search", N_("Search")), ("/payments", N_("Held payments"))
 _APPROVALS, _BULK = ("/approvals", N_("Approvals")), ("/bulk", N_("Bulk payments"))
 MENUS = {

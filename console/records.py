@@ -1,4 +1,7 @@
-"""The console's own SQLite file, which nothing can make anew: people's factors, the trail, the bank's statements."""
+"""This module manages the console's own SQLite database: users' factors, the audit log and bank statements.
+
+Unlike the search index, it cannot be rebuilt.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-# The file's user_version says how many of these it has had.
+# The file's user_version counts the migrations applied.
 _MIGRATIONS = (
     """
     CREATE TABLE secret (value BLOB NOT NULL);
@@ -52,13 +55,13 @@ _MIGRATIONS = (
 
 
 class Records:
-    """One connection, by turns. `folder` None: nothing is kept."""
+    """The database, with one connection that threads share under a lock. If `folder` is None, it is kept in memory."""
 
     def __init__(self, folder: Path | None) -> None:
-        """Raises sqlite3.Error and OSError."""
+        """Open and migrate the database. Raises sqlite3.Error and OSError."""
         self.path = folder / "console.sqlite" if folder is not None else None
         if self.path is not None:
-            self.path.touch(0o600)  # it holds a secret, and SQLite would let everybody read it
+            self.path.touch(0o600)  # it holds a secret, and SQLite would create it world-readable
         self._db = sqlite3.connect(self.path or ":memory:", check_same_thread=False, isolation_level=None)
         self._db.row_factory, self._turn = sqlite3.Row, threading.RLock()
         try:
@@ -68,7 +71,7 @@ class Records:
             raise
 
     def _prepared(self) -> bytes:
-        """Returns the secret."""
+        """Apply the migrations, and return the console's secret, which is created if necessary."""
         self._db.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;")
         (had,) = self._db.execute("PRAGMA user_version").fetchone()
         if had > len(_MIGRATIONS):
@@ -81,7 +84,7 @@ class Records:
 
     @contextmanager
     def open(self) -> Iterator[sqlite3.Connection]:
-        """One transaction, of which those that are opened within it are parts."""
+        """Open a transaction. A nested call joins the outer transaction."""
         with self._turn:
             if self._db.in_transaction:
                 yield self._db

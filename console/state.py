@@ -1,4 +1,4 @@
-"""What lives as long as the console's process, and every page may use."""
+"""This module holds the state that lives as long as the console's process, and that every page may use."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class AppState:
     def __init__(
         self, config: ConsoleConfig, registry: CollectorRegistry, time_ns: Callable[[], int] = time.time_ns
     ) -> None:
-        """Raises OSError and sqlite3.Error."""
+        """Open the database and the search index. Raises OSError and sqlite3.Error."""
         folder = config.file.data_dir
         if folder is not None:
             folder.mkdir(parents=True, exist_ok=True, mode=0o700)

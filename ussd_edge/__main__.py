@@ -1,4 +1,4 @@
-"""`python -m ussd_edge --config FILE`: the USSD edge."""
+"""Run the USSD edge: `python -m ussd_edge --config FILE`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _WATCH_WORKERS_S = 0.5
 
 
 def build_app(config: EdgeConfig, registry: CollectorRegistry) -> UssdApp:
-    """Each worker gets an equal share of each gateway's rate."""
+    """Return the application of one worker, which gets an equal share of each gateway's rate limit."""
     gateways = {
         name: replace(one, steps_per_second_max=-(-one.steps_per_second_max // config.workers))
         for name, one in config.settings.gateways.items()

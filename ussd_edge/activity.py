@@ -1,4 +1,4 @@
-"""Which sessions are still going on, for a gateway that asks by the session's id alone."""
+"""This module tracks which sessions are active, for gateways that query a session's status by its ID alone."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ async def note_activity(store: SessionStore, gateway: Gateway, step: Step, *, en
 
 
 async def is_active(store: SessionStore, gateway: Gateway, step: Step) -> bool:
-    """True in doubt: the gateway would hang up on a session that outlives the store's fail-over."""
+    """Return whether the session is active.
+
+    If the store does not answer, return True, or the gateway would end a session that survives the store's failover.
+    """
     with contextlib.suppress(StoreDownError, TimeoutError):
         async with asyncio.timeout(ACTIVITY_DEADLINE_S):
             return await store.get(_key(gateway, step)) is not None

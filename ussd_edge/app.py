@@ -1,4 +1,4 @@
-"""The HTTP side of the edge: one application for all gateways, nothing of a request in any log."""
+"""This module is the edge's HTTP application, which serves all gateways. It never logs the content of a request."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ _log = logging.getLogger("kibubu.ussd")
 class GatewaySettings:
     access: Access = field(default_factory=Access)
     steps_per_second_max: int = GATEWAY_STEPS_PER_SECOND_MAX
-    answer_ms_max: int = ANSWER_MS_MAX  # the gateway's own patience, less what the network takes
-    screen_septets_max: int | None = None  # None = the provider's own
+    answer_ms_max: int = ANSWER_MS_MAX  # the gateway's timeout, minus the network delay
+    screen_septets_max: int | None = None  # None means the provider's default
 
 
 @dataclass(frozen=True, slots=True)
 class EdgeSettings:
-    """`gateways`: those that may call, by name; all others are not there."""
+    """The edge's settings. `gateways` holds the enabled gateways by name, and all other gateways get 404."""
 
     currency: str
     service_code: str
@@ -67,8 +67,8 @@ class EdgeSettings:
     handset_steps_per_minute_max: int = HANDSET_STEPS_PER_MINUTE_MAX
     default_language: str = "en"
     browser_phone: bool = False
-    sms_file: Path | None = None  # of the outbox, for the phone in the browser
-    trusted_proxies: tuple[Network, ...] = ()  # whose X-Forwarded-For says where a gateway's call comes from
+    sms_file: Path | None = None  # the SMS outbox's file, which the browser phone shows
+    trusted_proxies: tuple[Network, ...] = ()  # proxies whose X-Forwarded-For header is trusted
     customer_care: str = ""
     menu_numbering: str = "classic"
     refuse_dialled_pin: bool = False
@@ -78,9 +78,9 @@ class _Route(Struct, frozen=True):
     """A configured gateway."""
 
     gateway: Gateway
-    access: Access | None  # None = it has no guard
+    access: Access | None  # None if the gateway is open to everybody
     rate: RateLimit
-    within_s: float  # for making a screen
+    within_s: float  # the time allowed for building a screen
 
 
 def _route_of(name: str, settings: GatewaySettings) -> _Route:
@@ -94,7 +94,7 @@ def _route_of(name: str, settings: GatewaySettings) -> _Route:
 
 
 class UssdApp:
-    """`make_client` and `make_store` are called once, by `start`."""
+    """The HTTP application. `start` calls `make_client` and `make_store` once."""
 
     def __init__(
         self,
@@ -195,13 +195,13 @@ class UssdApp:
             return Response(400, str(error).encode())
 
     def _warn_once(self, gateway: Gateway, refusal: Refusal) -> None:
-        """An operator could not find out otherwise which guard keeps the provider out."""
+        """Log which guard refused a call, once for each gateway and guard. The response does not reveal it."""
         if (gateway.name, refusal) not in self._warned:
             self._warned.add((gateway.name, refusal))
             _log.warning("gateways.%s.%s", gateway.name, refusal.value)
 
     async def _signal(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
-        """Answer a gateway that asks whether a session goes on, or reports its end."""
+        """Answer a gateway that asks whether a session is active, or reports its end."""
         if step.phase is Phase.STATUS:
             return Screen("", ends=not await is_active(self._store, gateway, step), outcome="status"), ""
         self._metrics.endings[gateway.name, step.ending] += 1
@@ -219,7 +219,7 @@ class UssdApp:
             try:
                 screen, token = await self._steps.take(gateway, step, route.within_s)
             except Exception as error:
-                # The name of the error only: its text may hold what a person typed.
+                # Log only the error's type, because its message may contain a customer's input.
                 _log.error("a step failed: %s", type(error).__name__)
                 screen = Screen(self._words(texts.BROKEN), ends=True, outcome="error")
         if gateway.asks_status:

@@ -1,7 +1,7 @@
-"""The languages of screens and SMS: gettext catalogues, compiled, and which one a phone is spoken to in.
+"""This module loads the compiled gettext catalogues of screens and SMS, and finds each phone's language.
 
-A customer's choice is in the ledger, so that screens and SMS agree; the session store remembers it for a while. That
-of a number without an account is only in the store.
+A customer's choice is stored in the ledger, so that screens and SMS agree, and is cached in the session store. The
+choice of a number without an account is only in the session store.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ from ussd_edge.store import StoreDownError
 
 FOLDER = Path(__file__).resolve().parent / "locale"
 MENU_DOMAIN, SMS_DOMAIN = "kibubu", "sms"
-SOURCE_LANGUAGE = "en"  # the code's own
-# GSM has Yoruba's low tones but few of its high ones and none of its dots. Half of the marks mislead, so all are left
-# out, as people do when they write an SMS.
+SOURCE_LANGUAGE = "en"  # the language of the source code
+# The GSM alphabet has Yoruba's low tones, but few of its high tones and none of its dots. Partial marks would mislead,
+# so all are left out, as people do when they write an SMS.
 _WRITTEN_WITHOUT_MARKS = frozenset({"yo"})
 
 
 def load_words(currency: Currency, customer_care: str = "", numbering: str = "classic") -> Mapping[str, Words]:
-    """The screens in every language. Raises OSError when a compiled catalogue is not there."""
+    """Return the screen texts by language. Raises OSError if a compiled catalogue is missing."""
     return MappingProxyType(
         {language: Words(currency, _load(MENU_DOMAIN, language), customer_care, numbering) for language in LANGUAGES}
     )
 
 
 def load_sentences() -> Mapping[str, Sentences]:
-    """The SMS in every language. Raises OSError when a compiled catalogue is not there."""
+    """Return the SMS texts by language. Raises OSError if a compiled catalogue is missing."""
     return MappingProxyType({language: _load(SMS_DOMAIN, language) for language in LANGUAGES})
 
 
@@ -74,7 +74,10 @@ class Languages(Protocol):
 
 
 class LedgerLanguages:
-    """If the store or the ledger is down, the chosen language may be lost, but the step succeeds."""
+    """Reads and stores each phone's language.
+
+    If the store or the ledger is down, the choice may be lost, but the step succeeds.
+    """
 
     def __init__(self, client: Client, records: Records, currency: str, default: str) -> None:
         self._client = client

@@ -1,4 +1,4 @@
-"""The edge's configuration: what its file may hold, and what the process makes of it."""
+"""This module defines the edge's configuration file, and loads and validates it."""
 
 from __future__ import annotations
 
@@ -106,17 +106,17 @@ class EdgeConfig:
     metrics_address: tuple[str, int]
     tls: TlsFiles
     nodes: tuple[str, ...]
-    redis_url: str  # "" = the store embedded in the process
+    redis_url: str  # "" means the embedded session store
     settings: EdgeSettings
-    takes_pins_in_clear: bool  # over a network, as far as the file says
+    takes_pins_in_clear: bool  # the configuration suggests that PINs cross a network without TLS
     redis_replication: Replication | None
     https: ServerContext | None
-    unmet_guards: tuple[str, ...]  # unless a proxy meets them
+    unmet_guards: tuple[str, ...]  # guards that a provider can pass only through a proxy
     workers: int = 1
 
 
 def load_config(path: Path) -> EdgeConfig:
-    """Raises ConfigError."""
+    """Return the validated configuration. Raises ConfigError."""
     with reading(path, EdgeFile) as file:
         host, port = host_and_port(file.listen.http)
         settings = _settings(file)
@@ -143,7 +143,9 @@ def load_config(path: Path) -> EdgeConfig:
 
 
 def _check_guards(settings: EdgeSettings) -> None:
-    """For an edge that other machines can reach, directly or through a proxy. Raises ConfigError."""
+    """Raise ConfigError if a setting is unsafe on an edge that other machines can reach, directly or through a
+    proxy.
+    """
     for name, gateway in settings.gateways.items():
         if gateway.access == Access():
             raise ConfigError(
@@ -190,8 +192,11 @@ def _https(table: Https, settings: EdgeSettings) -> ServerContext | None:
 
 
 def _unmet_guards(settings: EdgeSettings, host: str, *, ends_tls: bool) -> tuple[str, ...]:
-    """Raises ConfigError where providers call the edge itself. In front of plain HTTP there may be a proxy that the
-    file does not name and that meets the guards, so there they are only reported."""
+    """Return the guards that providers cannot pass without a proxy.
+
+    Raises ConfigError if the edge terminates TLS, because providers then call it directly. With plain HTTP, a proxy
+    that the file does not name may pass the guards.
+    """
     gateways = {} if settings.trusted_proxies else settings.gateways
     unmet = tuple(why for name, one in gateways.items() for why in unmet_without_proxy(name, one.access, host))
     if unmet and ends_tls:

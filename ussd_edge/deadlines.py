@@ -1,6 +1,6 @@
-"""Gives up on ledger calls at their deadlines, with one timer for all of them.
+"""This module cancels ledger calls at their deadlines, with one timer for all of them.
 
-asyncio.timeout() sets and cancels a timer for each call, which costs more than making a screen.
+asyncio.timeout() sets and cancels a timer for each call, which costs more than building a screen.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
-"""Each phone's last session, for its next dial. No edge knows whether a screen arrived, so every session counts as
-dropped: one under way is kept to go on with, one that ended with a payment to say so once more."""
+"""This module stores each phone's last session for its next dial.
+
+An edge cannot know whether a screen arrived, so every session counts as dropped. An unfinished session is stored to be
+resumed, and one that ended with a payment is stored to repeat its result.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,13 @@ from ussd_edge.records import Records
 from ussd_edge.sessions import Dropped, Kept, Origin
 from ussd_edge.store import StoreDownError
 
-# What was kept stays, to learn the real outcome: also for who reads "we still do not know" and leaves by Exit.
+# After these outcomes the stored session stays, so that the next dial can report the real result. That includes a
+# customer who reads "we still do not know" and leaves by Exit.
 _OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
 
 
 class DroppedSessions:
-    """Without the store a phone starts afresh."""
+    """Stores and finds dropped sessions. If the store is down, a phone starts a new session."""
 
     def __init__(self, records: Records) -> None:
         self._records, self._clock_ms = records, records.clock_ms
@@ -31,7 +35,7 @@ class DroppedSessions:
             pass
 
     async def before(self, msisdn: str, origin: Origin) -> Dropped | None:
-        """The phone's session before the one of this origin."""
+        """Return the phone's session before the one with this origin, or None."""
         try:
             kept = await self._records.get(("dropped", msisdn), Kept, RESUME_S_MAX)
         except StoreDownError:
@@ -43,7 +47,7 @@ class DroppedSessions:
         )
 
     def _kept(self, origin: Origin, screen: Screen) -> Kept | None:
-        if screen.recap:  # an edge of an earlier release knows no `recap`, and goes by the path
+        if screen.recap:  # an edge of an earlier release ignores `recap` and uses the path
             return Kept(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), recap=screen.recap)
         if screen.depth:
             return Kept(origin, screen.path, self._clock_ms())

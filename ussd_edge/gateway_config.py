@@ -1,4 +1,6 @@
-"""A gateway's table in the edge's configuration, and whether its provider can meet the guards that it names."""
+"""This module defines a gateway's table in the edge's configuration, and checks that the provider can pass its
+guards.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +40,7 @@ class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
     client_ca_file: Annotated[OptionalPath, "the authorities (PEM) that directly issue its certificate"] = None
     client_name: Annotated[Text, "the common name or a DNS name in that certificate"] = ""
     open: Annotated[
-        Any,  # whatever is not `true` leaves it closed
+        Any,  # any value other than `true` leaves it closed
         Meta(title="true or false"),
         "anybody may call; a gateway has either this, or one or more of the guards above",
     ] = False
@@ -54,7 +56,7 @@ class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
 
 
 def gateway_settings(name: str, table: GatewayTable) -> GatewaySettings:
-    """Raises ConfigError."""
+    """Return a gateway's validated settings. Raises ConfigError."""
     key = f"gateways.{name}"
     if name not in GATEWAYS:
         raise ConfigError(f"{key}: is none of {', '.join(GATEWAYS)}")
@@ -84,7 +86,7 @@ def _client(key: str, table: GatewayTable) -> ClientIdentity | None:
 
 
 def unmet_without_proxy(name: str, access: Access, listen_host: str) -> Iterator[str]:
-    """Why the provider itself could never pass these guards, each time with the way out."""
+    """Yield a message, with its remedy, for each guard that the provider cannot pass without a proxy."""
     key = f"gateways.{name}"
     way_out = (
         f"use secret_file with the callback /ussd/{name}/SECRET, or allow; "

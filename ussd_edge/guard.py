@@ -1,5 +1,7 @@
-"""Who may call as a gateway: by its address, its certificate, its shared secret, an HMAC over what it sends; all that
-are configured must fit."""
+"""This module authenticates gateways by address, client certificate, shared secret and HMAC signature.
+
+A call must pass every guard that is configured.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ SIGNATURE_HEADER = b"x-kibubu-signature"
 
 
 class Refusal(Enum):
-    """The value tells the operator which setting refused a call. The caller is not told."""
+    """The setting that refused a call. The value is logged for the operator, and is not sent to the caller."""
 
     ADDRESS = "allow refused a call from another address"
     PROXY = (
@@ -41,7 +43,7 @@ class ForbiddenError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """What is empty or None is not asked for."""
+    """A gateway's guards. A guard that is empty or None is not checked."""
 
     secret: bytes = field(default=b"", repr=False)
     hmac_key: bytes = field(default=b"", repr=False)
@@ -50,7 +52,7 @@ class Access:
 
 
 def admitted(access: Access, gateway: Gateway, call: HttpCall) -> HttpCall:
-    """The call, without the secret in its path. Raises ForbiddenError."""
+    """Check the guards, and return the call with the secret removed from its path. Raises ForbiddenError."""
     if access.networks is not None and not is_within(access.networks, call.address):
         raise ForbiddenError(Refusal.PROXY if b"x-forwarded-for" in call.headers else Refusal.ADDRESS)
     if access.client is not None and not is_proved(access.client, call.certificate):
@@ -72,7 +74,7 @@ def _without_secret(secret: bytes, gateway: Gateway, call: HttpCall) -> HttpCall
 
 
 def signature(key: bytes, gateway_name: str, call: HttpCall) -> bytes:
-    """Hex HMAC-SHA256 over method, path, query and body, each on a line of its own; the path is /ussd/NAME..."""
+    """Return the hex HMAC-SHA256 of the method, the full path, the query and the body, joined by newlines."""
     path = f"/ussd/{gateway_name}{call.path}"
     signed = b"\n".join((call.method.encode(), path.encode(), call.query, call.body))
     return hmac.new(key, signed, hashlib.sha256).hexdigest().encode()

@@ -1,11 +1,11 @@
-"""The USSD edge's HTTP/1.1 server: httptools on an asyncio protocol.
+"""This module is the USSD edge's HTTP/1.1 server, built from httptools and an asyncio protocol.
 
-A session is five small requests, so the server's own cost matters; ASGI under uvicorn took three times as much CPU for
+A session is five small requests, so the server's own cost matters: ASGI under uvicorn took three times as much CPU for
 each. This server reads whole requests, answers those of one connection in order, and logs nothing about them, because
 they contain PINs.
 
-A client that keeps the server waiting is disconnected after a fixed time, however many bytes it sends meanwhile. When
-all connections are taken, the one that has been silent for longest makes way.
+A client that keeps the server waiting is disconnected after a fixed time, however many bytes it sends meanwhile. At the
+connection limit, the connection that has been idle for longest is closed.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Request(Struct, frozen=True, gc=False):
     path: str
     query: bytes
     headers: dict[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
-    body: bytes | None  # None = it is larger than BODY_BYTES_MAX
+    body: bytes | None  # None if it is larger than BODY_BYTES_MAX
     address: str
     certificate: bytes = b""  # the client's, in DER, as the TLS handshake verified it
 
@@ -109,7 +109,7 @@ class _Connection(asyncio.Protocol):
     def __init__(self, server: HttpServer) -> None:
         self._server = server
         self._parser = httptools.HttpRequestParser(self)
-        self._requests: deque[tuple[Request | None, bool]] = deque()  # None = malformed; and whether to stay open
+        self._requests: deque[tuple[Request | None, bool]] = deque()  # each with its keep-alive flag; None is malformed
         self._wake: asyncio.Future[None] | None = None
         self._is_reading = self._is_answering = self._is_blocked = self._is_over = self._is_paused = False
         self._is_head_open, self._request_bytes = True, 0
@@ -178,7 +178,7 @@ class _Connection(asyncio.Protocol):
         self._url += part
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        if not self._is_head_open:  # trailers of a chunked body are no headers
+        if not self._is_head_open:  # ignore the trailers of a chunked body
             return
         name = name.lower()
         if self._headers.setdefault(name, value) is not value and name == b"x-forwarded-for":
@@ -245,7 +245,7 @@ class _Connection(asyncio.Protocol):
             try:
                 response = _MALFORMED if request is None else await server.handler(request)
             except Exception as error:
-                _log.error("a request failed: %s", type(error).__name__)  # its text may contain what a person typed
+                _log.error("a request failed: %s", type(error).__name__)  # its message may contain a customer's input
                 response = _FAILED
             self._is_answering = False
             self._send(response, has_body=request is None or request.method != "HEAD", stays_open=stays_open)

@@ -1,4 +1,4 @@
-"""TLS that ends at the edge, and gateways that are known by their certificates."""
+"""This module verifies a gateway's client certificate when the edge terminates TLS."""
 
 from __future__ import annotations
 
@@ -13,14 +13,20 @@ from kibubu_process.https import Issuers
 
 @dataclass(frozen=True, slots=True)
 class ClientIdentity:
-    """The name is needed as well, because an authority also signs for others."""
+    """The issuers and the name that a gateway's certificate must have.
+
+    The name is needed because a certificate authority also signs for others.
+    """
 
     issuers: Issuers
     name: str
 
 
 def is_proved(client: ClientIdentity, certificate_der: bytes) -> bool:
-    """The handshake has checked dates, purpose and key, but against the issuers that all gateways had then."""
+    """Return whether the certificate has this gateway's name and issuer.
+
+    The TLS handshake has checked its dates, purpose and key, but against the issuers of all gateways.
+    """
     return _is_proved(client.issuers.certificates, client.name, certificate_der)
 
 

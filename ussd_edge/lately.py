@@ -1,5 +1,8 @@
-"""A session store that lost its data has also forgotten which payments had an unknown outcome. For RESUME_S_MAX after
-the loss, the menu therefore shows a phone what it sent shortly before."""
+"""This module detects that the session store has recently lost its data.
+
+Such a store has also lost the payments with an unknown outcome. For RESUME_S_MAX after the loss, the menu therefore
+shows each phone what it sent shortly before.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,14 @@ _FOLLOWER_LAG_MS = 2_000  # after this time, every follower that answers has the
 class Lately:
     def __init__(self, store: SessionStore, clock_ms: Callable[[], int]) -> None:
         self._store, self._clock_ms = store, clock_ms
-        self._rate = RateLimit(LATELY_PER_SECOND_MAX, 1.0, keys_max=1)  # spares the ledger after a crash
+        self._rate = RateLimit(LATELY_PER_SECOND_MAX, 1.0, keys_max=1)  # protects the ledger after a crash
         self._started_ms = 0 if store.is_remote else clock_ms()  # an embedded store is as old as its edge
 
     async def lost_ms(self, paid_ns: Sequence[int] | None = None) -> int:
-        """Return when the store began to remember, or 0 if the leader need not be asked what this phone sent before.
-        `paid_ns` are the times of its last payments, if a follower has told them. Raises StoreDownError."""
+        """Return when the store started, or 0 if the leader need not be asked what this phone sent before that.
+
+        `paid_ns` holds the times of the phone's last payments, if a follower returned them. Raises StoreDownError.
+        """
         now_ms = self._clock_ms()
         since_ms = await self._since_ms(now_ms)
         if not since_ms:
@@ -33,7 +38,7 @@ class Lately:
         return since_ms if self._rate.allows("", now_ms / 1_000) else 0
 
     async def is_new(self) -> bool:
-        """Whether the store began to remember only minutes ago. Raises StoreDownError."""
+        """Return whether the store started only minutes ago. Raises StoreDownError."""
         return bool(await self._since_ms(self._clock_ms()))
 
     async def _since_ms(self, now_ms: int) -> int:

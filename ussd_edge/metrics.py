@@ -1,4 +1,4 @@
-"""Counts the edge's steps for Prometheus. Only the event loop counts, so plain numbers do without a lock for each."""
+"""This module counts the edge's steps for Prometheus. Only the event loop updates the counts, so they need no locks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _BUCKETS_S = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, float("inf
 
 
 class StepMetrics:
-    """A collector for a registry."""
+    """A Prometheus collector of step counts and durations."""
 
     def __init__(self, gateways: Iterable[str]) -> None:
         self.steps: Counter[tuple[str, str]] = Counter()  # by gateway and outcome

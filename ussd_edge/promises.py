@@ -1,8 +1,8 @@
-"""Remembers what a screen has shown until the input that answers it: a rate, a fee and payee, the keys of a list, or a
-field to correct.
+"""This module stores what a screen showed until the input that answers it: a rate, a fee and payee, the keys of a list,
+or a field to correct.
 
-It is kept in the session store under the place of that screen, so a screen that is requested again shows the same. A
-PIN pays at the rate that the last screen showed, or not at all: if the store has lost it, the customer sees a new one.
+It is stored in the session store under that screen's position, so a repeated request shows the same screen. A PIN pays
+at the rate that the last screen showed, or not at all. If the store has lost the rate, the customer sees a new one.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from ussd_edge.store import StoreDownError
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """What a screen has said about money that goes abroad. `what` names the order that it is for."""
+    """A remittance quote as a screen showed it. `what` identifies its order."""
 
     what: str
-    quote: str  # as the node sealed it, in base64
+    quote: str  # the node's opaque quote, in base64
     name: str
     fee_minor: int
     gets_minor: int
@@ -41,7 +41,7 @@ class Promise:
 
 
 class Promises:
-    """Those of one session."""
+    """Stores and loads what the screens of one session showed."""
 
     __slots__ = ("_begun_ms", "_context", "_number", "_records")
 
@@ -49,11 +49,11 @@ class Promises:
         self._records, self._begun_ms = records, origin.begun_ms
         self._number = ("promise", origin.gateway, origin.session_id, msisdn)
         self._context: tuple[str, ...] = self._number
-        if origin.follows_ms:  # what the earlier session with this number was shown does not bind this one
+        if origin.follows_ms:  # what an earlier session with this ID was shown does not bind this one
             self._context = (*self._number, f"after {origin.follows_ms}")
 
     async def is_number_reused(self) -> bool:
-        """Whether an earlier session of this phone has asked this under the same number, within a day."""
+        """Return whether an earlier session of this phone made this check under the same session ID, within a day."""
         if self._begun_ms != EVER_MS:
             records, context = self._records, (*self._number, "first")
             with contextlib.suppress(StoreDownError):
@@ -62,7 +62,7 @@ class Promises:
         return False
 
     async def offer(self, ask: AskOffer) -> Answer:
-        """Keep or recall what a screen offered. A store that is down keeps nothing and recalls nothing."""
+        """Store or load a screen's offer. If the store is down, the answer has no offer."""
         context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else what_of(ask.about))
         try:
             if ask.keep is not None and await self._records.add(context, ask.keep, PROMISE_S_MAX):
@@ -81,7 +81,7 @@ class Promises:
         return Answer("ok")
 
     async def shown(self, screen: int, what: str) -> Promise | None:
-        """What the screen behind so many inputs has promised for this order. None also where the store is down."""
+        """Return the quote that this screen showed for the order, or None if there is none or the store is down."""
         with contextlib.suppress(StoreDownError):
             for context in self._places(screen, what):
                 promise = await self._records.get(context, Promise, PROMISE_S_MAX)
@@ -90,8 +90,10 @@ class Promises:
         return None
 
     async def keep(self, screen: int, promise: Promise) -> Promise:
-        """Stores the promise and returns the one to show, which a concurrent call may have stored first. Raises
-        StoreDownError: a quote that is not stored must not be shown."""
+        """Store the quote, and return the one to show, which a concurrent call may have stored first.
+
+        Raises StoreDownError, because a quote that is not stored must not be shown.
+        """
         for context in self._places(screen, promise.what):
             if await self._records.add(context, promise, PROMISE_S_MAX):
                 return promise
@@ -100,12 +102,14 @@ class Promises:
         raise StoreDownError("what was promised cannot be read")
 
     def _places(self, screen: int, what: str) -> tuple[Context, Context]:
-        """Edges of earlier releases know only the first place. The second serves if a session number has come again
-        with another order."""
+        """Return the two store keys of a quote.
+
+        Edges of earlier releases use only the first. The second is used if a session ID recurs with another order.
+        """
         return (*self._context, str(screen)), (*self._context, str(screen), "rate", what)
 
     async def _turn(self, ask: AskTurn) -> Turn | None:
-        # The input may be a PIN: without the edge's key, its place in the store must not lead back to it.
+        # The input may be a PIN, so the store key must not reveal it to somebody without the edge's key.
         context = (*self._context, "turn", self._records.sealer.digest(*self._context, str(ask.step), *ask.typed))
         if ask.keep is None:
             return await self._records.get(context, Turn, PROMISE_S_MAX)

@@ -1,4 +1,4 @@
-"""What the USSD edge asks the nodes to learn whether it is ready."""
+"""This module implements the USSD edge's readiness probe."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ _NOBODYS_PAYMENT = hashlib.sha256(b"kibubu edge: is there a leader").digest()[:1
 
 
 async def probe(client: Client) -> str:
-    """A linearizable read, of nothing: only a leader that a majority follows can answer it."""
+    """Return why the edge is not ready, or "". It makes a linearizable read of a payment that does not exist, which
+    only a leader with a majority can answer.
+    """
     try:
         await client.lookup_payment(_NOBODYS_PAYMENT)
     except InvalidRequestError as error:

@@ -1,7 +1,7 @@
-"""Keeps the edge's typed records in the session store.
+"""This module stores the edge's typed records in the session store.
 
-A store in this process holds the objects themselves. A remote store gets hashed keys and encrypted values, in the
-formats that edges of earlier releases share with this one (sessions.py).
+An embedded store holds the objects themselves. A remote store gets hashed keys and encrypted values, in formats that
+are shared with edges of earlier releases (sessions.py).
 """
 
 from __future__ import annotations
@@ -17,12 +17,15 @@ from ussd_edge.sessions import Kept, Sealer, store_key
 from ussd_edge.store import EmbeddedStore, SessionStore
 
 Value = TypeVar("Value")
-Context = tuple[str, ...]  # what a record belongs to: its key, and the associated data of its encryption
+Context = tuple[str, ...]  # a record's key, which is also the associated data of its encryption
 
 
 class Records(ABC):
-    """Every method may raise StoreDownError. A record is gone after the `seconds` that it was stored for, and a reader
-    may ask for a younger one. `clock_ms` is the time of day."""
+    """Typed access to the session store.
+
+    Every method may raise StoreDownError. A record expires after the `seconds` that it was stored for, and a reader may
+    set a lower maximum age. `clock_ms` returns the wall-clock time.
+    """
 
     def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
         self.store, self.sealer, self.clock_ms = store, sealer, clock_ms
@@ -103,7 +106,7 @@ class _RemoteRecords(Records):
         await self.store.put_session(store_key(*context), self._encoded(context, kept), seconds)
 
     def _encoded(self, context: Context, value: object) -> str:
-        if isinstance(value, str):  # a language or a time, which is no secret
+        if isinstance(value, str):  # a language or a time, which needs no encryption
             return value
         if isinstance(value, Kept):
             return self.sealer.seal(value, *context)

@@ -1,4 +1,4 @@
-"""Finds the Redis that takes writes: at one address, where its Sentinels say, or among the nodes of a Cluster."""
+"""This module finds the Redis primary: at a fixed address, through Sentinels, or in a Redis Cluster."""
 
 from __future__ import annotations
 
@@ -23,25 +23,25 @@ _OPTIONS: dict[str, Any] = {
     "socket_timeout": STORE_TIMEOUT_S,
     "socket_connect_timeout": STORE_TIMEOUT_S,
     "decode_responses": True,
-    "retry": Retry(NoBackoff(), 0),  # the store decides which calls are worth waiting for
+    "retry": Retry(NoBackoff(), 0),  # the store decides which calls to retry
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Replication:
-    """At most one of the two is given."""
+    """The Sentinels or the Cluster nodes. At most one of the two is set."""
 
     sentinel_urls: tuple[str, ...] = ()
     cluster_nodes: tuple[tuple[str, int], ...] = ()
 
 
 class Servers(Protocol):
-    fails_over: bool  # another server takes the place of one that is gone
+    fails_over: bool  # whether a replica replaces a failed primary
 
     async def primary(self) -> Redis | RedisCluster: ...
 
     async def forget(self) -> None:
-        """A call has failed, so the primary may be elsewhere now."""
+        """Discard the known primary after a failed call, because it may have moved."""
 
     async def close(self) -> None: ...
 
@@ -68,7 +68,10 @@ class _OneAddress:
         return self._redis
 
     async def forget(self) -> None:
-        """A hosted Redis moves its name to the new primary, which only new connections reach."""
+        """Close idle connections.
+
+        A hosted Redis points its name at the new primary, which only new connections reach.
+        """
         await self._redis.connection_pool.disconnect(inuse_connections=False)
 
     async def close(self) -> None:
@@ -76,8 +79,11 @@ class _OneAddress:
 
 
 class _Sentinels:
-    """redis-py's own pool asks them only when it connects, but a deposed primary goes on taking writes for some
-    seconds: two edges would each keep their own version of a session. So they are asked every second."""
+    """Finds the primary by asking the Sentinels every second. redis-py's own pool asks them only when it connects.
+
+    A deposed primary accepts writes for some more seconds, so two edges could each store their own version of a
+    session.
+    """
 
     fails_over = True
 
@@ -100,7 +106,10 @@ class _Sentinels:
         return self._clients[self._address]
 
     async def _ask(self) -> tuple[str, int] | None:
-        """Whoever cannot tell goes to the end of the line."""
+        """Return the primary's address from the first Sentinel that knows it.
+
+        One that does not moves to the end of the list.
+        """
         for sentinel in tuple(self._sentinels):
             with contextlib.suppress(RedisError, OSError):
                 found = await sentinel.execute_command("SENTINEL GET-MASTER-ADDR-BY-NAME", self._name)
@@ -133,8 +142,8 @@ class _Cluster:
         return self._redis
 
     async def forget(self) -> None:
-        """The client follows MOVED, and reads the map of slots anew after a failure."""
+        """Do nothing, because the client follows MOVED and reloads its slot map after a failure."""
 
     async def close(self) -> None:
         await self._redis.aclose()
-        await self._redis.nodes_manager.aclose()  # which the former skips after a failure
+        await self._redis.nodes_manager.aclose()  # the call above skips this after a failure

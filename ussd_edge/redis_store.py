@@ -1,8 +1,8 @@
-"""The session store in Redis, shared by several edges.
+"""This module implements the session store in Redis, which several edges can share.
 
-Redis replicates after it has answered, so a new primary may lack the last writes. A session therefore has a stamp
-beside it: the replication id of the primary that took it, and that primary's time. Each promotion makes a new id, so a
-session with another stamp may be stale. The session's own key and value stay as edges without stamps read them.
+Redis replicates asynchronously, so a new primary may lack the last writes. Each session therefore has a stamp beside
+it: the replication ID and the time of the primary that stored it. Each promotion creates a new ID, so a session with
+another ID may be stale. The session's own key and value are unchanged, so edges without stamps can read them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ussd_edge.limits import STORE_CALL_S_MAX, STORE_CONNECTIONS_MAX, STORE_PAUS
 from ussd_edge.redis_servers import Replication, servers_at
 from ussd_edge.store import EmbeddedStore, Found, StoreDownError
 
-# Scripts, so that the id and the session surely come from the same server.
+# These are scripts so that the replication ID and the session come from the same server.
 _PRIMARY = """
 local info = redis.call('INFO', 'replication')
 if string.find(info, 'role:slave', 1, true) then return redis.error_reply('READONLY This is a replica.') end
@@ -41,15 +41,18 @@ _log = logging.getLogger("kibubu.ussd")
 
 
 class RedisStore:
-    """`url` as redis-py takes it: redis://, rediss:// (TLS) or unix://. With Sentinels, its host is the name under
-    which they watch the primary."""
+    """A session store in Redis.
+
+    `url` is redis://, rediss:// (TLS) or unix://, as for redis-py. With Sentinels, its host is their name for the
+    primary.
+    """
 
     is_remote = True
 
     def __init__(self, url: str, replication: Replication | None = None) -> None:
         self._servers = servers_at(url, replication)
         self._connections = asyncio.Semaphore(STORE_CONNECTIONS_MAX)
-        self._written = EmbeddedStore()  # this edge's copies make up for writes that a fail-over lost
+        self._written = EmbeddedStore()  # local copies replace writes that a failover lost
         self._has_stamps = True
 
     async def get(self, key: str) -> str | None:
@@ -88,7 +91,10 @@ class RedisStore:
         await self._servers.close()
 
     async def _script(self, script: str, key: str, *arguments: str | int) -> Any:
-        """None = a single server does not let us run it. The braces put the stamp into the session's Cluster slot."""
+        """Run a script, or return None if a single server forbids it.
+
+        The braces put the stamp into the session's Cluster slot.
+        """
         if not self._has_stamps:
             return None
         try:
@@ -114,7 +120,7 @@ class RedisStore:
                 with contextlib.suppress(*_FAILURES):
                     await self._servers.forget()
                 if failures == 1 and isinstance(error, (exceptions.ConnectionError, exceptions.ReadOnlyError)):
-                    continue  # the fail-over may be long over, and only this connection old
+                    continue  # the failover may be long over, and only this connection stale
                 if not (is_patient and self._may_pass(error)):
                     raise StoreDownError(type(error).__name__) from error
             await asyncio.sleep(STORE_PAUSE_S)
@@ -126,5 +132,5 @@ class RedisStore:
 
 
 def _is_not_allowed(error: BaseException | None) -> bool:
-    """Inside a script these refusals have no code of their own, only words."""
+    """Return whether Redis forbids a command. Inside a script such errors have no code, so the message is matched."""
     return isinstance(error, exceptions.ResponseError) and any(words in str(error).lower() for words in _NOT_ALLOWED)

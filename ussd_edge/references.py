@@ -1,4 +1,4 @@
-"""Decides which reference of a request to pay the customer is shown, in lists and in the SMS."""
+"""This module decides which reference of a payment request the customer is shown, in lists and in the SMS."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ _TO_MERCHANTS = (
 
 
 def shown_reference(request: payments_pb2.PayRequest) -> str:
-    """Returns the account or order that is paid. A withdrawal or a transfer to a person has none."""
+    """Return the account or order number of a request. A withdrawal or a transfer to a person has no reference."""
     reference = request.whole_reference or request.reference if request.kind in _TO_MERCHANTS else ""
     return abridged(reference.strip(), REQUEST_REFERENCE_SEPTETS_MAX)

@@ -1,4 +1,7 @@
-"""A USSD screen holds 182 septets of the GSM 7-bit alphabet (3GPP TS 23.038); some characters take two."""
+"""This module measures, converts and shortens text in the GSM 7-bit alphabet (3GPP TS 23.038).
+
+A USSD screen holds 182 septets, and some characters take two.
+"""
 
 from __future__ import annotations
 
@@ -6,13 +9,13 @@ import re
 import unicodedata
 
 SCREEN_SEPTETS_MAX = 182
-SCREEN_UCS2_CHARACTERS_MAX = 80  # as soon as one character is not in the alphabet
+SCREEN_UCS2_CHARACTERS_MAX = 80  # the limit if any character is outside the GSM alphabet
 BASIC_IN_ORDER = (  # by their codes, without the escape at 0x1B
     "@£$¥èéùìòÇ\nØø\rÅåΔ_ΦΓΛΩΠΨΣΘΞÆæßÉ !\"#¤%&'()*+,-./0123456789:;<=>?"
     "¡ABCDEFGHIJKLMNOPQRSTUVWXYZÄÖÑÜ§¿abcdefghijklmnopqrstuvwxyzäöñüà"
 )
 BASIC = frozenset(BASIC_IN_ORDER)
-EXTENSION = frozenset("^{}\\[~]|€\f")  # an escape septet and one more
+EXTENSION = frozenset("^{}\\[~]|€\f")  # each takes two septets
 _SHOWN = BASIC | EXTENSION
 _other_than_basic = re.compile(f"[^{re.escape(''.join(sorted(BASIC)))}]").search  # faster than a set for whole screens
 _OTHERWISE = {
@@ -22,7 +25,7 @@ _OTHERWISE = {
 
 
 def length(text: str) -> int:
-    """Septets of a text that is all GSM 7-bit. Raises ValueError for any other character."""
+    """Return the text's length in septets. Raises ValueError for a character outside the GSM alphabet."""
     if not _other_than_basic(text):
         return len(text)
     total = 0
@@ -37,14 +40,17 @@ def length(text: str) -> int:
 
 
 def fits(text: str) -> bool:
-    """Whether the text, as it is, is one screen."""
+    """Return whether the text fits one screen without conversion."""
     if _SHOWN.issuperset(text):
         return length(text) <= SCREEN_SEPTETS_MAX
     return len(text.encode("utf-16-be")) // 2 <= SCREEN_UCS2_CHARACTERS_MAX
 
 
 def to_gsm(text: str) -> str:
-    """The nearest text that every phone can show: accents that GSM lacks are dropped, the unknown becomes `?`."""
+    """Return the nearest text in the GSM alphabet.
+
+    Accents that it lacks are dropped, and other characters become `?`.
+    """
     if _SHOWN.issuperset(text):
         return text
     return "".join(_nearest(character) for character in unicodedata.normalize("NFC", text))
@@ -56,18 +62,18 @@ def _nearest(character: str) -> str:
     if character in _OTHERWISE:
         return _OTHERWISE[character]
     if unicodedata.combining(character):
-        return ""  # an accent that stands alone: no single character has it and its letter
+        return ""  # a combining accent that has no precomposed form with its letter
     plain = without_marks(character)
     return plain if plain and all(c in BASIC for c in plain) else "?"
 
 
 def without_marks(text: str) -> str:
-    """Without accents, tones and dots, also those that GSM has."""
+    """Return the text without accents, tones and dots, including those that the GSM alphabet has."""
     return "".join(c for c in unicodedata.normalize("NFKD", text) if not unicodedata.combining(c))
 
 
 def abridged(text: str, septets_max: int) -> str:
-    """Returns GSM text of at most so many septets. It cuts out the middle, since account numbers differ at the end."""
+    """Return GSM text of at most `septets_max`, with its middle cut out, because account numbers differ at the end."""
     gsm = to_gsm(text)
     if length(gsm) <= septets_max:
         return gsm
@@ -76,7 +82,7 @@ def abridged(text: str, septets_max: int) -> str:
 
 
 def shortened(text: str, septets_max: int) -> str:
-    """As GSM text of at most so many septets; what was cut ends in two dots."""
+    """Return GSM text of at most `septets_max`. A text that was cut ends in two dots."""
     if len(text) <= septets_max and not _other_than_basic(text):
         return text
     gsm = to_gsm(text)

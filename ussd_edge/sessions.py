@@ -1,7 +1,8 @@
-"""What is kept of a session, and how it is encrypted for a gateway's token or a remote session store.
+"""This module defines a session's stored record, and encrypts it for a gateway's token or a remote session store.
 
-A sealed text is AES-256-GCM under the edge's key: nobody reads the numbers and sums in it, nobody changes it, and it
-opens only for the gateway, session and phone that it was made for, and only for a while. PINs are never in it.
+Records are sealed with AES-256-GCM under the edge's key, so their numbers and amounts cannot be read or changed. A
+record opens only for the gateway, session and phone that it was made for, and only for a limited time. It never
+contains a PIN.
 """
 
 from __future__ import annotations
@@ -27,43 +28,48 @@ from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable,
 KEY_BYTES = 32
 _NONCE_BYTES = 12
 EVER_MS = 1
-# In a sealed path a mark is a control character, which no phone has a key for, and a number. Edges of different
+# In a sealed path, a mark is a control character that no phone can type, followed by a number. Edges of different
 # releases share a store, so these forms are fixed.
 _WRONG_PIN, _STOPPABLE, _CHALLENGED, _STALE_QUOTE = "\x18", "\x19", "\x1a", "\x18q"
-_TURN = "\x18t"  # and JSON; an edge that does not know it ends the session, as for any input that is too long
+_TURN = "\x18t"  # followed by JSON; an edge that does not know this mark ends the session, as for any overlong input
 _MARKS: dict[str, Callable[[int], Mark]] = {_WRONG_PIN: WrongPin, _STOPPABLE: Stoppable, _CHALLENGED: Challenged}
 _NUMBER = re.compile(r"[0-9]{1,3}")
 
 
 class SessionKeyError(Exception):
-    """The key's file cannot be used; the message says why."""
+    """The session key file cannot be used. The message says why."""
 
 
 class Origin(Struct, frozen=True, gc=False):
-    """Where payment ids come from: a session that is gone on with keeps those of its first dialling, so that nothing
-    is paid twice. `begun_ms`: when that was, which tells it from another one with the same id; EVER_MS = there is no
-    other, 0 = this is not known."""
+    """The identity from which a session's payment IDs are derived.
+
+    A resumed session keeps the origin of its first dial, so that nothing is paid twice. `begun_ms` is the time of that
+    dial, which distinguishes sessions with the same ID. It is EVER_MS if the ID is unique, and 0 if the time is
+    unknown.
+    """
 
     gateway: str
     session_id: str
     begun_ms: int = 0
-    follows_ms: int = 0  # when an earlier session had the same id; 0 = none is known
+    follows_ms: int = 0  # the time of an earlier session with the same ID; 0 if none is known
 
     def has_id_of(self, other: Origin) -> bool:
         return self.gateway == other.gateway and self.session_id == other.session_id
 
 
 class Dropped(Struct, frozen=True, gc=False):
-    """An unfinished session that the phone may resume. `tried_ms`: the time of a PIN whose outcome stayed unknown, 0 =
-    there was none. `looks`: the phone is offered to look the payment up again, not to resume. `recap`: what the
-    first screen says of it."""
+    """An unfinished session that the phone may resume.
+
+    `tried_ms` is the time of a PIN whose outcome is unknown, or 0. If `looks` is true, the phone is offered to check
+    the payment again instead of resuming. `recap` is shown on the first screen.
+    """
 
     origin: Origin
     inputs: tuple[Input, ...]
     tried_ms: int = 0
     looks: bool = False
     recap: str = ""
-    at_ms: int = 0  # of its last step; known only at the next dial
+    at_ms: int = 0  # the time of its last step, known only at the next dial
 
 
 class Kept(Struct, frozen=True, gc=False):
@@ -73,12 +79,12 @@ class Kept(Struct, frozen=True, gc=False):
     offered: Dropped | None = None
     ended: bool = False
     tried: bool = False  # the session dropped at a PIN whose outcome is unknown
-    recap: str = ""  # how its payment ended
-    is_repeated: bool = False  # its screen was shown again, and an input left out
+    recap: str = ""  # the result of its payment
+    is_repeated: bool = False  # its screen was shown again, and an input was ignored
 
 
 def load_key(path: Path) -> bytes:
-    """Raises SessionKeyError. A key that others can read is refused."""
+    """Return the session key. Raises SessionKeyError, also if other users can read the file."""
     try:
         mode, key = path.stat().st_mode, path.read_bytes()
     except OSError as error:
@@ -91,27 +97,27 @@ def load_key(path: Path) -> bytes:
 
 
 class Sealer:
-    """`context` is what the sealed text belongs to; it opens for no other."""
+    """Encrypts and decrypts records. A record opens only with the `context` that it was sealed with."""
 
     def __init__(self, key: bytes) -> None:
         self._cipher = AESGCM(key)
         self._digest_key = hmac.digest(key, b"kibubu digest", "sha256")
 
     def digest(self, *parts: str) -> str:
-        """A keyed hash, the same on every edge."""
+        """Return a keyed hash that is the same on every edge."""
         return hmac.digest(self._digest_key, _bound(parts), "sha256")[:16].hex()
 
     def seal(self, kept: Kept, *context: str) -> str:
         return self.seal_plain(_plain(kept), *context)
 
     def seal_plain(self, plain: dict[str, Any], *context: str) -> str:
-        """`t` in it is when it was sealed, in ms."""
+        """Encrypt a dictionary. Its `t` must be the current time in milliseconds."""
         nonce = os.urandom(_NONCE_BYTES)
         content = msgspec.json.encode(plain)
         return base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, content, _bound(context))).decode()
 
     def open(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> Kept | None:
-        """None when it was not sealed by us, not for this, or too long ago."""
+        """Decrypt a session, or return None if it has another key or context, or is too old."""
         plain = self.open_plain(sealed, *context, now_ms=now_ms, age_ms_max=age_ms_max)
         try:
             return None if plain is None else _kept(plain)
@@ -128,17 +134,20 @@ class Sealer:
 
 
 def _bound(context: tuple[str, ...]) -> bytes:
-    """No part has this separator in it: names, session ids and numbers are of letters, digits and few signs."""
+    """Join the parts with a separator that names, session IDs and numbers cannot contain."""
     return "\x1f".join(context).encode()
 
 
 def store_key(*context: str) -> str:
-    """The place in the store: says nothing of the phone."""
+    """Return the key for a remote store. It is a hash, so it does not reveal the phone number."""
     return f"kibubu:ussd:{hashlib.sha256(_bound(context)).hexdigest()}"
 
 
 def _plain(kept: Kept) -> dict[str, Any]:
-    """Older edges read this too, so new fields get new keys or go at the end of a list."""
+    """Return a session's stored form.
+
+    Older edges read it too, so a new field gets a new key or goes at the end of a list.
+    """
     inputs = list(map(_encoded, kept.inputs))
     plain: dict[str, Any] = {"o": [kept.origin.gateway, kept.origin.session_id], "i": inputs, "t": kept.at_ms}
     if kept.origin.begun_ms:
@@ -201,7 +210,7 @@ def _decoded(stored: str) -> Input:
 def _encoded(one: Input) -> str:
     match one:
         case str():
-            return "" if one[:1] in _MARKS else one  # no field accepts either
+            return "" if one[:1] in _MARKS else one  # no field accepts "" or a control character
         case WrongPin(tries_left):
             return f"{_WRONG_PIN}{tries_left}"
         case Stoppable(stop_s):

@@ -1,8 +1,9 @@
-"""The ids of a session's requests: a retry gets the same id, another session never does.
+"""This module derives the IDs of a session's requests. A retry gets the same ID, and another session never does.
 
-A session whose path the edge keeps has a unique origin. Where the gateway sends the whole path, the id comes from the
-gateway's session number, which may be reused. If the ledger's payment under that id is older than this session, it
-belongs to another, and this session uses an id that includes its start time."""
+A session whose path the edge stores has a unique origin. If the gateway sends the whole path, the ID is derived from
+the gateway's session ID, which may be reused. If the ledger's payment under that ID is older than this session, it
+belongs to another session, and this one uses an ID that includes its start time.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +17,7 @@ from ussd_edge.sessions import EVER_MS, Origin
 
 
 def step_id(gateway: str, session_id: str, msisdn: str, step: int, what: str) -> bytes:
-    """16 bytes from where the PIN was typed and what it was for; the PIN itself is no part of it."""
+    """Return a 16-byte ID derived from the session, the step and the request's content. It never depends on the PIN."""
     parts = "\x1f".join((gateway, session_id, msisdn, str(step), what))
     return hashlib.sha256(parts.encode()).digest()[:16]
 
@@ -32,15 +33,18 @@ class StepIds:
     def __init__(self, origin: Origin, msisdn: str, now_ms: int) -> None:
         self._gateway, self._session_id, self._msisdn = origin.gateway, origin.session_id, msisdn
         self._origin, self._now_ms = origin, now_ms
-        self.is_number_reused = False  # by this phone, within a day
+        self.is_number_reused = False  # this phone has had the same session ID within a day
 
     @property
     def _begun(self) -> str:
         return f"{self._session_id}.{self._origin.begun_ms}" if self._origin.begun_ms > EVER_MS else ""
 
     def of(self, step: int, what: str) -> bytes:
-        """The id of a request that is no payment. Edges without a common store agree on a session's day but not on its
-        start, and under two ids a wrong PIN would count twice."""
+        """Return the ID of a request that is not a payment.
+
+        It includes the session's day, not its start time: edges without a common store agree only on the day, and under
+        two IDs a wrong PIN would count twice.
+        """
         day = (self._origin.begun_ms or self._now_ms) // (DAY_S * 1_000)
         of_day = self._session_id if self._origin.begun_ms == EVER_MS else f"{self._session_id}.d{day}"
         return step_id(self._gateway, self._begun if self.is_number_reused else of_day, self._msisdn, step, what)
@@ -52,7 +56,9 @@ class StepIds:
         return step_id(self._gateway, self._session_id, self._msisdn, step, what_of(order))
 
     def of_payment_anew(self, order: Order, step: int) -> bytes:
-        """The id to use if another session took the usual one; b"" if this session's start time is unknown."""
+        """Return the ID to use if another session took the usual one, or b"" if this session's start time is
+        unknown.
+        """
         return step_id(self._gateway, self._begun, self._msisdn, step, what_of(order)) if self._begun else b""
 
     def is_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:

@@ -1,12 +1,12 @@
-"""Answers one step of a session: finds the inputs that led to it, has the menu make the screen, and stores what the
-next step needs.
+"""This module answers one step of a session: it finds the earlier inputs, runs the menu, and stores what the next step
+needs.
 
-A gateway either sends all inputs each time, or the earlier ones come back from its token or from the session store.
-Payment IDs are derived from the session's origin and the place of the PIN among its inputs, so a repeated request is
-the same payment, and so is a dropped session that is resumed.
+A gateway either sends all inputs each time, or the earlier ones come from its token or from the session store. Payment
+IDs are derived from the session's origin and the index of the PIN among its inputs. So a repeated request is the same
+payment, and so is a dropped session that is resumed.
 
-The edge caches each live session's profile and progress through the menu. The cache only saves work: an edge without
-it reads the profile again, replays the inputs, and shows the same screen.
+The edge caches each live session's profile and progress through the menu. The cache only saves work: an edge without it
+reads the profile again, replays the inputs, and shows the same screen.
 """
 
 from __future__ import annotations
@@ -54,22 +54,22 @@ from ussd_edge.store import StoreDownError
 
 
 class _Live(Struct, gc=False):
-    """What this edge has cached of a session."""
+    """This edge's cache of one live session."""
 
     holder: Holder
     phone: Phone
     until_ms: int
     progress: Progress
-    answers: LedgerAnswers | None = None  # for the origin that the progress belongs to
+    answers: LedgerAnswers | None = None  # bound to the origin that `progress` belongs to
 
 
 class _Call(Struct, gc=False):
-    """One step's state. It says what to show if the store is down or time runs out."""
+    """The state of one step, which determines the screen to show if the store is down or time runs out."""
 
     context: Context
-    until_s: float  # for ledger calls, by the event loop's clock
+    until_s: float  # the deadline of ledger calls, by the event loop's clock
     words: Words
-    is_placed: bool  # until the session is found, the step may be the retry of one that paid
+    is_placed: bool  # false until the session is found, because until then the step may be the retry of one that paid
     screen: Screen | None = None  # a final screen is shown in any case, because what it reports has happened
 
     def fallback(self) -> Screen:
@@ -149,10 +149,10 @@ class Steps:
         )
         return _Live(holder, phone, self._clock_ms() + LIVE_SESSION_MS_MAX, Progress())
 
-    # --- where the session stands -----------------------------------------------------------------------------------
+    # --- finding the session ----------------------------------------------------------------------------------------
 
     async def _stepwise(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition | None:
-        """Find the place for a gateway that sends only the last input. Return None if the session is lost."""
+        """Return the session for a gateway that sends only the last input, or None if it is lost."""
         if step.phase is Phase.BEGIN:
             return await self._begun(gateway, step, context)
         if gateway.carries_token:
@@ -180,7 +180,7 @@ class Steps:
         return SessionPosition(kept.origin, kept.inputs + typed, kept.offered)
 
     async def _whole(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition | None:
-        """Find the place for a gateway that sends all inputs. That works without the store, too."""
+        """Return the session for a gateway that sends all inputs. This also works without the store."""
         try:
             kept = await self._records.get(context, Kept, PROMISE_S_MAX)
             if kept is not None and not self._is_earlier_session(kept, step):
@@ -196,7 +196,9 @@ class Steps:
         return SessionPosition(origin, step.inputs, dropped, is_unknown=is_unknown)
 
     def _is_earlier_session(self, kept: Kept, step: Step) -> bool:
-        """Whether the gateway has used this session number again. A dial is only a retry for a short time."""
+        """Return whether the stored record is from an earlier session with the same ID. A dial counts as a retry only
+        for a short time.
+        """
         is_new_dial = not step.inputs and kept.origin.begun_ms != EVER_MS
         return self._clock_ms() - kept.at_ms > (RETRY_MS_MAX if is_new_dial else SESSION_S_MAX * 1_000)
 
@@ -212,15 +214,17 @@ class Steps:
                 return SessionPosition(kept.origin, kept.inputs, kept.offered)
             retry_ms_max = REPLAY_MS_MAX if gateway.numbers_come_again else RETRY_MS_MAX
             if kept is not None and now_ms - kept.at_ms < retry_ms_max:
-                origin = kept.origin  # all of it is sent again
+                origin = kept.origin  # the gateway is repeating the whole session
         return SessionPosition(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
 
     def _begun_now(self, place: SessionPosition) -> SessionPosition:
         return replace(place, origin=replace(place.origin, begun_ms=place.origin.begun_ms or self._clock_ms()))
 
     def _is_replay(self, kept: Kept, typed: str) -> bool:
-        """A gateway's retry, where neither a token nor a sequence number tells: nobody types the same number, or reads
-        that a PIN was wrong and types another, within a second."""
+        """Return whether an input is the gateway's retry, when there is no token or sequence number.
+
+        Within a second, nobody types the same number again, or reads that a PIN was wrong and types another.
+        """
         if not kept.inputs or len(typed) < REPLAY_CHARACTERS_MIN or self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX:
             return False
         return kept.inputs[-1] == typed or isinstance(kept.inputs[-1], Mark)
@@ -228,7 +232,7 @@ class Steps:
     # --- the screen -------------------------------------------------------------------------------------------------
 
     async def _offering(self, step: Step, place: SessionPosition, live: _Live, call: _Call) -> SessionPosition:
-        """Finds what the first screen tells of the last session, and stores it if the gateway sends whole paths."""
+        """Find the first screen's recap of the last session, and store it if the gateway sends whole paths."""
         offered = place.offered
         dropped = await self._looked_up(offered, live, call) if offered else await self._sent_lately(place, live, call)
         if dropped is None or await _is_overtaken(dropped, place, live.holder):
@@ -279,13 +283,16 @@ class Steps:
     def _answers(self, live: _Live, origin: Origin) -> LedgerAnswers:
         return LedgerAnswers(live.holder, self._records, origin, self._deadlines)
 
-    # --- what is kept -----------------------------------------------------------------------------------------------
+    # --- storing the session ----------------------------------------------------------------------------------------
 
     async def _kept_for_next(
         self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, context: Context
     ) -> str:
-        """An ended session is stored without its last input, so that a retry of that input is the same step."""
-        if place.offered is None and (step.inputs or step.tail):  # a first screen leaves the last session as it is
+        """Store the session for the next step, and return the token for a gateway that carries one.
+
+        An ended session is stored without its last input, so that a retry of that input is the same step.
+        """
+        if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
             await self._dropped.remember(step.msisdn, place.origin, screen)
         if step.phase is Phase.PATH:
             if place.is_unknown:
@@ -315,8 +322,11 @@ def _origin_of(gateway: Gateway, step: Step, earlier: Kept | None) -> Origin:
 
 
 async def _is_overtaken(dropped: Dropped, place: SessionPosition, holder: Holder) -> bool:
-    """Whether the phone has paid since the last step that this store saw. The session may have been finished on another
-    edge, or while the store was down, so "nothing was paid" must not be said."""
+    """Return whether the phone has paid since the last step that this store saw.
+
+    The session may have finished on another edge, or while the store was down, so the recap must not say that nothing
+    was paid.
+    """
     if place.offered is None or dropped.looks or stoppable_s(dropped.inputs):
         return False
     with contextlib.suppress(KibubuError):
@@ -325,7 +335,7 @@ async def _is_overtaken(dropped: Dropped, place: SessionPosition, holder: Holder
 
 
 async def _may_have_paid(holder: Holder) -> bool:
-    """Whether a path that the store has not seen may be the retry of a payment that was made while it was down."""
+    """Return whether a path that the store has not seen may be the retry of a payment made while the store was down."""
     holder.use_leader()
     with contextlib.suppress(KibubuError):
         return bool((await holder.read_profile()).paid_lately_ns)
@@ -333,5 +343,8 @@ async def _may_have_paid(holder: Holder) -> bool:
 
 
 def _begins(screen: Screen) -> bool:
-    """Whether the step may begin a session. One with a PIN in its path may be a late retry, and does not."""
+    """Return whether the step may be the start of a session.
+
+    A step with a PIN in its path may be a late retry instead.
+    """
     return not screen.ends and all(one and isinstance(one, str) for one in screen.path)

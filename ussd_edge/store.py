@@ -1,5 +1,7 @@
-"""The session store keeps what a gateway does not carry itself, each value for a limited time. It is embedded in the
-process, or is a Redis that several edges share. If values are lost, a customer must dial again, but loses no money."""
+"""This module defines the session store, which holds each value for a limited time, and its embedded implementation.
+
+Several edges share a Redis instead. If values are lost, a customer must dial again, but loses no money.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +13,16 @@ from ussd_edge.limits import SESSIONS_MAX
 
 
 class StoreDownError(Exception):
-    """The store does not answer; nothing is known of the session."""
+    """The session store did not answer, so the session's state is unknown."""
 
 
 class Found(NamedTuple):
     value: str | None
-    may_be_stale: bool = False  # another server has taken over since, and may have missed the last writes
+    may_be_stale: bool = False  # a failover since the write may have lost later writes
 
 
 class SessionStore(Protocol):
-    """Each call may raise StoreDownError. The calls of a remote store may take time."""
+    """A key-value store with expiry. Each call may raise StoreDownError, and a remote store's calls may be slow."""
 
     is_remote: bool
 
@@ -29,13 +31,16 @@ class SessionStore(Protocol):
     async def put(self, key: str, value: str, seconds_max: int) -> None: ...
 
     async def add(self, key: str, value: str, seconds_max: int) -> bool:
-        """Only where there is nothing yet; whether it was put."""
+        """Store the value unless the key has one, and return whether it was stored."""
         ...
 
     async def drop(self, key: str) -> None: ...
 
     async def get_session(self, key: str) -> Found:
-        """For what a step cannot do without: this and `put_session` wait for a fail-over, until they are cancelled."""
+        """Read a value that a step cannot do without.
+
+        This and `put_session` wait out a failover until they are cancelled.
+        """
         ...
 
     async def put_session(self, key: str, value: str, seconds_max: int) -> None: ...
@@ -44,7 +49,7 @@ class SessionStore(Protocol):
 
 
 class EmbeddedStore:
-    """In this process's memory; beyond its maximum the oldest is forgotten."""
+    """A session store in this process's memory. When it is full, the oldest value is evicted."""
 
     is_remote = False
 

@@ -1,7 +1,7 @@
-"""Runs further worker processes of one edge, which share its port and its session store.
+"""This module runs additional worker processes of one edge, which share its port and its session store.
 
-The first process starts the others and serves the sum of everybody's USSD metrics. If any process ends, all of them
-end, so that the service manager sees one process that is either whole or gone.
+The first process starts the others, and serves the sum of all their USSD metrics. If any process exits, all of them
+exit, so that the service manager sees one service that is either complete or stopped.
 """
 
 from __future__ import annotations
@@ -21,18 +21,19 @@ from prometheus_client.core import Metric
 
 from kibubu_process.http import STOP_S
 
-_VARIABLE = "KIBUBU_EDGE_WORKER"  # in a further worker: the descriptor of its link to the first process, and the port
+# set in an additional worker: the descriptor of its link to the first process, and the port
+_VARIABLE = "KIBUBU_EDGE_WORKER"
 _ANSWER_S_MAX = 2.0
 _Sample = tuple[str, str, dict[str, str], float]  # the metric, and its sample's name, labels and value
 
 
 def port_of_worker() -> int:
-    """Return the port to share if this process is a further worker, and otherwise 0."""
+    """Return the port to share if this process is an additional worker, and otherwise 0."""
     return int(os.environ.get(_VARIABLE, ":0").partition(":")[2])
 
 
 def report_to_first(metrics: CollectorRegistry) -> None:
-    """In a further worker, answer the first process's requests for metrics, and stop when that process is gone."""
+    """In an additional worker, answer the first process's requests for metrics, and stop when that process exits."""
     link = Connection(int(os.environ[_VARIABLE].partition(":")[0]))
 
     def report() -> None:
@@ -46,7 +47,7 @@ def report_to_first(metrics: CollectorRegistry) -> None:
 
 
 class Workers:
-    """The further workers, as the first process sees them. It is also the collector of the summed metrics."""
+    """The first process's handle on the additional workers. It is also the collector of the summed metrics."""
 
     def __init__(self, own_metrics: CollectorRegistry) -> None:
         self._own_metrics = own_metrics
@@ -78,7 +79,10 @@ class Workers:
                 process.kill()
 
     def collect(self) -> Iterable[Metric]:
-        """Raises OSError if a worker does not answer: a sum that left it out would look like a counter's reset."""
+        """Return the summed metrics.
+
+        Raises OSError if a worker does not answer, because a sum without it would look like a counter reset.
+        """
         samples = _samples(self._own_metrics)
         for _, link in self._started:
             with self._asking:

@@ -1,1 +1,1 @@
-"""Who is logged in, how they have proved it, and the record of what they looked at."""
+"""This package manages the console's users, their credentials, their login sessions and the audit log."""

@@ -1,4 +1,4 @@
-"""The record of what each person has looked at and done. It is on disk before the page that shows it leaves."""
+"""This module keeps the audit log of what each user viewed and did. An entry is on disk before its page is sent."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ class AuditLog:
         self._records, self._time_ns = records, time_ns
 
     def add(self, person: str, role: str, action: str, subject: str = "", detail: str = "") -> None:
-        """`action`: a key of words.ACTIONS. `subject`: the path of its page. The log gets no detail, since that may be
-        a customer's name or number."""
+        """Add an entry.
+
+        `action` is a key of labels.ACTIONS, and `subject` is the path of its page. The process log omits `detail`,
+        which may be a customer's name or number.
+        """
         row = (self._time_ns(), person, role, action, subject, detail)
         with self._records.open() as db:
             db.execute("INSERT INTO trail VALUES (NULL, ?, ?, ?, ?, ?, ?)", row)

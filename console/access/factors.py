@@ -1,6 +1,9 @@
-"""What people prove themselves with. No password is stored, nor its hash: stretched by Argon2id, it seals the person's
-invitation, which opens their key, and the secret of their one-time codes. With single sign-on there is no password, and
-the console's own secret seals the invitation."""
+"""This module stores the users' authentication factors.
+
+Neither a password nor its hash is stored. A key derived from the password with Argon2id encrypts the user's TOTP secret
+and invitation, and the invitation decrypts the user's private key. With single sign-on there is no password, and the
+console's own secret encrypts the invitation.
+"""
 
 from __future__ import annotations
 
@@ -23,12 +26,12 @@ from console.access.roster import Member
 from console.records import Records
 
 _SALT_BYTES, _NONCE_BYTES, _STEP_S = 16, 12, 30
-_STRETCHING = threading.Semaphore(2)  # each takes 64 MB
+_STRETCHING = threading.Semaphore(2)  # each Argon2 derivation takes 64 MB
 
 
 class Secrets(msgspec.Struct, frozen=True):
     invitation: str
-    code_secret: str = ""  # empty = the second factor is a passkey
+    code_secret: str = ""  # empty if the second factor is a passkey
 
 
 class Factors:
@@ -36,21 +39,23 @@ class Factors:
         self._records, self._time_ns = records, time_ns
 
     def has_begun(self, member: Member) -> bool:
-        """Whether the invitation is used up."""
+        """Return whether the user's invitation has been used."""
         return self._row(member) is not None
 
     def has_password(self, member: Member) -> bool:
         return (row := self._row(member)) is not None and row["subject"] is None
 
     def sealed(self, member: Member, held: Secrets, password: str | None) -> tuple[bytes, bytes]:
-        """The salt, and what it has sealed. None = for single sign-on."""
+        """Return a new salt and the encrypted secrets. `password` is None for single sign-on."""
         salt, nonce = secrets.token_bytes(_SALT_BYTES), secrets.token_bytes(_NONCE_BYTES)
         key = self._own_key(salt) if password is None else _stretched(password, salt)
         return salt, nonce + AESGCM(key).encrypt(nonce, msgspec.json.encode(held), member.name.encode())
 
     def begin(self, member: Member, sealed: tuple[bytes, bytes], subject: str | None = None) -> bool:
-        """In the place of all that an earlier invitation has led to. False = this one is used up, or the subject is
-        somebody else's."""
+        """Store a new user's factors, replacing those of any earlier invitation.
+
+        Returns False if this invitation has been used, or if the single sign-on subject belongs to another user.
+        """
         with self._records.open() as db:
             if self.has_begun(member) or self.named_by(subject) not in ("", member.name):
                 return False
@@ -70,7 +75,7 @@ class Factors:
             db.execute(changed, (salt, sealed, member.name, member.person.invitation_hash))
 
     def opened_by(self, member: Member | None, password: str) -> Secrets | None:
-        """It takes as long for a name that nobody has."""
+        """Return the secrets that the password decrypts, or None. It takes equally long for an unknown user."""
         row = self._row(member) if member is not None else None
         key = _stretched(password, row["salt"] if row is not None else bytes(_SALT_BYTES))
         return _opened(key, member, row["sealed"]) if member is not None and row is not None else None
@@ -85,7 +90,9 @@ class Factors:
         return _opened(self._own_key(row["salt"]), member, row["sealed"]) if row is not None else None
 
     def step_of(self, code_secret: str, code: str) -> int:
-        """Of the half minute whose code it is, this one or a neighbour; 0 = of none."""
+        """Return the 30-second TOTP step that the code belongs to, if it is the current or an adjacent one, and
+        otherwise 0.
+        """
         if not code_secret:
             return 0
         now, codes, typed = self._time_ns() // 10**9 // _STEP_S, pyotp.TOTP(code_secret), "".join(code.split())
@@ -93,14 +100,20 @@ class Factors:
         return next((one for one in steps if pyotp.utils.strings_equal(codes.generate_otp(one), typed)), 0)
 
     def use_step(self, member: Member, step: int) -> bool:
-        """A code is good once, for somebody may have looked on."""
+        """Mark a TOTP step as used, and return whether it was unused.
+
+        A code works only once, in case somebody saw it.
+        """
         with self._records.open() as db:
             used = "UPDATE factors SET code_step = ?1 WHERE name = ?2 AND code_step < ?1"
             return db.execute(used, (step, member.name)).rowcount == 1
 
     def device_mark(self, member: Member) -> str:
-        """For a cookie that says: this person has logged in with this browser. A new password ends it, or whoever had
-        the former one could use up the tries of the owner's browser."""
+        """Return the cookie value which proves that this user has logged in with this browser.
+
+        A new password invalidates it, or somebody who knew the old password could use up the attempts of the owner's
+        browser.
+        """
         salt = row["salt"] if (row := self._row(member)) is not None else b""
         marked = f"device {member.person.invitation_hash}".encode() + salt
         return hmac.new(self._records.secret, marked, "sha256").hexdigest()

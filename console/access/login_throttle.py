@@ -1,4 +1,4 @@
-"""Counts wrong passwords and codes, so that guessing takes for ever."""
+"""This module limits the rate of wrong passwords and codes, so that they cannot be guessed."""
 
 from __future__ import annotations
 
@@ -10,15 +10,18 @@ from console.limits import WRONG_TRIES_MAX, WRONG_TRIES_S
 
 
 class LoginThrottle:
-    """A try is counted before it is compared: a hundred at once get as many as one after the other. Keys are of known
-    people only, so there is a bound to them."""
+    """Counts login attempts.
+
+    An attempt is counted before it is checked, so concurrent attempts cannot exceed the limit. Only known users are
+    counted, which bounds the memory used.
+    """
 
     def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
         self._monotonic, self._turn = monotonic, threading.Lock()
         self._times_s: dict[tuple[str, str], list[float]] = {}
 
     def take(self, name: str, what: str) -> bool:
-        """False = there were too many lately."""
+        """Count an attempt, or return False if there were too many recently."""
         now_s = self._monotonic()
         with self._turn:
             lately = [one for one in self._times_s.get((name, what), ()) if now_s < one + WRONG_TRIES_S]

@@ -1,7 +1,8 @@
-"""Who is logged in. A login lives in this process alone, with its person's key: a restart ends them all.
+"""This module keeps the login sessions. A session and its user's private key exist only in this process, so a restart
+ends all sessions.
 
-The cookie holds a random number and nothing else; each login has a second one that forms must send back, so that a page
-of somebody else cannot have a browser move money.
+The cookie holds only a random session ID. Each session also has a CSRF token that forms must send back, so that another
+site cannot make a browser move money.
 """
 
 from __future__ import annotations
@@ -23,11 +24,12 @@ from kibubu_admin.calls import Caller
 class Login:
     member: Member
     connect: Callable[[], Caller]
-    key: bytes = b""  # the person's own, as PEM
-    unfinished: Secrets | None = None  # what the first factor has opened, until the second one is shown
-    is_invited: bool = False  # the first factor was an invitation, so the others are still to be chosen
-    challenge: bytes = b""  # for a passkey
-    notice: tuple[str, str] | None = None  # a sentence and perhaps a secret, which the next page shows
+    key: bytes = b""  # the user's private key, as PEM
+    # the secrets that the first factor decrypted, until the second factor is verified
+    unfinished: Secrets | None = None
+    is_invited: bool = False  # the user came with an invitation, and must still choose factors
+    challenge: bytes = b""  # the pending WebAuthn challenge
+    notice: tuple[str, str] | None = None  # a message and an optional secret, shown once on the next page
     form_token: str = field(default_factory=lambda: secrets.token_urlsafe(32))
     began_s: float = 0.0
     used_s: float = 0.0
@@ -70,8 +72,10 @@ class Logins:
         self._open: dict[str, Login] = {}
 
     def begin(self, login: Login) -> str:
-        """The number for the cookie. Unfinished logins are counted apart, so that a password alone ends nobody's
-        work."""
+        """Start a session, and return its ID for the cookie.
+
+        Unfinished logins are limited separately, so that a password alone cannot evict a working session.
+        """
         session = secrets.token_urlsafe(32)
         login.began_s = login.used_s = self._monotonic()
         with self._turn:
@@ -84,7 +88,10 @@ class Logins:
         return session
 
     def find(self, session: str, *, is_use: bool = True) -> Login | None:
-        """`is_use` False: a page that refreshes itself, which says nothing of whether anybody is at the desk."""
+        """Return a live session, or None.
+
+        `is_use` is False for an automatic refresh, which does not reset the idle timer.
+        """
         login = self._open.get(session)
         if login is None or self._is_over(login):
             self.end(session)
@@ -94,12 +101,12 @@ class Logins:
         return login
 
     def end(self, session: str) -> None:
-        """Its connections close with the last request that uses them."""
+        """End a session. Its connections close after the last request that uses them."""
         with self._turn:
             self._open.pop(session, None)
 
     def end_others(self, login: Login) -> None:
-        """Of the same person."""
+        """End the user's other sessions."""
         with self._turn:
             self._open = {other: one for other, one in self._open.items() if one is login or one.name != login.name}
 

@@ -1,4 +1,7 @@
-"""Who may log in, by the two files that commands write. They are read again whenever they have changed."""
+"""This module reads the users who may log in from the two files that the CLI writes.
+
+A file is read again whenever it changes.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ class _File:
         self._state: tuple[object, dict[str, Member], dict[str, Member]] = (None, {}, {})
 
     def members(self) -> tuple[dict[str, Member], dict[str, Member]]:
-        """By name, and by the hash of the invitation. Raises PeopleError."""
+        """Return the users by name and by the hash of their invitation. Raises ConsoleUserError."""
         if self._path is None:
             return {}, {}
         try:
@@ -55,7 +58,10 @@ class Roster:
         )
 
     def _in(self, path: Path) -> list[Member]:
-        """The demo's people have no second factor, so they count only where nobody comes from another machine."""
+        """Return the file's users.
+
+        Demo users have no second factor, so they are left out if the console is behind a proxy.
+        """
         has_proxy = self._config.file.behind_tls or self._config.file.host_names
         found = console_users.read_people(path).items()
         return [Member(name, one, path) for name, one in found if not (one.is_demo and has_proxy)]

@@ -1,1 +1,1 @@
-"""What waits for a second person."""
+"""This package contains the maker-checker pages."""

@@ -1,4 +1,4 @@
-"""All that waits for a second person, and the page on which one sees exactly what another has proposed."""
+"""This module serves the list of pending approvals, and the page on which a checker reviews and decides a proposal."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def _proposal(ctx: RequestContext) -> Response:
 
 
 def _document_of(proposal: config_pb2.Proposal) -> tuple[str, str]:
-    """Kind and key; empty where it is of no document."""
+    """Return the kind and key of the proposal's document, or empty strings if it does not change a document."""
     words = proposal.what.split(" ")
     return (words[1], words[2]) if len(words) == 3 and words[0] == "document" else ("", "")
 
@@ -91,13 +91,13 @@ def title_of(proposal: config_pb2.Proposal) -> Sentence:
 
 
 def _difference(now: str, asked: str) -> list[tuple[str, str]]:
-    """Each line behind its sign: -, + or none. Far from a change, lines are left out."""
+    """Return the lines of a diff, each with its sign: "-", "+" or "". Lines far from a change are left out."""
     lines = difflib.unified_diff(now.splitlines(), asked.splitlines(), lineterm="", n=6)
     return [("", "…") if line[0] == "@" else (line[0].strip(), line[1:]) for line in list(lines)[3:]]
 
 
 def _effects(ctx: RequestContext, proposal: config_pb2.Proposal) -> config_pb2.PreviewDocumentResponse | None:
-    """What a document changes of what is in force, in the leader's words."""
+    """Return the leader's description of how a proposed document changes the current settings."""
     kind, key = _document_of(proposal)
     if kind not in ("tariff", "tiers", "rates", "allowances") or ctx.role == CARE:
         return None
@@ -111,7 +111,10 @@ def _effects(ctx: RequestContext, proposal: config_pb2.Proposal) -> config_pb2.P
 
 @pages.post("/proposals/{key}", _ROLES, back=_proposal)
 def _decide(ctx: RequestContext) -> Response:
-    """The digest is of the page that the person has seen; the leader takes no other."""
+    """Approve or reject a proposal.
+
+    The form carries the digest of what the checker saw, and the leader accepts no other.
+    """
     proposal, approve = _found(ctx), ctx.text("decision") == "approve"
     kind, key = _document_of(proposal)
     if approve and kind == "interest" and proposal.state == config_pb2.PROPOSAL_STATE_WAITS:

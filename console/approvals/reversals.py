@@ -1,4 +1,4 @@
-"""A reversal that has the receiver's money reserved, as the second person sees it."""
+"""This module serves the page on which a checker decides a reversal whose amount is on hold."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _reversal(ctx: RequestContext) -> Response:
     reasons = ctx.parts.audit_log.newest(subject=here, action="proposed", count=1)
     is_own = reversal.maker == ctx.login.name
     alone_minor = allowances_minor(ctx, currency_named(reversal.currency))["reversal"] if is_own else 0
-    if original.payment.payee_currency:  # the reversal of a remittance always needs two people
+    if original.payment.payee_currency:  # the reversal of a remittance always needs a second approver
         alone_minor = 0
     back_minor = reversal.amount_minor + reversal.fee_minor
     ctx.record("looked", here)
@@ -57,7 +57,7 @@ def _decide(ctx: RequestContext) -> Response:
     if status not in (Status.OK, Status.WAITS_FOR_ANOTHER_PERSON):
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
     ctx.record("approved" if approve else "refused", here)
-    if status == Status.WAITS_FOR_ANOTHER_PERSON:  # the payer has asked, and is not one of the two
+    if status == Status.WAITS_FOR_ANOTHER_PERSON:  # the payer requested it, so two members of staff must approve
         return ctx.done(here, N_("The request is pending approval."))
     done = N_("The money was returned to the payer.") if approve else N_("The money stays with the recipient.")
     return ctx.done(f"/stories/{payment_id.hex()}", done)

@@ -1,1 +1,1 @@
-"""A business's view of its own tills and paybills."""
+"""This package contains a business's pages for its own tills and paybills."""

@@ -1,5 +1,8 @@
-"""A business's person is the holder of an API key. So the leader, not the console, decides which accounts are theirs,
-what they may do, and what waits for a second person of their business."""
+"""This module identifies a business user by their API key.
+
+The leader, not the console, therefore decides which accounts they see, what they may do, and what needs approval within
+their business.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ def own_key(ctx: RequestContext) -> Key:
 
 
 def account_in_form(ctx: RequestContext, key: Key) -> KeyAccount:
-    """The first one, where none is named."""
+    """Return the account that the form names, or the key's first account if it names none."""
     found = [one for one in key.accounts if ctx.text("account") in ("", str(one.account_number))]
     if not found:
         raise RefusedError(N_("Choose an option from the list."), field="account", status=404)
@@ -40,7 +43,7 @@ def account_in_form(ctx: RequestContext, key: Key) -> KeyAccount:
 
 
 def accepted(answer: Any) -> Any:
-    """Of a response that may hold a refusal."""
+    """Return the response, or raise RefusedError if it contains a refusal."""
     if answer.HasField("refusal"):
         raise RefusedError(N_("The ledger rejected the request: {rule}."), rule=rule_of(answer.refusal))
     return answer
@@ -51,7 +54,7 @@ def rule_of(refusal: Any) -> str:
 
 
 def shortened(handle: str, letters: str) -> str:
-    """07*****002: a shop needs to tell its customers apart, and not to call them."""
+    """Mask a phone number as 07*****002. A shop needs to tell its customers apart, but not to call them."""
     if len(handle) < _PHONE_DIGITS_MIN or not handle.isdecimal():
         return handle if handle.isdecimal() else ""
     number = national(handle, letters)

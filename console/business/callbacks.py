@@ -1,4 +1,4 @@
-"""Where a business's system is told of payments, and what became of each callback."""
+"""This module serves a business's callback URL and the status of its callback deliveries."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kibubu_process.addresses import is_loopback
 
 pages = Pages()
 _ROLES, _URL_BYTES_MAX = (BUSINESS,), 2_048
-_DIALECT = "daraja"  # the one that tells of payments which no program has ordered
+_DIALECT = "daraja"  # this dialect also reports payments that were not made through the API
 
 
 def _registration(ctx: RequestContext, account_number: int) -> pb.Registration:
@@ -43,7 +43,9 @@ def _callbacks(ctx: RequestContext) -> Response:
 
 @pages.post("/business/callbacks", _ROLES, back=_callbacks)
 def _register(ctx: RequestContext) -> Response:
-    """Which hosts may be called is each API edge's setting; a refusal of theirs shows among the deliveries."""
+    """Store the callback URL. Each API edge decides which hosts it may call, and a refusal appears in the
+    deliveries.
+    """
     number, url = account_in_form(ctx, own_key(ctx)).account_number, ctx.short("url", _URL_BYTES_MAX)
     if url and not _is_address(url):
         raise RefusedError(N_("Enter a URL that begins with https://."), field="url")

@@ -1,4 +1,4 @@
-"""What a business sends: refunds and pay-outs, as operations like those of its programs; and its second person."""
+"""This module serves a business's refunds and pay-outs, and their approval. They are submitted as API operations."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def _pay_out(ctx: RequestContext) -> Response:
 
 
 def _original(ctx: RequestContext) -> pb.Transaction:
-    """The leader tells only of the key's own payments."""
+    """Return the payment to refund. The leader returns only the key's own payments."""
     request = pb.GetOperationsRequest(
         lookups=[pb.Lookup(credential=credential_of(ctx), receipt=ctx.needed("receipt", 20).upper())]
     )

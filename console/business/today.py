@@ -1,4 +1,4 @@
-"""A day of a till or paybill: its takings, and its payments as they come."""
+"""This module serves one day of a till or paybill: its takings and its payments."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _TITLES = (N_("Time"), N_("Receipt"), N_("Kind"), N_("Name"), N_("Number"), N_("
 
 
 class Line:
-    """A payment as this account sees it."""
+    """A payment from this account's side."""
 
     def __init__(self, row: sqlite3.Row, account: KeyAccount) -> None:
         self.row, is_in = row, row["payee"] == account.account_number
@@ -59,7 +59,8 @@ def today(ctx: RequestContext) -> Response:
     with ctx.parts.index.reading(_DOWNLOAD_S_MAX) as db:
         takings = queries.takings(db, number, clock.day_number(span.from_ns))
         rows = queries.payments_of(db, [number], span, count=count, only_with_receipt=True)
-    # A payee is shown only what has arrived, as in statements: goods are not to go out for what may be stopped.
+    # As in statements, a payee sees only completed payments, so that no goods are handed over for one that may be
+    # stopped.
     lines = [Line(row, account) for row in rows if row["payer"] == number or row["state"] in PAID]
     if not ctx.is_refresh:
         ctx.record("downloaded" if ending else "looked", f"/accounts/{number}", str(day))

@@ -1,1 +1,1 @@
-"""Finding a payment or a person, and helping."""
+"""This package contains the customer care pages: search, accounts and payments."""

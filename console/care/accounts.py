@@ -1,4 +1,4 @@
-"""The page of a person, shop or agent, and what care does for them."""
+"""This module serves the page of a customer, business or agent, and customer care's actions on it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, TIER_MAX
 from node.ledger.columns import AccountFlag
 
 pages = Pages()
-# Of four different digits, and none that the ledger refuses as too easy.
+# PINs of four different digits, without those that the ledger refuses as too easy.
 TEMPORARY_PINS = sorted(set(map("".join, permutations("0123456789", 4))) - {"0123", "1234", "4321", "2580"})
 _STATEMENT_LINES, _VISITS_SHOWN = 15, 10
 
@@ -118,7 +118,9 @@ def _unblock(ctx: RequestContext) -> Response:
 
 @pages.post("/accounts/{number}/pin", (CARE,), back=_account)
 def _reset_pin(ctx: RequestContext) -> Response:
-    """Nobody chooses the PIN, and a form that is sent again brings the same one."""
+    """Issue a temporary PIN. It is derived from the request ID, so nobody chooses it and a resent form gives the same
+    PIN.
+    """
     pin = TEMPORARY_PINS[int(secret_of(ctx.login.key, ctx.request_id), 16) % len(TEMPORARY_PINS)]
     done = N_("Give the customer this temporary PIN. It can only be used to set a new PIN:")
     return _change(ctx, "reset_pin", done, secret=pin, reset_pin=pin)

@@ -1,4 +1,7 @@
-"""The page of one payment: gathers its facts from ledger, index, outboxes and callbacks; and what care does there."""
+"""This module serves a payment's page and customer care's actions on it.
+
+The facts come from the ledger, the search index, the SMS outboxes and the callback deliveries.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +85,7 @@ def _places(events: Sequence[sqlite3.Row]) -> list[int]:
 
 
 def told(ctx: RequestContext, outcome: payments_pb2.Outcome, letters: str) -> str:
-    """The menu's own sentence for a refusal."""
+    """Return the sentence that the USSD menu shows for a refusal."""
     if outcome.status == PaymentStatus.PIN_WRONG:
         return ctx.say(N_("Wrong PIN."))
     menu = catalogue(ctx.language, "kibubu")
@@ -93,7 +96,7 @@ def told(ctx: RequestContext, outcome: payments_pb2.Outcome, letters: str) -> st
 
 
 def _add_texts(ctx: RequestContext, facts: Facts) -> bool:
-    """False = an outbox does not answer, or there is none to ask."""
+    """Add the payment's SMS outcomes to `facts`. Returns False if an outbox did not answer or none is configured."""
     places = [*_places(facts.events), *(row["place"] for row in facts.copies)]
     query = "&".join("event={}.{}".format(*position_and_offset(place)) for place in places)
     answers = fetch_all(ctx.parts.config.file.watch.outboxes, f"/texts?{query}")
@@ -108,7 +111,9 @@ def _add_texts(ctx: RequestContext, facts: Facts) -> bool:
 
 
 def _parties_to_text(facts: Facts) -> list[str]:
-    """Of the last event: who got a text of it, and where none is on record, whoever has a phone."""
+    """Return the parties whose SMS about the last event can be resent: those on record, or both if none is on
+    record.
+    """
     places = _places(facts.events)
     known = {text.party for text in facts.texts if places and text.place == places[-1]}
     return [
@@ -156,7 +161,7 @@ def _text_again(ctx: RequestContext) -> Response:
 def _propose_reversal(ctx: RequestContext) -> Response:
     facts, reason = _facts(ctx), ctx.needed("reason")
     payment, here = facts.found.payment, f"/stories/{ctx.id_in_path().hex()}"
-    letters = payment.payee_currency or payment.currency  # a remittance is reversed in the receiver's currency
+    letters = payment.payee_currency or payment.currency  # a remittance is reversed in the recipient's currency
     amount_minor = ctx.amount_minor("amount", currency_named(letters), may_be_zero=True)
     received = money(letters, facts.found.outcome.payee_amount_minor or payment.amount_minor)
     whole = ctx.say(N_("The remainder of {amount}"), amount=received)

@@ -1,5 +1,6 @@
-"""Reads whatever somebody has typed into the search: a receipt or a whole SMS, a phone number in any form, a till, a
-name, an amount, a day, or several of these. Pure."""
+"""This module parses a search query: a receipt or a whole SMS, a phone number in any form, a till, a name, an amount, a
+date, or several of these.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +48,7 @@ _SHORT_CODE = re.compile(r"[0-9]{1,8}")
 _ACCOUNT = re.compile(r"#([0-9]{1,10})")
 _AROUND_WORDS = ".,;!?\"'“”‘’«»[]<>"
 _PHONE_PARTS_MAX, _RECEIPTS_MAX = 7, 2
-_YEARS_BACK_MAX = 4  # to the last 29 February
+_YEARS_BACK_MAX = 4  # far enough to reach the last 29 February
 _DAYS_AGO = {"today": 0, "leo": 0, "aujourdhui": 0, "yesterday": 1, "jana": 1, "hier": 1, "juzi": 2, "avanthier": 2}
 _ALSO_NAMES = frozenset({"leo", "jana"})
 _FILLERS = frozenset({"till", "paybill", "agent", "tel", "on", "at", "to", "from", "le", "a", "tarehe", "saa", "kwa"})
@@ -56,11 +57,12 @@ _FILLERS = frozenset({"till", "paybill", "agent", "tel", "on", "at", "to", "from
 @dataclass(slots=True)
 class Query:
     payment_id: bytes = b""
-    receipts: list[str] = field(default_factory=list)  # words that have the form of one
+    receipts: list[str] = field(default_factory=list)  # words that look like a receipt
     account_number: int = 0
-    phones: dict[str, str] = field(default_factory=dict)  # by currency, in whose country it is one
-    numbers: list[str] = field(default_factory=list)  # each may be an amount, and some a till's, paybill's or agent's
-    currency: str = ""  # where it was named
+    phones: dict[str, str] = field(default_factory=dict)  # by the currency in whose country the number is valid
+    # each may be an amount, and some may be a till, paybill or agent number
+    numbers: list[str] = field(default_factory=list)
+    currency: str = ""  # set if the query names one
     day: date | None = None
     words: list[str] = field(default_factory=list)
 
@@ -70,11 +72,11 @@ class Query:
 
 
 def read_query(text: str, currencies: Sequence[str], today: date) -> Query:
-    """`currencies`: those that there are accounts in, the usual one first."""
+    """Return the parsed query. `currencies` lists those that have accounts, the default first."""
     text = _DASH.sub("-", values.cleaned(unicodedata.normalize("NFKC", text)))
     if _ID.fullmatch(compact := text.replace("-", "")):
         return Query(payment_id=bytes.fromhex(compact))
-    # Many a name has a receipt's form, so what has a digit, or is all in capitals, comes first.
+    # Many names look like a receipt, so words with a digit or in capitals come first.
     receipts = sorted(_RECEIPT.findall(text), key=lambda word: word.isalpha() and not word.isupper())
     query, rest = Query(receipts=list(dict.fromkeys(map(str.upper, receipts)))[:_RECEIPTS_MAX]), []
     tokens = [token for one in _TIME.sub(" ", text).replace(":", " ").split() if (token := one.strip(_AROUND_WORDS))]
@@ -93,7 +95,9 @@ def read_query(text: str, currencies: Sequence[str], today: date) -> Query:
 
 
 def _without_day(tokens: list[str], today: date, query: Query) -> list[str]:
-    """Leo and Jana are people, too: where they stand alone, or with a capital among other names."""
+    """Move a date from the tokens to the query, and return the other tokens. "Leo" and "Jana" mean today and yesterday
+    in Swahili, but are names if they stand alone, or are capitalised among other names.
+    """
     has_digits = any(letter.isdigit() for token in tokens for letter in token)
     for at, token in enumerate(tokens):
         word = "".join(words_of(token))
@@ -108,15 +112,18 @@ def _without_day(tokens: list[str], today: date, query: Query) -> list[str]:
 
 
 def _day_at(tokens: list[str], today: date) -> tuple[date | None, int]:
-    """That these tokens begin with, and how many of them it takes. The day comes before the month, as in texts."""
+    """Return the date that the tokens begin with, and how many tokens it takes.
+
+    The day comes before the month, as in SMS.
+    """
     if found := _DAY.fullmatch(_DOTTED_DAY.sub(r"\1/\2/\3", tokens[0])):
         year, month, of_month = found.group(1, 2, 3) if found[1] else found.group(6, 5, 4)
         return _day(year, int(month), int(of_month), today), 1
-    is_one = tokens[0].count("-") in (1, 2)  # 3-Dec-2026
+    is_one = tokens[0].count("-") in (1, 2)  # such as 3-Dec-2026
     parts = tokens[0].split("-") if is_one else tokens
     for number, name in (parts[:2], parts[1::-1]) if len(parts) > 1 else ():
         if (found := _OF_MONTH.fullmatch(number)) and (its_month := _MONTHS.get("".join(words_of(name)))):
-            # What could only be a year to come, or one long ago, is an amount: 3 Dec 2000.
+            # A number that would be a future or distant year is an amount, as in 3 Dec 2000.
             year = next((one for one in parts[2:] if is_one or _is_recent_year(one, today)), "")
             if not year or re.fullmatch("(?:20)?[0-9]{2}", year):
                 return _day(year, its_month, int(found[1]), today), 1 if is_one else 2 + bool(year)
@@ -128,7 +135,7 @@ def _is_recent_year(token: str, today: date) -> bool:
 
 
 def _day(year: str | None, month: int, of_month: int, today: date) -> date | None:
-    """Without a year it is the last such day."""
+    """Return the date, or None if it is invalid. Without a year, return its most recent occurrence."""
     for one in [2000 + int(year) % 100] if year else range(today.year, today.year - _YEARS_BACK_MAX - 1, -1):
         with suppress(ValueError):
             if (day := date(one, month, of_month)) <= today or year:
@@ -137,7 +144,7 @@ def _day(year: str | None, month: int, of_month: int, today: date) -> date | Non
 
 
 def _without_phone(tokens: list[str], currencies: Sequence[str], query: Query) -> list[str]:
-    """The longest row of tokens that is a phone number."""
+    """Move the longest run of tokens that is a phone number to the query, and return the other tokens."""
     rows = [
         (first, first + count) for count in range(_PHONE_PARTS_MAX, 0, -1) for first in range(len(tokens) - count + 1)
         if all(map(_PART_OF_PHONE.fullmatch, tokens[first : first + count]))
@@ -152,7 +159,9 @@ def _without_phone(tokens: list[str], currencies: Sequence[str], query: Query) -
 
 
 def _is_two_things(typed: str, phones: dict[str, str]) -> bool:
-    """250 0722123456 is an amount and a number at home, not a number in Rwanda; 712345 500 is a till and an amount."""
+    """Return whether an apparent phone number is really two values. "250 0722123456" is an amount and a local number,
+    not a number in Rwanda, and "712345 500" is a till and an amount.
+    """
     if _CODE_AND_AMOUNT.fullmatch(typed):
         return typed.replace(" ", "") not in phones.values()
     first, _, rest = typed.partition(" ")
@@ -163,7 +172,10 @@ def _is_two_things(typed: str, phones: dict[str, str]) -> bool:
 
 
 def _without_amounts(tokens: list[str], currencies: Sequence[str], query: Query) -> list[str]:
-    """Returns the other words. The first number with a currency is the amount: an SMS goes on with fee and balance."""
+    """Move the numbers to the query, and return the other words.
+
+    The first number with a currency is the amount, because an SMS continues with the fee and the balance.
+    """
     numbers = [_number_in(token, currencies) for token in tokens]
     named = {at: currency for at, (_, currency) in enumerate(numbers) if currency}
     words = []
@@ -171,7 +183,7 @@ def _without_amounts(tokens: list[str], currencies: Sequence[str], query: Query)
         if numbers[at][0]:
             continue
         currency = next((one for one in currencies if one in currencies_named(token)), "")
-        # Bob is a man unless he follows a number, and K is an initial.
+        # "Bob" is a name unless it follows a number, and "K" alone is an initial.
         sides = (at - 1,) if token.lower() == "bob" else (at + 1, at - 1)
         beside = [one for one in sides if 0 <= one < len(tokens) and numbers[one][0]]
         if currency and beside:
@@ -188,11 +200,11 @@ def _without_amounts(tokens: list[str], currencies: Sequence[str], query: Query)
 
 
 def _number_in(token: str, currencies: Sequence[str]) -> tuple[str, str]:
-    """Without its currency, and that currency if it has one; both empty = it is no number."""
+    """Return a token's number and its currency, if it has one. Both are empty if the token is not a number."""
     token = token.strip("()")
     for currency in currencies:
         bare = without_currency(token, currency)
-        number = bare.replace(".", "") if _DOTTED_THOUSANDS.fullmatch(bare) else bare  # money has no three decimals
+        number = bare.replace(".", "") if _DOTTED_THOUSANDS.fullmatch(bare) else bare  # no amount has three decimals
         with suppress(ValueError):
             if values.number(number, ".") is not None:
                 return number, currency if bare != token else ""

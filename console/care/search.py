@@ -1,5 +1,8 @@
-"""One field finds anything. Receipts and numbers are looked up in the ledger, so they are never behind; names, amounts
-and days in the index. Where there is one answer, its page comes at once."""
+"""This module serves the search page.
+
+Receipts and numbers are looked up in the ledger, so they are always current. Names, amounts and dates are looked up in
+the search index. A single result redirects to its page.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +31,12 @@ from kibubu_tables import values
 from node.ledger.currencies import BY_NUMBER, Currency
 
 pages = Pages()
-_NAMESAKES_MAX = 200  # whose payments are looked through for an amount or a day
+_NAMESAKES_MAX = 200  # how many matching accounts are searched for an amount or a date
 
 
 @dataclass(slots=True)
 class SearchResults:
-    accounts: list[Any] = field(default_factory=list)  # as rows of the index
+    accounts: list[Any] = field(default_factory=list)  # in the form of index rows
     payments: Rows = field(default_factory=list)
     amount_minor: int = 0
     has_too_many_namesakes: bool = False
@@ -68,7 +71,7 @@ def _search(ctx: RequestContext) -> Response:
 
 
 def currencies_in_use(ctx: RequestContext) -> list[str]:
-    """The usual one first."""
+    """Return the currencies that have accounts, the default first."""
     with ctx.parts.index.reading() as db:
         others = [BY_NUMBER[ledger].letters for ledger in queries.ledgers(db) if ledger in BY_NUMBER]
     return list(dict.fromkeys((ctx.parts.config.file.currency, *others)))
@@ -82,14 +85,17 @@ def _payment_named(ctx: RequestContext, query: Query) -> bytes:
         except CallError as error:
             if type(error) is not CallError:
                 raise
-            continue  # it has the form of a receipt, and names no day
+            continue  # it looks like a receipt, but encodes no valid date
         if answer.found:
             return bytes(answer.payment.payment_id)
     return b""
 
 
 def _accounts_by_number(ctx: RequestContext, query: Query) -> list[dict[str, Any]]:
-    """A short number that has found an account is no amount any more, unless it is the only number."""
+    """Return the accounts that the query's numbers identify.
+
+    A short number that finds an account no longer counts as an amount, unless it is the only number.
+    """
     handles = [
         ledger_pb2.Handle(key="msisdn", value=phone, ledger=currency_named(letters).number)
         for letters, phone in query.phones.items()
@@ -141,7 +147,7 @@ def _found(db: sqlite3.Connection, query: Query, accounts: list[Any], currency: 
 
 
 def _amount_minor(query: Query, currency: Currency) -> int:
-    """0 = there is none."""
+    """Return the query's amount, or 0 if it has none."""
     with suppress(ValueError, IndexError):
         return values.amount_minor(query.numbers[-1], currency.letters, ".")
     return 0

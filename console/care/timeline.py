@@ -1,5 +1,6 @@
-"""A payment as a story in plain words: asked, scored, reserved, paid, texted, called back. Pure. What is decided in one
-entry of the log has one time."""
+"""This module builds a payment's timeline from its facts, without any I/O. Events that one log entry decided have the
+same time.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +67,7 @@ _CALLED = {
 
 
 class TimelineEvent(NamedTuple):
-    time_ns: int  # 0 = not known yet
+    time_ns: int  # 0 if not known yet
     title: str
     sentence: Sentence
     tone: str = ""
@@ -74,7 +75,7 @@ class TimelineEvent(NamedTuple):
 
 
 class SmsRecord(NamedTuple):
-    place: int  # of the event that it tells of
+    place: int  # the feed place of the event that the SMS is about
     party: str
     outcome: str
     time_ns: int
@@ -82,13 +83,13 @@ class SmsRecord(NamedTuple):
 
 @dataclass(slots=True)
 class Facts:
-    """The ledger's answer, and what the others know by now. Rows are the index's."""
+    """A payment's record in the ledger, with its rows in the search index, its SMS outcomes and its callbacks."""
 
     found: pb.LookupPaymentResponse
     payer: str
     payee: str
     events: Sequence[Any] = ()
-    later: Sequence[Any] = ()  # payments about this one
+    later: Sequence[Any] = ()  # reversals, refunds or redemptions of this payment
     copies: Sequence[Any] = ()
     texts: Sequence[SmsRecord] = ()
     deliveries: list[callbacks_pb2.Delivery] = field(default_factory=list)
@@ -105,7 +106,7 @@ def state_of(found: pb.LookupPaymentResponse) -> int:
 
 
 def steps_of(facts: Facts, told: str) -> list[TimelineEvent]:
-    """`told`: what the phone showed of a refusal."""
+    """Return the timeline in order of time. `told` is the refusal that the phone showed."""
     steps = [*_of_the_ledger(facts, told), *_of_later_payments(facts), *_of_messages(facts)]
     return sorted(steps, key=lambda step: step.time_ns or float("inf"))
 
@@ -175,7 +176,8 @@ def _of_messages(facts: Facts) -> Iterator[TimelineEvent]:
         yield TimelineEvent(text.time_ns, title, Sentence(template, {"name": names.get(text.party, text.party)}), tone)
     for delivery in (one for one in facts.deliveries if one.state in _CALLED):
         template, tone = _CALLED[delivery.state]
-        host = delivery.event.url.partition("://")[2].partition("/")[0].partition("?")[0]  # its path may be a secret
+        # omit the path, which may be a secret
+        host = delivery.event.url.partition("://")[2].partition("/")[0].partition("?")[0]
         title = N_("Callback delivered") if tone == "good" else N_("Callback not delivered")
         time_ns = delivery.last_attempt.send_time_ns or delivery.queue_time_ns
         yield TimelineEvent(time_ns, title, Sentence(template, {"host": host, "count": delivery.attempts}), tone)

@@ -1,1 +1,1 @@
-"""The books, the trust account, float, interest and prices."""
+"""This package contains the finance pages: trial balance, revenue, trust account, float, interest and prices."""

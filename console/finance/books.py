@@ -1,4 +1,4 @@
-"""The trial balance of a day, from the ledger; revenue, duty and commission by day and kind, from the index."""
+"""This module serves a day's trial balance from the ledger, and the revenue report from the search index."""
 
 from __future__ import annotations
 
@@ -64,7 +64,10 @@ def _trial_balance(ctx: RequestContext) -> Response:
 
 @pages.get("/revenue", _ROLES)
 def _revenue(ctx: RequestContext) -> Response:
-    """A fee counts on the day on which it is posted, and one that goes back counts against its reversal."""
+    """Serve revenue, duty and commission by day and kind.
+
+    A fee counts on the day on which it is posted, and a refunded fee counts against its reversal.
+    """
     currency, last = ctx.currency, ctx.day("to", ctx.today)
     first = ctx.day("from", last - timedelta(days=6))
     if not 0 <= (last - first).days < REPORT_DAYS_MAX:
@@ -83,7 +86,7 @@ def _revenue(ctx: RequestContext) -> Response:
     rows.append([ctx.say(N_("Total")), "", totals["payments"], *(Amount(totals[name], currency) for name in _SUMS)])
     heading = f"{ctx.say(N_('Revenue'))}, {currency.letters}, {first} – {last}"
     is_behind = as_of_ns < min(currency.clock.end_ns(last), ctx.parts.time_ns() - INDEX_FRESH_S * 1e9)
-    if is_behind and ctx.text("as"):  # a file could not say that it is incomplete
+    if is_behind and ctx.text("as"):  # a download cannot show that it is incomplete
         raise RefusedError(
             N_("The search index has only reached {time}. Try again when it covers this period."),
             time=time_text(as_of_ns, currency.letters),

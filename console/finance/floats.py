@@ -1,4 +1,4 @@
-"""Float: e-money for what has reached the trust account, and back for what leaves it."""
+"""This module serves the page that issues e-money for deposits in the trust account, and redeems it for withdrawals."""
 
 from __future__ import annotations
 
@@ -31,7 +31,11 @@ _REFERENCE_BYTES_MAX = 32
 
 
 def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
-    """`kind`: of OUTLETS, whose number is in the field `number`; or the name of one of the operator's own accounts."""
+    """Return the account that the form names.
+
+    `kind` is a key of OUTLETS, with its number in the field `number`, or the name of one of the operator's own
+    accounts.
+    """
     letters, is_own = ctx.currency.letters, kind in _OWN
     if not is_own and kind not in OUTLETS:
         raise RefusedError(N_("Choose an option from the list."), field="kind")

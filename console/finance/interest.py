@@ -1,6 +1,9 @@
-"""The rule by which interest on the trust account is shared: in proportion to each holder's balances at the ends of
-the period's days. The holders' part is rounded up, and its last coins go to the largest remainders, so all is paid.
-The same ledger gives the same list, which is how a second person checks it."""
+"""This module calculates each holder's share of the trust account's interest, in proportion to their end-of-day
+balances.
+
+The holders' total is rounded up, and its last minor units go to the largest remainders, so all of it is paid. The
+result is deterministic, which lets the checker verify it.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class Terms:
 
     @property
     def key(self) -> str:
-        """Of its document."""
+        """The key of the period's document."""
         return f"{self.currency.letters}/{self.first_day}"
 
     @property
@@ -49,13 +52,13 @@ class Terms:
 @dataclass(frozen=True, slots=True)
 class Shares:
     terms: Terms
-    rows: npt.NDArray[np.int64]  # account and amount, by rising account; nobody with nothing
+    rows: npt.NDArray[np.int64]  # account and amount, in order of account, without zero amounts
 
     def pages(self) -> list[npt.NDArray[np.int64]]:
         return [self.rows[at : at + INTEREST_PAGE_ROWS] for at in range(0, len(self.rows), INTEREST_PAGE_ROWS)]
 
     def document(self) -> str:
-        """As node/service/products/treasury/interest.py reads it."""
+        """Return the document that describes the shares, in the form that the node validates."""
         terms = self.terms
         head = {
             "last_day": terms.last_day,
@@ -88,7 +91,7 @@ def shares_of(db: sqlite3.Connection, terms: Terms) -> Shares:
 
 
 def shared(total_minor: int, weights: list[int]) -> list[int]:
-    """In Python's integers, since amount times weight needs more than 64 bits."""
+    """Split a total by weight. It uses Python's integers, because an amount times a weight needs more than 64 bits."""
     whole = sum(weights)
     shares = [total_minor * weight // whole for weight in weights]
     by_remainder = sorted(range(len(weights)), key=lambda at: -(total_minor * weights[at] % whole))

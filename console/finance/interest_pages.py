@@ -1,5 +1,8 @@
-"""Interest: one person has the shares reckoned and proposes them, another has them reckoned anew and approves, and then
-they are paid."""
+"""This module serves the interest pages.
+
+The maker calculates and proposes the shares, the checker's page calculates them again before approval, and then they
+are paid.
+"""
 
 from __future__ import annotations
 
@@ -32,13 +35,13 @@ from kibubu_admin.money import currency_named
 
 pages = Pages()
 KIND, _ROLES = "interest", (FINANCE,)
-HOLDERS_PERCENT = 90  # Ghana's law
+HOLDERS_PERCENT = 90  # the default share, as Ghana's law requires
 _RECKON_S_MAX, _KEPT_S = 3_600.0, 3_600.0
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """The shares as this console reckons them, beside a document that claims them."""
+    """The console's own calculation of the shares, and the proposed document to compare it with."""
 
     terms: Terms
     job: Job

@@ -1,4 +1,4 @@
-"""Tariffs, the tiers' limits, and what one person may do alone: as they are, and new ones for a second person."""
+"""This module serves the current tariff, tier limits and staff allowances, and the forms that propose new ones."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def _kind_named(name: str) -> str:
 
 @pages.post("/prices/file", _ROLES, back=_prices, takes_file=True)
 def _propose_file(ctx: RequestContext) -> Response:
-    """The proposal's page shows its maker what it changes, and lets them take it back."""
+    """Propose an uploaded tariff or tiers. The proposal's page shows the maker its effect, and lets them cancel it."""
     kind = "tiers" if ctx.text("kind") == "tiers" else "tariff"
     with as_file(ctx.file()) as path:
         brought = read_document(kind, path, saved_as(ctx))

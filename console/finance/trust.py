@@ -1,4 +1,4 @@
-"""The trust account against the e-money that is out, and the list of what does not match."""
+"""This module serves the reconciliation of the trust account with the e-money issued, and the unmatched items."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def _here(ctx: RequestContext) -> str:
 
 @pages.get("/trust", _ROLES)
 def _trust(ctx: RequestContext) -> Response:
-    """At the end of the last day for which every bank has sent its statement."""
+    """Serve the reconciliation as of the last day that the statements of every bank account cover."""
     currency, reconciliation = ctx.currency, _reconciliation(ctx)
     accounts, lines, issues = reconciliation.accounts(), reconciliation.open_lines(), reconciliation.open_issues()
     if ending := ctx.text("as"):
@@ -68,7 +68,7 @@ def _trust(ctx: RequestContext) -> Response:
 
 @pages.post("/trust/statement", _ROLES, back=_trust, takes_file=True)
 def _take_in(ctx: RequestContext) -> Response:
-    """A file with several currencies is read in once for each."""
+    """Import a statement file. A file with several currencies must be imported once for each."""
     reconciliation, statements = _reconciliation(ctx), _statements(ctx)
     own = [one for one in statements if one.currency == ctx.currency.letters]
     if not own:

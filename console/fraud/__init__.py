@@ -1,1 +1,1 @@
-"""Payments that the fraud check has held."""
+"""This package contains the fraud analysts' pages for held payments."""

@@ -1,4 +1,6 @@
-"""The geometry of two pictures, which templates/pictures.html draws: a balance over time, and who paid whom."""
+"""This module computes the geometry of two charts: a balance over time, and a graph of related payments.
+templates/fraud/pictures.html draws them.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,7 @@ from typing import NamedTuple
 from kibubu.review.v1 import review_pb2
 
 WIDTH, HEIGHT, MARGIN = 640, 160, 12
-HEAD, FOOT = 18, 24  # for the highest balance above, and the times below
+HEAD, FOOT = 18, 24  # margins for the highest balance above and the times below
 GRAPH, RING, DOT = 460, 165, 7
 NAME_LETTERS_MAX = 16
 
@@ -34,7 +36,7 @@ class Arrow(NamedTuple):
 
 
 def balance_chart(items: Sequence[review_pb2.HistoryItem]) -> BalanceChart:
-    """The balance as steps between zero and its highest, a dot for each payment. `items`: newest first, not empty."""
+    """Return a step chart of the balance, with a dot for each payment. `items` is newest first and not empty."""
     rows = list(reversed(items))
     first_ns, last_ns = rows[0].timestamp_ns, rows[-1].timestamp_ns
     most = max(1, *(item.balance_after_minor for item in rows))
@@ -52,7 +54,10 @@ def balance_chart(items: Sequence[review_pb2.HistoryItem]) -> BalanceChart:
 def link_graph(
     links: Sequence[review_pb2.Link], payer: review_pb2.Party, payee: review_pb2.Party
 ) -> tuple[list[Account], list[Arrow]]:
-    """Accounts on a ring, payer at the left and payee at the right; an arrow's width follows the sum."""
+    """Place the accounts on a ring, with the payer at the left and the payee at the right.
+
+    An arrow's width is proportional to its amount.
+    """
     names: dict[int, str] = {}
     for link in links:
         names.setdefault(link.from_account, link.from_name)
@@ -86,7 +91,7 @@ def _arrow(link: review_pb2.Link, places: dict[int, tuple[float, float]], most: 
     (x1, y1), (x2, y2) = places[link.from_account], places[link.to_account]
     far = math.hypot(x2 - x1, y2 - y1) or 1.0
     x2, y2 = x2 - (x2 - x1) * (DOT + 3) / far, y2 - (y2 - y1) * (DOT + 3) / far
-    bend = 0.12  # so that an arrow and its return do not lie upon each other
+    bend = 0.12  # so that opposite arrows do not overlap
     middle = (x1 + x2) / 2 + (y2 - y1) * bend, (y1 + y2) / 2 - (x2 - x1) * bend
     path = f"M{x1:.0f} {y1:.0f}Q{middle[0]:.0f} {middle[1]:.0f} {x2:.0f} {y2:.0f}"
     return Arrow(link, path, width=1 + 4 * link.amount_minor / most)

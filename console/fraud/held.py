@@ -1,4 +1,4 @@
-"""The analysts' queue, one held payment, and the verdict."""
+"""This module serves the analysts' queue and the page of a held payment, and records their decisions."""
 
 from __future__ import annotations
 
@@ -55,7 +55,10 @@ def _payment(ctx: RequestContext) -> Response:
 
 @pages.post("/payments/{id}", ROLES, back=_payment)
 def _decide(ctx: RequestContext) -> Response:
-    """The node knows the analyst by their own certificate. As in release 0.1.0, the answer is the page itself."""
+    """Record an analyst's decision, which the node attributes by the analyst's own certificate.
+
+    The response is the page itself, not a redirect, as in release 0.1.0.
+    """
     name = ctx.text("verdict")
     if name not in VERDICTS:
         raise RefusedError(N_("Choose Release or Reject."))
@@ -73,5 +76,5 @@ def _decide(ctx: RequestContext) -> Response:
     ctx.form = {}
     try:
         return _payment(ctx)
-    except CallError:  # its page would say that nothing was changed
+    except CallError:  # the error page would wrongly say that nothing was changed
         return ctx.done(f"/payments/{request.payment_id.hex()}")

@@ -1,1 +1,4 @@
-"""What the console derives from the change feed. It can be made anew at any time."""
+"""This package maintains the console's search index.
+
+It is derived from the change feed, and can be rebuilt at any time.
+"""

@@ -1,5 +1,7 @@
-"""The index's SQLite file: one writer, any number of readers. One of another format, or a damaged one, is begun
-anew."""
+"""This module manages the search index's SQLite file, which has one writer and any number of readers.
+
+A damaged file, or one of another format, is rebuilt.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ from console.languages import N_
 from console.limits import INDEX_READ_S_MAX
 
 FORMAT = 1
-OFFSET_BITS = 20  # a place is position << OFFSET_BITS | offset, of an event of the feed
+OFFSET_BITS = 20  # a feed event's place is position << OFFSET_BITS | offset
 TABLES = """
 CREATE TABLE cursor (position INTEGER NOT NULL, offset INTEGER NOT NULL, as_of_ns INTEGER NOT NULL);
 INSERT INTO cursor VALUES (1, 0, 0);
@@ -50,7 +52,7 @@ CREATE INDEX issues_by_day ON issues (ledger, day);
 CREATE INDEX issues_by_text ON issues (text COLLATE NOCASE);
 """
 _CACHE_KIB = 256 * 1_024
-# Hours of work are not thrown away because another console has the file, or the disk is full.
+# A rebuild takes hours, so these errors do not trigger one: another console has the file, or the disk is full.
 _NOT_THE_FILES_FAULT = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY)
 _log = logging.getLogger("kibubu.console")
 
@@ -60,7 +62,7 @@ def is_damage(error: Exception) -> bool:
 
 
 def _code_of(error: Exception) -> int:
-    """Without the upper bits, in which SQLite tells the details."""
+    """Return SQLite's primary result code, without the extended bits."""
     return int(getattr(error, "sqlite_errorcode", 0)) & 0xFF
 
 
@@ -77,12 +79,12 @@ def _read_only(path: Path) -> str:
 
 
 class IndexFile:
-    """`folder` None: there is no index."""
+    """The search index's file. If `folder` is None, there is no index."""
 
     def __init__(self, folder: Path | None) -> None:
         self.path = folder / "index.sqlite" if folder is not None else None
-        self.as_of_ns = 0  # it has all up to then
-        self.is_to_begin_anew = False  # a wish to the writer
+        self.as_of_ns = 0  # the index is complete up to this time
+        self.is_to_begin_anew = False  # asks the follower to rebuild the index
         self._writing, self._replacing = threading.Lock(), threading.Lock()
         self._db = sqlite3.connect(":memory:", check_same_thread=False)
         if self.path is not None:
@@ -98,7 +100,7 @@ class IndexFile:
     def _open(self, path: Path) -> None:
         self._db.close()
         self._db = db = sqlite3.connect(path, check_same_thread=False)
-        # A power cut may take the last pages, and the cursor with them.
+        # A power cut may lose the last transactions, but it loses their cursor with them.
         db.executescript(f"PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA cache_size = -{_CACHE_KIB}")
         db.execute("PRAGMA wal_autocheckpoint = 25000")
         (found,) = db.execute("PRAGMA user_version").fetchone()
@@ -120,7 +122,7 @@ class IndexFile:
 
     @contextmanager
     def writing(self) -> Iterator[sqlite3.Connection]:
-        """One transaction."""
+        """Open a write transaction."""
         with self._writing, self._db:
             yield self._db
 
@@ -128,7 +130,10 @@ class IndexFile:
     def reading(
         self, seconds_max: float = INDEX_READ_S_MAX, beside: Path | None = None
     ) -> Iterator[sqlite3.Connection]:
-        """Of one moment. Raises RefusedError where it takes longer. `beside`: a file to have as `records`."""
+        """Open a consistent snapshot.
+
+        Raises RefusedError after `seconds_max`. `beside` is a file to attach as `records`.
+        """
         if self.path is None:
             raise RefusedError(
                 N_("Search is not available, because data_dir is not set in the console's configuration."), status=501
@@ -147,7 +152,7 @@ class IndexFile:
         except sqlite3.DatabaseError as error:
             if _code_of(error) == sqlite3.SQLITE_INTERRUPT:
                 raise RefusedError(N_("The search timed out. Add a date, or more of the name.")) from error
-            # The writer may never come to the damaged page. With `beside`, the damage may be the other file's.
+            # The writer may never reach the damaged page. With `beside`, the damage may be in the other file.
             self.is_to_begin_anew |= is_damage(error) and beside is None
             raise
 

@@ -1,4 +1,7 @@
-"""Keeps the index up to date. The feed tells of no new account and of no new name, so those are looked up by number."""
+"""This module keeps the search index up to date.
+
+The feed has no events for new accounts or names, so it looks those up by account number.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,9 @@ from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
 
 RETRY_S = 5.0
-LOOK_EVERY_S = 1.0  # for new accounts
-_NEW_FIRST, _NEW_MAX = 8, 1_000  # numbers asked for at once
-_REREAD = 50  # older accounts at each look, in turn, for their names
+LOOK_EVERY_S = 1.0  # how often to look for new accounts
+_NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
+_REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
 _MARKS_MAX = 60
 _log = logging.getLogger("kibubu.console")
 
@@ -33,11 +36,12 @@ class Follower:
         self._index, self._leader, self._time_ns = index, leader, time_ns
         self._accounts = self._reread = 0
         self._looked_s = 0.0
-        self._marks: deque[tuple[int, int]] = deque(maxlen=_MARKS_MAX)  # where the leader's log ended, and when
-        self._trouble = ""  # that the log has been told of
+        # the leader's log position, and when it was read
+        self._marks: deque[tuple[int, int]] = deque(maxlen=_MARKS_MAX)
+        self._trouble = ""  # the last error that was logged
 
     async def run(self) -> None:
-        """Until it is cancelled. After a failure it begins at the next node, which may run a newer release."""
+        """Follow the feed until cancelled. After a failure, start at the next node, which may run a newer release."""
         turn = 0
         while True:
             try:
@@ -48,7 +52,7 @@ class Follower:
                 _log.warning("the index is made anew: %s", error)
                 self._index.is_to_begin_anew = True
                 await asyncio.sleep(LOOK_EVERY_S)
-            except Exception as error:  # nobody awaits this task, so it would end in silence
+            except Exception as error:  # nobody awaits this task, so it would otherwise end silently
                 if (trouble := f"{type(error).__name__}: {error}") != self._trouble:
                     is_foreseen = isinstance(error, KibubuError | grpc.RpcError | sqlite3.Error | OSError)
                     _log.warning("the index stands still: %s", trouble, exc_info=not is_foreseen)
@@ -78,7 +82,10 @@ class Follower:
         self._trouble = ""
 
     def _as_of_ns(self, page: feed_pb2.FollowResponse) -> int:
-        """That the feed's node has nothing more proves nothing, for it may be behind. Only the leader knows."""
+        """Return the time up to which the index is complete.
+
+        The feed's node may be behind, so the end of its feed proves nothing without the leader's position.
+        """
         times_ns = [
             self._index.as_of_ns,
             *(time_ns for position, time_ns in self._marks if position < page.next_position),
@@ -93,7 +100,10 @@ class Follower:
         self._index.as_of_ns = as_of_ns
 
     async def _look_at_accounts(self) -> None:
-        """At the leader, which has all that any page can name; and with pauses, for payments come first."""
+        """Look up new accounts at the leader, which knows every account that a page can name.
+
+        It pauses between calls, so that payments have priority.
+        """
         await self._forget_lost_accounts()
         first = self._reread % max(self._accounts, 1) + 1
         older, count = range(first, min(first + _REREAD, self._accounts + 1)), _NEW_FIRST
@@ -111,8 +121,11 @@ class Follower:
         self._looked_s = time.monotonic()
 
     async def _forget_lost_accounts(self) -> None:
-        """Accounts are looked up ahead of the feed. So a restore may take some away, and give their numbers to others,
-        while the cursor is still in the log. It takes the newest first."""
+        """Remove the accounts that a restore has lost.
+
+        Accounts are looked up ahead of the feed, so a restore may remove some and reuse their numbers while the cursor
+        is still valid. A restore removes the newest first.
+        """
         while self._accounts:
             (newest,) = await self._look_up([self._accounts])
             with self._index.writing() as db:

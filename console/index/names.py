@@ -1,4 +1,4 @@
-"""One form of a name, to find it by: Ng'ang'a is nganga, and Adébáyọ̀ is adebayo."""
+"""This module normalises names for searching: Ng'ang'a becomes nganga, and Adébáyọ̀ becomes adebayo."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from kibubu_tables.header import folded
 
 _BETWEEN_WORDS = re.compile(r"[\s,./&()_\u2010-\u2015-]+")
-# Letters of Akan, Ewe, Luganda, Fula and French that have no accent to take off, and that few keyboards have.
+# Letters of Akan, Ewe, Luganda, Fula and French that have no accent to strip, and that few keyboards have.
 _AS_TYPED = str.maketrans({"ɛ": "e", "ɔ": "o", "ŋ": "ng", "ɲ": "ny", "ɖ": "d", "ƒ": "f", "ʋ": "v", "œ": "oe", "ʼ": ""})
 
 

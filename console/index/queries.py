@@ -1,4 +1,7 @@
-"""What pages ask of the index. Rows of payments come newest first, with both parties' names."""
+"""This module contains the queries of the search index.
+
+Payments are returned newest first, with both parties' names.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,9 @@ _NAMED = """
 SELECT p.*, a.name AS payer_name, a.handle AS payer_handle, b.name AS payee_name, b.handle AS payee_handle
 FROM ({}) p LEFT JOIN accounts a ON a.number = p.payer LEFT JOIN accounts b ON b.number = p.payee ORDER BY p.place DESC
 """
-_ASKED_NS_MAX = 3_600 * 10**9  # between a question of the fraud check and its answer
+_ASKED_NS_MAX = 3_600 * 10**9  # between a step-up challenge and its answer
 _NEVER_NS = (1 << 63) - 1
-_LATELY = 200  # of an account's payments
+_LATELY = 200  # how many of an account's last payments are searched
 Rows = list[sqlite3.Row]
 
 
@@ -34,7 +37,10 @@ def ledgers(db: sqlite3.Connection) -> list[int]:
 
 
 def accounts_named(db: sqlite3.Connection, words: Sequence[str], count: int = ROWS_SHOWN_MAX + 1) -> Rows:
-    """With all these words, newest first; where nobody has them, with words that begin so."""
+    """Return the accounts whose names have all these words, newest first.
+
+    If there are none, match the words as prefixes.
+    """
     if not words:
         return []
     asked = """SELECT accounts.* FROM (SELECT rowid FROM names WHERE names MATCH ? ORDER BY rowid DESC LIMIT ?) found
@@ -71,14 +77,16 @@ def payments_with(db: sqlite3.Connection, ledger: int, amount_minor: int, span: 
 
 
 def not_made_lately(db: sqlite3.Connection, account: int, count: int = 5) -> Rows:
-    """What it tried to pay, and no statement shows."""
+    """Return the account's recent refused or challenged payments, which no statement shows."""
     inner = f"""SELECT * FROM (SELECT * FROM payments WHERE payer = ? ORDER BY time_ns DESC LIMIT {_LATELY})
         WHERE state IN ({feed_pb2.PAYMENT_STATE_REFUSED}, {feed_pb2.PAYMENT_STATE_CHALLENGED}) LIMIT ?"""
     return db.execute(_NAMED.format(inner), (account, count)).fetchall()
 
 
 def events_of(db: sqlite3.Connection, payment_id: bytes, position: int, *, was_asked: bool) -> Rows:
-    """Oldest first: the question of the fraud check, if there was one, and the payment at that position."""
+    """Return the payment's rows, oldest first: its step-up challenge, if there was one, and the payment at that
+    position.
+    """
     inner = "SELECT * FROM payments WHERE place >= ? AND place < ? AND id = ?"
     rows = db.execute(_NAMED.format(inner), (place_of(position, 0), place_of(position + 1, 0), payment_id)).fetchall()
     if rows and was_asked:
@@ -89,7 +97,7 @@ def events_of(db: sqlite3.Connection, payment_id: bytes, position: int, *, was_a
 
 
 def payments_about(db: sqlite3.Connection, payment_id: bytes) -> Rows:
-    """Its reversals and refunds, or the redemption of a voucher."""
+    """Return a payment's reversals and refunds, or a voucher's redemption."""
     inner = "SELECT * FROM payments WHERE original = ? AND receipt != '' LIMIT ?"
     return db.execute(_NAMED.format(inner), (payment_id, ROWS_SHOWN_MAX)).fetchall()
 
@@ -105,7 +113,7 @@ def revenue(db: sqlite3.Connection, ledger: int, first_day: int, last_day: int) 
 
 
 def takings(db: sqlite3.Connection, account: int, day: int) -> tuple[int, int, int]:
-    """How many payments came in, their sum, and the sum that went back."""
+    """Return the number of payments received on a day, their sum, and the sum refunded."""
     asked = "SELECT payments, in_minor, back_minor FROM takings WHERE account = ? AND day = ?"
     payments, in_minor, back_minor = db.execute(asked, (account, day)).fetchone() or (0, 0, 0)
     return payments, in_minor, back_minor
@@ -123,7 +131,7 @@ def has_issue(db: sqlite3.Connection, ledger: int, amount_minor: int, text: str)
 
 
 def issued_minor(db: sqlite3.Connection, ledger: int, text: str) -> int:
-    """Of interest, which names no single account."""
+    """Return the interest paid with this narrative. Issues of interest name no single account."""
     asked = """SELECT coalesce(sum(amount_minor), 0) FROM issues
         WHERE text = ? COLLATE NOCASE AND +ledger = ? AND NOT account"""
     return int(db.execute(asked, (text, ledger)).fetchone()[0])

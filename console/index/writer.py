@@ -1,4 +1,7 @@
-"""Turns pages of the feed into rows. A page and the cursor behind it are one transaction, so nothing counts twice."""
+"""This module turns pages of the change feed into index rows.
+
+A page and its cursor are written in one transaction, so nothing is counted twice.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ _ABROAD = int(PaymentKind.REMITTANCE)
 _MERCHANTS = (AccountKind.TILL, AccountKind.PAYBILL)
 _MOVES_NOTHING = int(TransferFlag.PENDING | TransferFlag.VOID)
 _HANDLES = ("till", "paybill", "agent", "msisdn", "system")
-_COUNT, _AMOUNT, _FEE, _DUTY, _COMMISSION = range(5)  # the sums of a row of revenue
+_COUNT, _AMOUNT, _FEE, _DUTY, _COMMISSION = range(5)  # indexes of the sums in a revenue row
 _EARNED: dict[int, int] = {AccountKind.FEE_REVENUE: _FEE, AccountKind.EXCISE_DUTY: _DUTY}
 
 
@@ -42,7 +45,7 @@ def handle_of(account: ledger_pb2.Account) -> str:
 
 
 def take_accounts(db: sqlite3.Connection, accounts: Iterable[ledger_pb2.Account]) -> None:
-    """New ones, and those whose name or number has changed."""
+    """Store the accounts that are new, or whose name or number has changed."""
     for account in accounts:
         if not has_account(db, account):
             _forget(db, account.account_number, account.account_number)
@@ -53,7 +56,7 @@ def take_accounts(db: sqlite3.Connection, accounts: Iterable[ledger_pb2.Account]
 
 
 def has_account(db: sqlite3.Connection, account: ledger_pb2.Account) -> bool:
-    """Just as it is."""
+    """Return whether the index has the account with exactly these details."""
     row = db.execute("SELECT * FROM accounts WHERE number = ?", (account.account_number,)).fetchone()
     return bool(row == _row_of(account))
 
@@ -63,7 +66,10 @@ def forget_accounts_after(db: sqlite3.Connection, number: int) -> None:
 
 
 def _forget(db: sqlite3.Connection, first: int, last: int) -> None:
-    """The table of names keeps no text, so it must be told which words to forget."""
+    """Delete a range of accounts.
+
+    The full-text table stores no content, so a deletion must supply the indexed words.
+    """
     for number, name in db.execute("SELECT number, name FROM accounts WHERE number BETWEEN ? AND ?", (first, last)):
         db.execute("INSERT INTO names (names, rowid, name) VALUES ('delete', ?, ?)", (number, " ".join(words_of(name))))
     db.execute("DELETE FROM accounts WHERE number BETWEEN ? AND ?", (first, last))
@@ -84,7 +90,7 @@ def accounts_in(events: Iterable[feed.Event]) -> set[int]:
 
 
 def take_page(db: sqlite3.Connection, page: feed.FollowResponse, numbers: Sequence[int], as_of_ns: int) -> None:
-    """`numbers`: its accounts, which the index must have."""
+    """Write a feed page and the cursor. `numbers` are the page's accounts, which the index must already have."""
     asked = "SELECT number, kind, handle FROM accounts WHERE number IN (SELECT value FROM json_each(?))"
     rows = _Rows({number: _Account(*rest) for number, *rest in db.execute(asked, (json.dumps(numbers),))})
     for event in page.events:
@@ -160,11 +166,11 @@ class _Rows:
             if kind in HOLDERS:
                 self._balances[number, day] = balance_minor
             elif kind == AccountKind.ISSUANCE:
-                is_interest = transfer.code == CODE_INTEREST  # all shares of a day are one entry
+                is_interest = transfer.code == CODE_INTEREST  # all shares of a day form one entry
                 key = f"{ledger}-{day}-{transfer.narrative}" if is_interest else transfer.id.hex()
                 self._issues.append((key, ledger, day, -change_minor, 0 if is_interest else other, transfer.narrative))
             elif not event.payment_kind:
-                continue  # what is swept out of the accounts below by hand is no loss
+                continue  # a manual sweep of the accounts below does not reduce revenue
             elif kind in _EARNED:
                 self._revenue[ledger, day, event.payment_kind][_EARNED[kind]] += change_minor
             elif handle.endswith("/commissions"):

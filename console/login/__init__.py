@@ -1,1 +1,1 @@
-"""The pages for logging in and for managing one's own password and passkeys."""
+"""This package contains the pages for logging in and for managing one's own password and passkeys."""

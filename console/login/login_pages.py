@@ -1,4 +1,7 @@
-"""Logging in: a password and then a second factor; the first time an invitation, with which both are chosen."""
+"""This module serves the login pages: a password, then a second factor.
+
+At the first login, an invitation lets the user choose both.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,10 @@ def _log_in(ctx: RequestContext) -> Response:
 
 
 def _opened(ctx: RequestContext, member: Member | None, password: str) -> Secrets | None:
-    """A browser in which this person has logged in before has tries of its own, so no stranger can lock them out."""
+    """Check a password, and return the secrets that it decrypts.
+
+    A browser in which the user has logged in before has its own attempt limit, so a stranger cannot lock the user out.
+    """
     factors, tries = ctx.parts.factors, ctx.parts.tries
     if member is None:
         return factors.opened_by(None, password)
@@ -85,7 +91,7 @@ def _by_token(ctx: RequestContext, token: str) -> Response:
 
 
 def _begin(ctx: RequestContext, member: Member, unfinished: Secrets | None, key: bytes = b"") -> Login:
-    """Each step has a number of its own in the cookie."""
+    """Start the next stage of a login under a new session ID."""
     logins, session = ctx.parts.logins, ctx.request.session
     logins.end(session.get("login", ""))
     ctx.found = Login(member, partial(ctx.parts.roster.caller_of, member, key), key, unfinished)

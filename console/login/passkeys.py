@@ -1,4 +1,7 @@
-"""Passkeys (WebAuthn) as the second factor. One belongs to the host name by which the browser called the console."""
+"""This module implements passkeys (WebAuthn) as the second factor.
+
+A passkey is bound to the host name by which the browser reached the console.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,9 @@ def own(ctx: RequestContext) -> list[sqlite3.Row]:
 
 
 def options_to_make(ctx: RequestContext) -> str:
-    """JSON for the browser; empty where the console was called by an address, for which there are no passkeys."""
+    """Return the registration options as JSON, or "" if the console was reached by IP address, where passkeys do not
+    work.
+    """
     if not _site(ctx):
         return ""
     options = webauthn.generate_registration_options(
@@ -57,7 +62,7 @@ def made(ctx: RequestContext) -> VerifiedRegistration:
             credential=ctx.form["passkey"], expected_challenge=_used_challenge(ctx), expected_rp_id=_site(ctx),
             expected_origin=origin_of(ctx),
         )  # fmt: skip
-        # Making one signs nothing, so a key that can never be shown would pass.
+        # Registration signs nothing, so check here that the public key is usable.
         decoded_public_key_to_cryptography(decode_credential_public_key(passkey.credential_public_key))
     except _UNREADABLE as error:
         raise RefusedError(N_("This passkey was not accepted.")) from error
@@ -69,7 +74,7 @@ def keep(ctx: RequestContext, passkey: VerifiedRegistration) -> None:
         if len(own(ctx)) >= PASSKEYS_MAX:
             raise RefusedError(N_("You already have {count} passkeys, which is the maximum."), count=PASSKEYS_MAX)
         row = (passkey.credential_id, ctx.login.name, passkey.credential_public_key, passkey.sign_count)
-        if not db.execute("INSERT OR IGNORE INTO passkeys VALUES (?, ?, ?, ?)", row).rowcount:  # its id is taken
+        if not db.execute("INSERT OR IGNORE INTO passkeys VALUES (?, ?, ?, ?)", row).rowcount:  # its ID is taken
             raise RefusedError(N_("This passkey was not accepted."))
 
 

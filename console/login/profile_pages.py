@@ -1,4 +1,4 @@
-"""A person's own password and passkeys; and the trail, which operations reads."""
+"""This module serves a user's own password and passkey settings, and the audit log for operations staff."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _add_passkey(ctx: RequestContext) -> Response:
 
 
 def _proved(ctx: RequestContext, field: str) -> Secrets:
-    """Whoever finds a desk left alone must not make the login their own."""
+    """Check the password again, so that somebody at an unattended desk cannot take over the login."""
     member, tries = ctx.login.member, ctx.parts.tries
     may_try = tries.take(member.name, "at the desk")
     held = ctx.parts.factors.opened_by(member, ctx.form.get(field, "")) if may_try else None

@@ -1,8 +1,10 @@
-"""Single sign-on by OpenID Connect, with the authorisation code and PKCE. The provider says who somebody is, never what
-they may do: a person is tied to the provider's subject once, with their invitation.
+"""This module implements single sign-on with OpenID Connect, using the authorisation code flow and PKCE. The provider
+authenticates users, and never decides their permissions. A user is linked to the provider's subject once, with their
+invitation.
 
-The provider's own session outlives a logout from the console. Each sign-on therefore asks for a fresh login, and checks
-the ID token for it, because whoever sits at the browser can remove the request's parameters."""
+The provider's own session outlives a logout from the console. Each sign-on therefore requests a fresh login, and checks
+the ID token for it, because whoever sits at the browser can remove the request's parameters.
+"""
 
 from __future__ import annotations
 
@@ -27,13 +29,13 @@ from console.state import AppState
 from console.web import guards
 from console.web.context import RequestContext
 
-_ASKED_AT = "sso_asked_s"  # in the session: when the browser was sent to the provider
+_ASKED_AT = "sso_asked_s"  # the session key for when the browser was sent to the provider
 _ERROR_CODE_CHARACTERS_MAX = 60
 _log = logging.getLogger("kibubu.console")
 
 
 class _Assurance:
-    """What the console asks of a login at the provider, and the check that the ID token confirms it."""
+    """The console's requirements for a login at the provider, and the check that the ID token meets them."""
 
     def __init__(self, settings: Sso) -> None:
         self._settings = settings
@@ -47,8 +49,8 @@ class _Assurance:
             _log.warning("neither sso.acr_values nor sso.amr_values is set: a second factor is not checked")
 
     def check(self, claims: Mapping[str, Any], asked_s: float) -> None:
-        """Raises RefusedError."""
-        # A provider that has given the time once can give it always.
+        """Raise RefusedError unless the claims prove a fresh login with the required factors."""
+        # Once a provider has sent auth_time, always require it.
         self._requires_auth_time |= "auth_time" in claims
         if lack := self._lack_in(claims, max(asked_s, time.time() - UNFINISHED_LOGIN_S)):
             _log.warning("single sign-on is refused: %s", lack)
@@ -78,7 +80,7 @@ def routes(parts: AppState) -> list[Route]:
 
     settings = parts.config.file.sso
     assurance = _Assurance(settings)
-    trusted = create_ssl_context()  # once: reading the authorities would hold up every page at each sign-on
+    trusted = create_ssl_context()  # created once, because loading the certificate authorities would delay all pages
     provider: Any = OAuth().register(
         "sso", client_id=settings.client_id, client_secret=parts.config.sso_secret,
         server_metadata_url=f"{settings.issuer.rstrip('/')}/.well-known/openid-configuration",
@@ -100,7 +102,7 @@ def routes(parts: AppState) -> list[Route]:
             return await run_in_threadpool(_signed_on, ctx, f"{claims['iss']} {claims['sub']}")
         except RefusedError as error:
             ctx.problem, status = ctx.say(error.sentence), error.status
-        except Exception as error:  # whatever the provider, the network or the address has done wrong
+        except Exception as error:  # any failure of the provider, the network or the URL
             _log.warning("single sign-on has failed: %s", _describe(error))
             ctx.problem, status = ctx.say(N_("Single sign-on failed. Try again.")), 401
         response = login_form(ctx)
@@ -111,7 +113,10 @@ def routes(parts: AppState) -> list[Route]:
 
 
 def _describe(error: Exception) -> str:
-    """The type, and OAuth's error code if there is one. The description is left out, because it may quote a token."""
+    """Return the error's type and its OAuth error code, if any.
+
+    The description is left out, because it may quote a token.
+    """
     code = getattr(error, "error", None)
     return type(error).__name__ + (f" {code[:_ERROR_CODE_CHARACTERS_MAX]!r}" if isinstance(code, str) else "")
 
@@ -123,7 +128,7 @@ def _signed_on(ctx: RequestContext, subject: str) -> Response:
     invited = ctx.parts.logins.find(ctx.request.session.get("login", ""))
     if invited is not None and invited.is_invited and invited.unfinished and roster.still_has(invited.member):
         if held is None:
-            factors.forget(name)  # of somebody who was removed
+            factors.forget(name)  # the subject's previous user was removed
         member, held = invited.member, Secrets(invited.unfinished.invitation)
         if not factors.begin(member, factors.sealed(member, held, None), subject):
             raise RefusedError(N_("This single sign-on identity is linked to another login."), status=403)

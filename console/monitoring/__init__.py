@@ -1,1 +1,1 @@
-"""Figures that the console collects in the background: rates, queue lengths and model calibration."""
+"""This package collects figures in the background: rates, queue lengths and model calibration."""

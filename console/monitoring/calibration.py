@@ -1,5 +1,7 @@
-"""Does the model's probability mean what it says? Of payments whose label is old enough, the mean probability beside
-the share that turned out to be fraud. Most labels are of payments that were held: both numbers are of those.
+"""This module measures the fraud model's calibration.
+
+For payments with a mature label, it compares the mean predicted probability with the share that was fraud. Most labels
+are of held payments, so both figures mainly describe those.
 """
 
 from __future__ import annotations
@@ -18,9 +20,9 @@ from prometheus_client.registry import Collector
 from kibubu_client import KibubuError
 from kibubu_client.leader import LeaderCaller
 
-MATURE_S = 7 * 86_400.0  # by then a customer who complains has complained
+MATURE_S = 7 * 86_400.0  # customers have usually complained by then
 EVERY_S = 60.0
-PAGE, LABELS_MAX = 500, 100_000  # looked at in one round
+PAGE, LABELS_MAX = 500, 100_000  # labels for each call, and for each pass
 DEADLINE_S = 5.0
 _log = logging.getLogger("kibubu.review")
 
@@ -29,7 +31,7 @@ _log = logging.getLogger("kibubu.review")
 class Calibration:
     rows: int = 0  # labelled payments that the model has scored
     fraud_share: float = 0.0
-    score_share: float = 0.0  # mean probability
+    score_share: float = 0.0  # the mean predicted probability
 
 
 def calibration_of(labels: Iterable[review_pb2.Label]) -> Calibration:
@@ -41,12 +43,15 @@ def calibration_of(labels: Iterable[review_pb2.Label]) -> Calibration:
 
 
 class CalibrationWatch(Collector):
-    """`run` reads the ledger's labels at intervals; the metrics show the last result."""
+    """Collects the calibration metrics.
+
+    `run` reads the ledger's labels at intervals, and the metrics show the last result.
+    """
 
     def __init__(self, time_ns: Callable[[], int] = time.time_ns) -> None:
         self._time_ns = time_ns
         self.now = Calibration()
-        self._read_ns = time_ns()  # or when it began
+        self._read_ns = time_ns()  # the start time until the first read
 
     def collect(self) -> Iterator[Metric]:
         for name, help_text, value in (

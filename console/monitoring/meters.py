@@ -1,4 +1,6 @@
-"""Rates and queues, read from the processes' own metrics while somebody looks: so they are there without Prometheus."""
+"""This module reads rates and queue lengths from the processes' metrics on demand, so the console needs no
+Prometheus.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 WINDOW_S, FRESH_S = 60.0, 1.5
 _FETCH_S, _BYTES_MAX = 1.0, 8 << 20
-_STARTED = "started"  # when the process made its first counter: ours tell no other time of their start
+_STARTED = "started"  # the time of the process's first counter, which is the only start time that it exports
 _CREATED = re.compile(r"^\w+_created(?:\{.*\})? ([0-9]+(?:\.[0-9]+)?(?:e\+[0-9]{1,2})?)$", re.MULTILINE)
 _GATEWAYS = {
     "kibubu_ussd_steps_total": ("USSD", "gateway", {
@@ -38,7 +40,7 @@ Sample = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
 
 def fetch_all(addresses: Sequence[str], path: str) -> list[bytes | None]:
-    """All at once. None = that one did not answer."""
+    """Fetch a path from all addresses concurrently. The result is None for an address that did not answer."""
 
     def fetch(address: str) -> bytes | None:
         try:
@@ -56,11 +58,14 @@ def fetch_all(addresses: Sequence[str], path: str) -> list[bytes | None]:
 
 @dataclass(slots=True)
 class Reading:
-    """Rates are of the last minute, or of as much of it as was watched; at the first look, of a process's whole
-    life."""
+    """Current rates and queue lengths.
+
+    Rates cover the observed part of the last minute, or a process's whole uptime at the first reading.
+    """
 
     payments_per_s: float = 0.0
-    gateways: dict[str, list[float]] = field(default_factory=lambda: defaultdict(lambda: [0.0, 0.0]))  # all, errors
+    # total and error rates
+    gateways: dict[str, list[float]] = field(default_factory=lambda: defaultdict(lambda: [0.0, 0.0]))
     queues: Counter[str] = field(default_factory=Counter)
     silent: list[str] = field(default_factory=list)
 
@@ -107,7 +112,7 @@ class Meters:
 
 
 def _parsed(body: bytes) -> Sample:
-    """Empty = these are no metrics."""
+    """Return the wanted samples, or {} if the body contains no Kibubu metrics."""
     page = body.decode(errors="replace")
     text = "".join(f"{line}\n" for line in page.splitlines() if line.startswith(_WANTED))
     try:
@@ -115,6 +120,6 @@ def _parsed(body: bytes) -> Sample:
     except (ValueError, IndexError):
         return {}
     found = {(one.name, tuple(sorted(one.labels.items()))): one.value for one in samples if math.isfinite(one.value)}
-    if found or "# TYPE kibubu_" in page:  # an edge that has had no request yet has none of the wanted ones
+    if found or "# TYPE kibubu_" in page:  # an edge that has had no request has none of the wanted metrics
         found[_STARTED, ()] = min(map(float, _CREATED.findall(page)), default=0.0)
     return found

@@ -1,1 +1,1 @@
-"""Nodes and gateways, bulk payments, keys and outlets."""
+"""This package contains the operations pages: nodes and gateways, bulk payments, API keys and outlets."""

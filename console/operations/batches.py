@@ -1,4 +1,4 @@
-"""Batches of bulk payments: the review for the second person, the decision, and the paying."""
+"""This module serves the pages that review, approve and pay a batch of bulk payments."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def _review(ctx: RequestContext) -> Response:
     batch = _batch(ctx)
     paying, currency = ctx.parts.jobs.find(f"pay {batch.batch_id}"), currency_named(batch.currency)
     job = paying
-    if paying is None or not paying.is_running:  # a look after each paying, and after the decision
+    if paying is None or not paying.is_running:  # review again after each payment run and after the decision
         key = f"review {batch.batch_id} {batch.state} {paying.began_s if paying else 0}"
         job = ctx.start_job(key, partial(_look_through, batch), fresh_s=_REVIEW_KEPT_S + batch.rows / 100)
     seen = job.result if job is not None and isinstance(job.result, BatchOverview) else None

@@ -1,5 +1,7 @@
-"""API keys: all of them for operations, their own for businesses. A new key or secret waits for the operator's second
-person; a withdrawal waits for nobody."""
+"""This module serves the API key pages: all keys for operations staff, and their own keys for businesses.
+
+A new key or secret needs the approval of the operator's staff. Revocation needs none.
+"""
 
 from __future__ import annotations
 
@@ -110,7 +112,7 @@ def _change(ctx: RequestContext) -> Response:
 
 
 def _put_with_secret(ctx: RequestContext, key: Key, overlap_s: int) -> Response:
-    """A form that is sent again brings the same secret."""
+    """Submit a key with a new secret. A resent form gives the same secret."""
     secret = secret_of(ctx.login.key, ctx.request_id)
     answer = _put(ctx, keys_pb2.PutKeyRequest(key=key, secret=secret, former_secret_lifetime_s=overlap_s))
     ctx.record("proposed", f"/proposals/{answer.proposal_id}", f"{key.business} {key.holder}")

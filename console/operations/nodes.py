@@ -1,5 +1,7 @@
-"""Nodes, queues and gateways as they are now; restart and hand-over by the code of `kibubu restart`, with its
-checks."""
+"""This module serves the status of nodes, queues and gateways.
+
+It also restarts nodes and transfers leadership, with the code and the checks of `kibubu restart`.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ from kibubu_admin.remote_layout import RemoteLayout
 
 pages = Pages()
 _ROLES = (OPERATIONS,)
-_JOB = "nodes"  # one key, so that two persons cannot take two nodes away at once
+_JOB = "nodes"  # a single job key, so that two users cannot stop two nodes at once
 _WELL_S = 10.0
 QUEUES = {
     "payments": N_("Payments"), "transfers": N_("Transfers"), "commands": N_("Changes"),
@@ -39,7 +41,7 @@ Statuses = dict[str, admin_pb2.GetStatusResponse | None]
 
 
 def _statuses(ctx: RequestContext) -> Statuses:
-    """By address."""
+    """Return each node's status by address, or None for a node that did not answer."""
     addresses = ctx.parts.config.file.nodes
     with ThreadPoolExecutor(len(addresses)) as threads:
         return dict(zip(addresses, threads.map(partial(node_status, ctx.caller), addresses), strict=True))

@@ -1,4 +1,7 @@
-"""A new till, paybill or agent, which opens when a second person approves. Customer care gives it its first PIN."""
+"""This module serves the form that proposes a new till, paybill or agent.
+
+The account opens after approval, and customer care issues its first PIN.
+"""
 
 from __future__ import annotations
 

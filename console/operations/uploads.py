@@ -1,4 +1,4 @@
-"""A file of bulk payments before anybody signs: what is wrong with it, line by line, and who would get what."""
+"""This module validates an uploaded file of bulk payments, and shows its errors and payments before it is signed."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Draft:
     submission: Submission
     file_name: str
     payer: ledger_pb2.Account
-    rows: list[tuple[Line, bulk_pb2.Row, str, int]]  # the good ones, with the payee's name and the fee
+    rows: list[tuple[Line, bulk_pb2.Row, str, int]]  # the valid rows, with the payee's name and the fee
 
     @property
     def total_minor(self) -> int:

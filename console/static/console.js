@@ -36,7 +36,7 @@ async function usePasskey(button) {
   }
 }
 
-if (document.body.dataset.method === "GET") { // the answer to a form has no address to be fetched from
+if (document.body.dataset.method === "GET") { // the response to a form cannot be fetched again
   for (const part of document.querySelectorAll("[data-live]")) {
     setTimeout(refresh, part.dataset.live * 1000, part.id, part.dataset.live);
   }

@@ -1,1 +1,1 @@
-"""What all pages share: guards, routes, templates, languages, files to download."""
+"""This package contains what all pages share: guards, routes, templates, uploads and downloads."""

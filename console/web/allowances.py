@@ -1,4 +1,7 @@
-"""What one person may move alone in a day. The leader counts; pages only say what the document allows."""
+"""This module reads the daily amounts that one user may move without approval.
+
+The leader enforces them, and pages only display them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""One request as a page sees it: who asks, in which language, what they have typed, and the ways to answer."""
+"""This module defines a page's view of one request: the user, the language, the form's fields, and the ways to
+respond.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ _YEAR_MIN, _YEAR_MAX = 2000, 2200  # the ledger's times end in 2262
 
 
 class ConfirmationRequiredError(Exception):
-    """The person must see this page before it is done."""
+    """The user must confirm on this page before the action is carried out."""
 
     def __init__(self, page: Response) -> None:
         self.page = page
@@ -46,13 +48,13 @@ class RequestContext:
         self.parts, self.request = parts, request
         self.form: dict[str, str] = {}
         self.upload: Upload | None = None
-        self.found: Login | None = None  # perhaps one that is not finished
+        self.found: Login | None = None  # the session, which may still lack its second factor
         self.problem, self.problem_field = "", ""
         self.language = languages.chosen(
             request.cookies.get(LANGUAGE_COOKIE, ""), request.headers.get("accept-language", "")
         )
-        self.next_id = new_id().hex()  # of the forms on the page that answers
-        self.is_refresh = "x-refresh" in request.headers  # by the script, of a page that is open already
+        self.next_id = new_id().hex()  # the ID of the forms on the response page
+        self.is_refresh = "x-refresh" in request.headers  # the script is refreshing a page that is already open
 
     @property
     def login(self) -> Login:
@@ -81,10 +83,10 @@ class RequestContext:
     def record(self, action: str, subject: str = "", detail: str = "") -> None:
         self.parts.audit_log.add(self.login.name, self.login.role, action, subject, detail)
 
-    # --- what was typed: each raises RefusedError ---------------------------------------------------------------------
+    # --- form fields: each method raises RefusedError for invalid input -----------------------------------------------
 
     def text(self, name: str) -> str:
-        """Of the form, else of the address."""
+        """Return a field of the form, or else of the query string."""
         return values.cleaned(self.form.get(name, self.request.query_params.get(name, "")))
 
     def needed(self, name: str, bytes_max: int = NOTE_BYTES_MAX) -> str:
@@ -99,7 +101,7 @@ class RequestContext:
 
     @property
     def reason(self) -> str:
-        """What the person typed as a reason or a comment. It goes to the audit log with whatever the form changes."""
+        """The reason or comment that the user entered. It is written to the audit log with the form's change."""
         names = (name for name in self.form if name.endswith(("reason", "comment")) and self.text(name))
         name = next(names, None)
         return " ".join(_CONTROLS.sub(" ", self.short(name)).split()) if name is not None else ""
@@ -114,7 +116,10 @@ class RequestContext:
         return self.currency.clock.date_of(self.parts.time_ns())
 
     def amount_minor(self, name: str, currency: Currency, *, may_be_zero: bool = False) -> int:
-        """In French 1.000 is a thousand, in English 1,000 is; the other way round it is asked about."""
+        """Parse an amount. 1.000 is a thousand in French, and 1,000 in English.
+
+        The other language's form is refused as ambiguous.
+        """
         text = self.text(name) or ("0" if may_be_zero else "")
         try:
             amount_minor = values.amount_minor(text, currency.letters, "," if self.language == "fr" else ".")
@@ -170,15 +175,17 @@ class RequestContext:
 
     @property
     def request_id(self) -> bytes:
-        """The same whenever this person sends this form again, so that nothing is done twice. It begins with the
-        time."""
+        """The idempotency key, which is the same whenever this user sends this form again.
+
+        It begins with a timestamp.
+        """
         raw = _from_hex(self.form.get("id", ""))
         if len(raw) != 16:
             raise RefusedError(N_("Invalid request. Reload the page and try again."))
         own = f"{self.login.name} {self.request.url.path}".encode()
         return raw[:6] + hashlib.blake2b(raw + own, digest_size=10).digest()
 
-    # --- answers ------------------------------------------------------------------------------------------------------
+    # --- responses ----------------------------------------------------------------------------------------------------
 
     def page(self, template: str, /, **fields: object) -> Response:
         notice = None
@@ -188,7 +195,7 @@ class RequestContext:
         return HTMLResponse(templates.render(self.language, template, began | fields))
 
     def done(self, url: str, template: str = "", /, *, secret: str = "", **fields: object) -> Response:
-        """On to that page, which says the sentence once."""
+        """Redirect to a page, which shows the message once."""
         if template:
             self.login.notice = self.say(template, **fields), secret
         return RedirectResponse(url, 303)
@@ -196,7 +203,7 @@ class RequestContext:
     def confirm(
         self, title: str, facts: Sequence[tuple[str, str]], back: str, *, remark: str = "", asks_reason: bool = False
     ) -> None:
-        """Returns only if the person has seen these very facts, and has said yes."""
+        """Return only if the user has confirmed exactly these facts. Otherwise raise ConfirmationRequiredError."""
         seen = hashlib.sha256(repr(facts).encode()).hexdigest()
         if self.form.get("seen") != seen:
             fields = {**self.form, "seen": seen}

@@ -1,4 +1,6 @@
-"""A table to download, as CSV for programs or as PDF for people. What somebody typed stays text in both."""
+"""This module exports a table as CSV or PDF. Text that a user entered is never interpreted as a formula or as
+markup.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +20,9 @@ from kibubu_admin.money import plain
 from kibubu_tables.table import for_spreadsheet
 from node.ledger.currencies import Currency
 
-PDF_CELL_CHARACTERS_MAX = 240  # so many fit on a page in the narrowest column; a row cannot go on to the next page
+PDF_CELL_CHARACTERS_MAX = 240  # this many fit on a page in the narrowest column, and a row cannot span pages
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
-_FORMULA_WITHIN = re.compile(r';(?="?[=+@-])')  # a spreadsheet set to French begins a cell at each semicolon
+_FORMULA_WITHIN = re.compile(r';(?="?[=+@-])')  # a French spreadsheet starts a new cell at each semicolon
 _NOT_OF_FILE_NAME = re.compile(r"[^0-9A-Za-z._-]")
 
 
@@ -35,7 +37,7 @@ Cell = str | int | Amount
 
 @dataclass(frozen=True, slots=True)
 class Sheet:
-    name: str  # of the file, without its ending
+    name: str  # the file name without its extension
     heading: str
     titles: Sequence[str]
     rows: Sequence[Sequence[Cell]]
@@ -57,7 +59,7 @@ def attachment(body: bytes, media_type: str, file_name: str) -> Response:
 
 
 def _csv(sheet: Sheet) -> bytes:
-    """With a byte order mark, without which Excel misreads accents."""
+    """Return the CSV with a byte order mark, without which Excel misreads accents."""
     text = io.StringIO()
     csv.writer(text).writerows([_for_programs(cell) for cell in row] for row in (sheet.titles, *sheet.rows))
     return text.getvalue().encode("utf-8-sig")
@@ -86,7 +88,7 @@ def _shortened(text: str) -> str:
 def _pdf(sheet: Sheet) -> bytes:
     if advice := extras.lacking("pdf"):
         raise RefusedError("{advice}", status=501, advice=advice)
-    from fpdf.enums import TableCellFillMode  # slow to import, and an extra
+    from fpdf.enums import TableCellFillMode  # slow to import, and an optional dependency
     from fpdf.fonts import FontFace
 
     from kibubu_admin.reports.customer_statement.pdf import PdfDocument

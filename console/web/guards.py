@@ -1,4 +1,7 @@
-"""What every request must pass before a page sees it, and the headers of every response. Each raises RefusedError."""
+"""This module checks every request before a page sees it, and defines the security headers of every response.
+
+Each check raises RefusedError.
+"""
 
 from __future__ import annotations
 
@@ -36,11 +39,11 @@ class Upload:
 
 
 def admit(request: Request, host_names: Collection[str]) -> None:
-    if request.headers.get("host", "") not in host_names:  # against DNS rebinding
+    if request.headers.get("host", "") not in host_names:  # prevents DNS rebinding
         raise RefusedError(N_("The console is not configured for this host name."), status=421)
     if request.method not in METHODS:
         raise RefusedError("The method must be GET or POST.", status=405)
-    # Where a browser says which page a form was on, it must be one of ours.
+    # If the browser reports a form's origin, it must be this site.
     origin, site = request.headers.get("origin"), request.headers.get("sec-fetch-site")
     is_foreign = origin is not None and origin.partition("://")[2] != request.headers.get("host")
     if request.method == "POST" and (is_foreign or site not in (None, "same-origin", "none")):

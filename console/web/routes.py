@@ -1,4 +1,7 @@
-"""A page is a function of a RequestContext. It declares the roles that may open it, so no guard can be forgotten."""
+"""This module routes requests to pages.
+
+A page is a function of a RequestContext, and declares the roles that may open it, so that no guard can be forgotten.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ ANYBODY = None
 _ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 _EXPECTED = (RefusedError, CallError, TableError, ConsoleUserError, sqlite3.Error)
 _UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
-_MAY_BE_DONE = "may_be_done"  # a field of a form that was sent before, with an unknown outcome
+_MAY_BE_DONE = "may_be_done"  # marks a form that was sent before with an unknown outcome
 _log = logging.getLogger("kibubu.console")
 
 
@@ -38,7 +41,7 @@ class PageRoute:
     path: str
     roles: Collection[str] | None
     page: Page
-    back: Page | None = None  # shows the form again, with what is wrong
+    back: Page | None = None  # shows the form again, with the error
     takes_file: bool = False
 
     def route(self, parts: AppState) -> Route:
@@ -80,7 +83,7 @@ class PageRoute:
                 N_("The console had an internal error. Check whether your change was applied before you try again.")
             )
             return _error_page(ctx, 500)
-        if is_ledger_away and ctx.form:  # the same form with the same id, which the ledger takes only once
+        if is_ledger_away and ctx.form:  # offer the same form with the same ID, which the ledger applies only once
             if is_unknown or _MAY_BE_DONE in ctx.form:
                 ctx.form[_MAY_BE_DONE], ctx.problem = "", ctx.say(_UNKNOWN)
             response = ctx.page("again.html", fields=ctx.form, can_repeat=ctx.upload is None)
@@ -120,7 +123,7 @@ def check_own_form(ctx: RequestContext) -> None:
 
 
 def _recognise(ctx: RequestContext) -> None:
-    """A login ends when its person is removed, or invited anew."""
+    """Find the request's session. A session ends when its user is removed or invited again."""
     logins, session = ctx.parts.logins, ctx.request.session.get("login", "")
     login = logins.find(session, is_use=not ctx.is_refresh)
     if login is not None and not ctx.parts.roster.still_has(login.member):
@@ -130,7 +133,7 @@ def _recognise(ctx: RequestContext) -> None:
 
 
 def _note(ctx: RequestContext, error: Exception) -> int:
-    """Puts the problem into words, and returns the HTTP status."""
+    """Store the error's message for the page, and return the HTTP status."""
     if isinstance(error, RefusedError):
         ctx.problem, ctx.problem_field = ctx.say(error.sentence), error.field
         return error.status

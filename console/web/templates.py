@@ -1,4 +1,4 @@
-"""The templates, once for each language, and how values are written in them. Jinja2 escapes every value."""
+"""This module renders the Jinja2 templates in each language, and defines their filters. Every value is escaped."""
 
 from __future__ import annotations
 
@@ -48,12 +48,15 @@ def _environment(language: str) -> Environment:
 
 
 def time_text(timestamp_ns: int, letters: str) -> str:
-    """In the currency's country, as in texts and statements."""
+    """Format a time in the currency's country, as SMS and statements do."""
     return f"{clock_of(letters).local(timestamp_ns):%Y-%m-%d %H:%M:%S}"
 
 
 def _labelled(cells: Markup, titles: Sequence[str], numbers: Collection[int]) -> Markup:
-    """Each cell with its column's title, which a narrow screen shows beside it. What people typed has no bare `<`."""
+    """Label each cell with its column's title, which a narrow screen shows beside it.
+
+    User input is escaped, so it contains no `<td>`.
+    """
     columns = count()
 
     def label(_: re.Match[str]) -> str:

@@ -1,4 +1,4 @@
-"""An uploaded table for the readers of the commands, which take a path."""
+"""This module saves an uploaded table as a temporary file, because the table readers take a path."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from kibubu_tables.table import Saved
 
 @contextmanager
 def as_file(upload: Upload) -> Iterator[Path]:
-    """Its name appears in messages, and its ending says what it is."""
+    """Yield the upload as a temporary file.
+
+    It keeps its name, which appears in messages and whose extension gives the format.
+    """
     with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
         path = Path(folder) / (re.sub(r"[^0-9A-Za-z._-]", "_", upload.name)[-80:].lstrip(".") or "file")
         path.write_bytes(upload.content)

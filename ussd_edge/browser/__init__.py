@@ -1,5 +1,7 @@
-"""A phone in the browser, for development: plain files that speak to the edge as a gateway would. Served only where the
-configuration says so."""
+"""This package is a phone simulator for development: static files that call the edge as a gateway would.
+
+It is served only if the configuration enables it.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,11 @@ HEADERS = (
 
 
 class BrowserPhone:
-    """`answer` gives a file and its content type, None for a path that is not there. `sms_file` is the outbox's."""
+    """Serves the simulator's files.
+
+    `answer` returns a file and its content type, or None for an unknown path. `sms_file` is the file that the SMS
+    outbox writes.
+    """
 
     def __init__(self, service_code: str, gateways: Iterable[str], sms_file: Path | None = None) -> None:
         self._sms_file = sms_file

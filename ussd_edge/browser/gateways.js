@@ -1,5 +1,5 @@
-// The wire formats of the gateways, as each would speak for one phone. A session: {id, msisdn, code, tail, inputs, state}.
-// `call` makes the request for what was typed (null = dialled), `read` takes the answer apart.
+// Simulates each gateway's wire format for one phone. A session is {id, msisdn, code, tail, inputs, state}.
+// `call` builds the request for an input (null for the dial), and `read` parses the response.
 
 const json = (path, content, method = "POST") => [
   path, { method, headers: { "content-type": "application/json" }, body: JSON.stringify(content) },

@@ -1,16 +1,16 @@
-// A feature phone: keys, a screen of a few lines, and one USSD session at a time.
+// Simulates a feature phone: keys, a screen of a few lines, and one USSD session at a time.
 import { GATEWAYS } from "/phone/gateways.js";
 
 const KEYS = [["1", ""], ["2", "ABC"], ["3", "DEF"], ["4", "GHI"], ["5", "JKL"], ["6", "MNO"], ["7", "PQRS"], ["8", "TUV"],
   ["9", "WXYZ"], ["*", ""], ["0", "+ "], ["#", "⇧"]];
-// The development cluster's people, and a number that none of them has.
+// The demo cluster's accounts, and a number without an account.
 const PEOPLE = [["Wanjiku", "254712000001"], ["Otieno", "254712000002"], ["An agent", "254712000101"],
   ["A shop", "254712000201"], ["No account yet", "254722999001"]];
-const TAP_MS = 900; // within it, the same key takes the next letter
+const TAP_MS = 900; // within this time, the same key selects the next letter
 const ENTRY_MAX = 160;
 const PERIOD_S = 120, PERIOD_NGN = 6.98; // the Nigerian regulator's price for a period that has begun
-const PAY_A_REQUEST = "9*3"; // the keys of that place in the menu
-const PROMPT_MS = 60_000; // an older request stays among the texts
+const PAY_A_REQUEST = "9*3"; // the keys of "Pay a request"
+const PROMPT_MS = 60_000; // an older payment request does not open by itself
 const TWICE = new Set("^{}\\[~]|€"); // take two septets
 
 const $ = (id) => document.getElementById(id);
@@ -20,7 +20,7 @@ const code = settings.serviceCode.replace(/^\*|#$/g, "");
 let session = null; // {id, gateway, msisdn, code, tail, inputs, state, startedAt, screens, waiting, ended}
 let entry = "";
 let letters = false;
-const prompted = new Set(); // ids of texts
+const prompted = new Set(); // the IDs of SMS messages that have already opened a request
 let tapped = { key: "", at: 0, turn: 0 };
 
 for (const [digit, small] of KEYS) {
@@ -202,9 +202,9 @@ async function texts() {
     const answer = await fetch(`/phone/sms.json?${new URLSearchParams({ msisdn })}`);
     found = answer.ok ? await answer.json() : [];
   } catch {
-    return; // the edge starts anew, perhaps
+    return; // the edge may be restarting
   }
-  if ($("msisdn").value !== owner) return; // texts of the number that stood here before
+  if ($("msisdn").value !== owner) return; // these messages belong to the previous phone number
   $("texts").replaceChildren(...found.map((sms) => {
     const item = Object.assign(document.createElement("li"), { textContent: sms.text });
     item.dataset.id = sms.id;
@@ -213,7 +213,7 @@ async function texts() {
   ring(found[0]);
 }
 
-// A request to pay opens by itself on a phone that is not in use: it dials the code that the newest text names.
+// An idle phone opens a payment request by dialling the code in the newest SMS.
 function ring(sms) {
   if (!sms || prompted.has(sms.id) || inSession() || entry || Date.now() - sms.made_ns / 1e6 > PROMPT_MS) return;
   const dialled = sms.text.match(/\*[\d*]+#/g)?.at(-1);

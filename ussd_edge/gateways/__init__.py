@@ -1,4 +1,4 @@
-"""The wire formats of USSD gateways, one file each."""
+"""This package implements the wire formats of USSD gateways, one module for each."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""Africa's Talking: a form POST with all inputs joined by `*`; the answer is plain text that begins with CON or END.
-When a session is over it posts an event to /events."""
+"""This module implements the Africa's Talking gateway.
+
+A request is a form POST with all inputs joined by `*`, and the response is plain text that begins with CON or END. The
+gateway posts an event to /events when a session ends.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ _read_once = lru_cache(maxsize=LIVE_SESSIONS_MAX)(_read)
 
 
 def _event(call: HttpCall) -> Step:
-    """Cost, hops and the last screen are in it too; of interest here is only how the session ended."""
+    """Parse an end-of-session event. Its cost, hop count and last screen are ignored."""
     form = form_fields(call.body)
     ending = choice_of(form, "status", _ENDINGS)
     return Step(Phase.END, session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", call.currency), ending=ending)
@@ -60,5 +63,5 @@ GATEWAY = Gateway(
     parse,
     render,
     is_unique=lambda session_id: _UNIQUE.fullmatch(session_id) is not None,
-    screen_septets_max=160,  # on Safaricom's network, the least of those that it serves
+    screen_septets_max=160,  # the limit on Safaricom, the smallest of the networks that it serves
 )

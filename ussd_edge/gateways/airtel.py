@@ -1,5 +1,8 @@
-"""Airtel (Comviva Flares 1.5): a GET, one input at a time; the first input is the code without its signs, and only our
-own memory tells it from a later one. The answer's headers say whether the session goes on."""
+"""This module implements the Airtel gateway (Comviva Flares 1.5).
+
+A request is a GET with one input. The first input is the service code without `*` and `#`, and only the session store
+distinguishes it from a later input. The response's headers say whether the session continues.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ NAME = "airtel"
 def parse(call: HttpCall, service_code: str) -> Step:
     if call.path:
         raise NoSuchPathError
-    query = query_fields(call.query, fold=True)  # SessionID in one document, sessionid on the wire
+    query = query_fields(call.query, fold=True)  # one of Airtel's documents says SessionID, but it sends sessionid
     session_id, msisdn = session_of(query, "sessionid"), msisdn_of(query, "msisdn", call.currency)
     if "clean" in query:
         return Step(Phase.END, session_id, msisdn, ending="clean")
@@ -21,7 +24,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
 
 
 def presented(call: HttpCall) -> bytes:
-    """`userid:password` of the query."""
+    """Return the query's credentials as `userid:password`."""
     try:
         query = query_fields(call.query, fold=True)
     except BadRequestError:

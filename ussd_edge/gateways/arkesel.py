@@ -1,4 +1,4 @@
-"""Arkesel: JSON, one input at a time; `newSession` says which is the first."""
+"""This module implements the Arkesel gateway. A request is JSON with one input, and `newSession` marks the first."""
 
 from __future__ import annotations
 

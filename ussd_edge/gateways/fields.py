@@ -1,4 +1,7 @@
-"""Reads what gateways send: forms, queries, JSON; each field by its rule, every breach named, no value repeated."""
+"""This module parses and validates the forms, queries and JSON that gateways send.
+
+An error names the field and the rule, and never repeats the value.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ _TRUE, _FALSE = frozenset({"true", "1", "yes"}), frozenset({"false", "0", "no"})
 
 
 def form_fields(raw: bytes, where: str = "body", *, fold: bool = False) -> Fields:
-    """A urlencoded form or query. `fold`: names in lower case, for gateways whose own documents do not agree."""
+    """Parse a urlencoded form or query. `fold` lowercases the names, for gateways that are inconsistent about case."""
     if not fold and (fields := _plain_form(raw)) is not None:
         return fields
     try:
@@ -56,7 +59,7 @@ def query_fields(raw: bytes, *, fold: bool = False) -> Fields:
 
 
 def json_fields(raw: bytes, *, fold: bool = False) -> Fields:
-    """The texts, numbers and truths of a JSON object, as texts; what is nested or null is left out."""
+    """Return the strings, integers and booleans of a JSON object as strings. All other values are left out."""
     try:
         pairs = json.loads(raw.decode("utf-8"), object_pairs_hook=_Pairs, parse_constant=_no_constant)
     except (ValueError, RecursionError):
@@ -67,12 +70,12 @@ def json_fields(raw: bytes, *, fold: bool = False) -> Fields:
         raise BadRequestError(f"body: at most {FIELDS_MAX} fields")
     fields = _once([(name, _as_text(value)) for name, value in pairs if _is_plain(value)], "body", fold=fold)
     if any("\ud800" <= character <= "\udfff" for value in fields.values() for character in value):
-        raise BadRequestError("body: must be text in UTF-8")  # JSON can write half a character
+        raise BadRequestError("body: must be text in UTF-8")  # JSON can encode a lone surrogate
     return fields
 
 
 class _Pairs(list[tuple[str, Any]]):
-    """A JSON object whose doubled names are not lost."""
+    """A JSON object as a list of pairs, which preserves duplicate names."""
 
 
 def _no_constant(name: str) -> None:
@@ -114,8 +117,11 @@ def session_of(fields: Fields, name: str) -> str:
 
 
 def msisdn_of(fields: Fields, name: str, currency: str) -> str:
-    """E.164 digits. A + that was not escaped arrives as a space. What is no known mobile number passes in its
-    international form, for sandboxes dial from such numbers and new ranges come before the library's data."""
+    """Return a phone number as E.164 digits.
+
+    An unescaped + arrives as a space. A number that is not a known mobile number is accepted in international form,
+    because sandboxes dial from such numbers and new ranges appear before the library knows them.
+    """
     value = _value(fields, name)
     if currency and (msisdn := normalised(value, currency)):
         return msisdn
@@ -141,21 +147,24 @@ def choice_of(fields: Fields, name: str, choices: Mapping[str, Any]) -> Any:
 
 
 def input_of(fields: Fields, name: str) -> tuple[str, ...]:
-    """One thing that a person typed; too long a one is cut to what the menu finds too long."""
+    """Return one input. An overlong input is truncated to a length that the menu still rejects."""
     needed(fields, name)
     return (fields[name][: TEXT_CHARACTERS_MAX + 1],)
 
 
 def split_path(text: str) -> tuple[str, ...]:
-    """All inputs of a session, joined by `*`."""
+    """Split a session's inputs, which are joined by `*`."""
     if len(text) > TEXT_CHARACTERS_MAX:
         return (text[: TEXT_CHARACTERS_MAX + 1],)
     return tuple(text.split("*")) if text else ()
 
 
 def tail_of(dialled: str, service_code: str) -> tuple[str, ...] | None:
-    """What was dialled behind the service code, None when it was another code: of `*384*100*1*0712000002#` 1 and the
-    number. A gateway may leave out the first `*`, the `#`, the whole code, or (Airtel) all signs between the digits."""
+    """Return the inputs dialled after the service code, or None if another code was dialled.
+
+    For `*384*100*1*0712000002#` they are 1 and the number. A gateway may omit the first `*`, the `#`, the whole code,
+    or (Airtel) every `*` between the digits.
+    """
     own, typed = service_code.strip("*#"), dialled.strip().strip("*#")
     if typed in ("", own, own.replace("*", "")):
         return ()
@@ -163,8 +172,10 @@ def tail_of(dialled: str, service_code: str) -> tuple[str, ...] | None:
 
 
 def tail_of_either(text: str, code: str, service_code: str) -> tuple[str, ...] | None:
-    """`tail_of`, for a gateway with one field for the code and one for the text. Either may hold all that was dialled,
-    or the text only what stood behind the code."""
+    """Return `tail_of` for a gateway that has one field for the code and one for the text.
+
+    Either field may hold everything that was dialled, or the text may hold only what followed the code.
+    """
     of_text, of_code = tail_of(text, service_code), tail_of(code, service_code)
     if not text.strip():
         return of_code
@@ -176,7 +187,7 @@ def tail_of_either(text: str, code: str, service_code: str) -> tuple[str, ...] |
 
 
 def operation_of(fields: Fields, name: str) -> int:
-    """SMPP's ussd_service_op, which some gateways pass on over HTTP."""
+    """Return SMPP's ussd_service_op, which some gateways forward over HTTP."""
     needed(fields, name)
     if not _OPERATION.fullmatch(fields[name].strip()):
         raise BadRequestError(f"{name}: must be a number of 1 to 3 digits")

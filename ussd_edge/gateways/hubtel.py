@@ -1,5 +1,8 @@
-"""Hubtel: JSON, one input at a time; it hands ClientState back with the next one, so nothing is kept here. The case of
-its field names differs between its documents and what it sends."""
+"""This module implements the Hubtel gateway.
+
+A request is JSON with one input. Hubtel returns ClientState with the next request, so the edge stores no path. The case
+of its field names differs between its documentation and its requests.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""Infobip (classic): JSON posted or put to /session/{id}/start, response or end, one input at a time. A GET of
-/session/{id}/status asks whether the session goes on."""
+"""This module implements the classic Infobip gateway.
+
+A request is JSON with one input, sent by POST or PUT to /session/{id}/start, response or end. A GET of
+/session/{id}/status asks whether the session is active.
+"""
 
 from __future__ import annotations
 

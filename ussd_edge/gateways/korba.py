@@ -1,4 +1,7 @@
-"""Korba and TxtGhana: JSON, one input at a time; `ussdServiceOp` 1 begins, 18 goes on, 29 and above end the session."""
+"""This module implements the Korba and TxtGhana gateways.
+
+A request is JSON with one input. `ussdServiceOp` 1 begins a session, 18 continues it, and 29 and above end it.
+"""
 
 from __future__ import annotations
 

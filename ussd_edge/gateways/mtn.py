@@ -1,5 +1,8 @@
-"""MTN MADAPI: JSON posted to /messages/ussd/inbound, one input at a time, `messageType` tells the phases; a key, where
-one is sent, comes in the header x-api-key."""
+"""This module implements the MTN MADAPI gateway.
+
+A request is JSON with one input, posted to /messages/ussd/inbound. `messageType` gives the phase, and an API key, if
+any, is in the header x-api-key.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,10 @@ def parse(call: HttpCall, service_code: str) -> Step:
 
 
 def render(step: Step, showing: Showing) -> Reply:
-    """MTN's specification describes `inboundResponse` and requires `outboundResponse`: the screen is in both."""
+    """Return the response.
+
+    MTN's specification describes `inboundResponse` but requires `outboundResponse`, so both contain the screen.
+    """
     data = {
         "inboundResponse": showing.text, "outboundResponse": showing.text, "userInputRequired": not showing.ends,
         "messageType": 2 if showing.ends else 1, **step.echo,

@@ -1,5 +1,8 @@
-"""Nalo: JSON, one input at a time, `#` taken out of what was dialled. MSGTYPE is true for the first request; SESSIONID
-may be missing, and then the phone's number stands for the session."""
+"""This module implements the Nalo gateway.
+
+A request is JSON with one input, and `#` is removed from the dialled code. MSGTYPE is true for the first request. If
+SESSIONID is missing, the phone number identifies the session.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
 
 
 def render(step: Step, showing: Showing) -> Reply:
-    """USERDATA is part of the answer's form; what was typed is not, for it may be a PIN."""
+    """Return the response. Its format requires USERDATA, which stays empty because the input may be a PIN."""
     return json_reply({**step.echo, "USERDATA": "", "MSGTYPE": not showing.ends, "MSG": showing.text})
 
 

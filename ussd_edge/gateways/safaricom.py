@@ -1,5 +1,8 @@
-"""Safaricom direct: a GET with ORIG, DEST, SESSION_ID and USSD_PARAMS, which holds everything behind the code's first
-part: the rest of the code, what was dialled behind it, then every input."""
+"""This module implements Safaricom's direct gateway.
+
+A request is a GET with ORIG, DEST, SESSION_ID and USSD_PARAMS. USSD_PARAMS holds the rest of the service code, what was
+dialled after it, and then every input.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
 
 
 def _inputs(dest: str, params: str, service_code: str) -> tuple[str, ...] | None:
-    """None = another code. DEST is the code's first part or the whole of it."""
+    """Return the inputs, or None if another code was dialled. DEST is the whole code or its first part."""
     own, typed = service_code.strip("*#"), dest.strip("*#") + (f"*{params.removesuffix('#')}" if params else "")
     if typed == own:
         return ()

@@ -1,7 +1,7 @@
-"""What every gateway is made of: a parser from its wire format to a Step, and a writer of its answers.
+"""This module defines the interface of a gateway: a parser from its wire format to a Step, and a renderer of responses.
 
-A gateway either sends all inputs of the session each time (Phase.PATH), or only the last one (BEGIN, INPUT); then what
-came before is kept by the edge, or by the gateway itself in a token that it hands back.
+A gateway sends either all inputs of the session each time (Phase.PATH), or only the last one (BEGIN, INPUT). In the
+second case, the earlier inputs are stored by the edge, or in a token that the gateway returns.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ SECRET_HEADER = b"x-kibubu-gateway-secret"
 
 
 class BadRequestError(Exception):
-    """The gateway's request breaks its own format; the message names the field and the rule, never its value."""
+    """The request violates the gateway's format. The message names the field and the rule, never the value."""
 
 
 class NoSuchPathError(Exception):
@@ -26,15 +26,15 @@ class NoSuchPathError(Exception):
 
 
 class Phase(Enum):
-    PATH = "path"  # `inputs` holds all of the session
-    BEGIN = "begin"  # `tail` holds what was dialled behind the service code
-    INPUT = "input"  # `inputs` holds the last one
+    PATH = "path"  # `inputs` holds all inputs of the session
+    BEGIN = "begin"  # `tail` holds what was dialled after the service code
+    INPUT = "input"  # `inputs` holds only the last input
     END = "end"  # the session is over; `ending` says how
-    STATUS = "status"  # the gateway asks whether the session goes on
+    STATUS = "status"  # the gateway asks whether the session is active
 
 
 class HttpCall(Struct, frozen=True, gc=False):
-    """`path` is what follows the gateway's own: "" or "/events"."""
+    """A gateway's HTTP request. `path` is the part after /ussd/NAME, such as "" or "/events"."""
 
     method: str
     path: str
@@ -42,19 +42,20 @@ class HttpCall(Struct, frozen=True, gc=False):
     headers: Mapping[bytes, bytes]
     body: bytes
     address: str = ""
-    certificate: bytes = b""  # the caller's, in DER
-    currency: str = ""  # in whose country a national number is read; "" = only international ones
+    certificate: bytes = b""  # the client certificate, in DER
+    currency: str = ""  # selects the country of national numbers; "" accepts only international numbers
 
 
 class Step(Struct, frozen=True, gc=False):
     phase: Phase
-    session_id: str  # "" where the gateway has none
+    session_id: str  # "" if the gateway sends no session ID
     msisdn: str = ""  # digits, without +
     inputs: tuple[str, ...] = ()
-    tail: tuple[str, ...] | None = None  # what was dialled behind the code; None where a code is due: another code
+    # the inputs dialled after the code; None in a first request means that another code was dialled
+    tail: tuple[str, ...] | None = None
     token: str = ""
     ending: str = ""
-    echo: Mapping[str, object] = {}  # what the answer must say again
+    echo: Mapping[str, object] = {}  # fields that the response must repeat
 
 
 class Reply(Struct, frozen=True, gc=False):
@@ -64,7 +65,7 @@ class Reply(Struct, frozen=True, gc=False):
 
 
 class Showing(Struct, frozen=True, gc=False):
-    """A screen on its way out. An ended session is answered with nothing to show."""
+    """A screen to be rendered. The text is empty in the response to an end-of-session request."""
 
     text: str
     ends: bool
@@ -77,9 +78,12 @@ def _in_header(call: HttpCall) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Gateway:
-    """`parse` takes the call and the service code; it raises BadRequestError or NoSuchPathError. `presented` is the
-    secret that a call shows, for gateways that have a place of their own for it. `is_unique`: whether this session id
-    never comes again. `numbers_come_again`: soon, for the same phone."""
+    """A gateway's wire format and capabilities.
+
+    `parse` takes the call and the service code, and raises BadRequestError or NoSuchPathError. `presented` returns the
+    secret that a call carries, for gateways that have their own field for it. `is_unique` says whether a session ID is
+    never reused. `numbers_come_again` is true if the same phone may soon get the same session ID again.
+    """
 
     name: str
     methods: frozenset[str]
@@ -89,6 +93,7 @@ class Gateway:
     carries_token: bool = False
     is_unique: Callable[[str], bool] = lambda session_id: False
     numbers_come_again: bool = False
-    screen_septets_max: int = SCREEN_SEPTETS_MAX  # some providers carry less than the network does
+    screen_septets_max: int = SCREEN_SEPTETS_MAX  # some providers allow less than the network does
     asks_status: bool = False
-    shows_certificate: bool = False  # a network's own gateway is set up by agreement; an aggregator takes only a URL
+    # a mobile network's own gateway can be given a certificate; an aggregator accepts only a URL
+    shows_certificate: bool = False

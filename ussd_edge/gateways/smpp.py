@@ -1,6 +1,8 @@
-"""SMPP, as ussd_edge/smpp passes a message centre's deliver_sm on: JSON, one input at a time. `op` is the number of
-SMPP 3.4's ussd_service_op (5.3.2.44); `session` is missing where the centre numbers none, and then the phone's number
-stands for it."""
+"""This module implements the gateway that the SMPP bridge (ussd_edge/smpp) calls for each deliver_sm.
+
+A request is JSON with one input. `op` is SMPP 3.4's ussd_service_op (5.3.2.44). If the message centre sends no
+`session`, the phone number identifies the session.
+"""
 
 from __future__ import annotations
 

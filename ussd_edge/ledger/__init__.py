@@ -1,4 +1,4 @@
-"""Sends the menu's requests to the ledger, under ids that are the same when a gateway retries."""
+"""This package sends the menu's queries to the ledger, with IDs that stay the same when a gateway retries."""
 
 from __future__ import annotations
 
@@ -38,7 +38,8 @@ from ussd_edge.step_ids import StepIds
 _HABITS_OF_SEND = AskHabits(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
 _OF_MEMORY, _OF_PAYMENT, _HINTS = (frozenset(get_args(one)) for one in (AskOfMemory, AskOfPayment, AskOfHint))
-_READS = frozenset({AskQuote, *_HINTS, *get_args(AskOfList)})  # without an answer, certainly nothing has happened
+# a read that gets no answer has certainly changed nothing
+_READS = frozenset({AskQuote, *_HINTS, *get_args(AskOfList)})
 
 
 class LedgerAnswers:

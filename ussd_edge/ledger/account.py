@@ -1,4 +1,4 @@
-"""What the menu asks around payments: the balance, lists to choose from, requests to pay, disputes."""
+"""This module answers the menu's queries for the balance, lists, payment requests and disputes."""
 
 from __future__ import annotations
 

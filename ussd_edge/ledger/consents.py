@@ -1,4 +1,4 @@
-"""What the menu asks about mandates, links and codes."""
+"""This module answers the menu's queries about mandates, account links and authorisation codes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the menu asks about the person: registration, PINs, and locking an account."""
+"""This module answers the menu's queries for registration, PIN changes and blocking an account."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the ledger for the phone that is dialling, and keeps the answers for the rest of its session.
+"""This module reads the calling phone's data from the ledger, and caches it for the rest of the session.
 
 A follower answers where it can. The leader is asked if no follower answers, if the follower's answer would turn the
 customer away, and whenever the session needs the newest state.
@@ -17,7 +17,7 @@ from ussd_edge.menu.answers import Profile
 
 
 class Holder:
-    """Its methods raise KibubuError."""
+    """Reads and caches the ledger's data about one phone. Its methods raise KibubuError."""
 
     __slots__ = ("_asks_leader", "_error", "_found", "client", "currency", "msisdn", "payees", "profile")
 
@@ -48,7 +48,7 @@ class Holder:
         return (self._found or await self._read()).last_pay_time_ns // 1_000_000
 
     def paid_times_ns(self) -> list[int] | None:
-        """Return the times of the last payment and of the sends to the recent payees, or None if they were not read."""
+        """Return the times of the last payment and of the sends to recent payees, or None if they were not read."""
         if self._found is None or self.payees is None:
             return None
         return [self._found.last_pay_time_ns, *[one.pay_time_ns for one in self.payees]]
@@ -85,7 +85,9 @@ class Holder:
 
 
 def _is_ordinary(found: payments_pb2.Profile) -> bool:
-    """Whether the phone has an account and a usable PIN. A follower may not know yet of a registration or a reset."""
+    """Return whether the phone has an account and a usable PIN. Otherwise a follower may have missed a recent
+    registration or PIN reset.
+    """
     return found.pin_state == payments_pb2.PIN_STATE_CHOSEN and not found.standing.reset_ready_time_ns
 
 

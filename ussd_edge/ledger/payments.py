@@ -1,4 +1,4 @@
-"""Quotes, payments and stops, as the menu asks for them."""
+"""This module answers the menu's queries that quote, make and stop payments."""
 
 from __future__ import annotations
 
@@ -49,7 +49,11 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
 
 
 def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer:
-    """For an earlier payment the node returns the receiver's number; the name comes from the promise."""
+    """Convert an outcome to an answer.
+
+    The name comes from the stored quote, if there is one, because for an earlier payment the node returns only the
+    recipient's number.
+    """
     return Answer(
         outcome.status_name,
         payee_name=promise.name if promise is not None else outcome.payee_name,
@@ -138,7 +142,7 @@ class PaymentAnswers:
         promise = await self._promises.shown(ask.screen, what_of(order)) if order.to_currency else None
         if promise is not None:
             payment.quote = promise.sealed_quote
-        if offer is not None:  # without it the question cannot be asked, for its answer would be forgotten too
+        if offer is not None:  # without an offer, the confirmation of a duplicate could not be remembered
             payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
                 payment.quoted_fee_minor, payment.quoted_payee_account = offer.fee_minor, offer.payee_account
@@ -151,12 +155,16 @@ class PaymentAnswers:
                 return Answer(SESSION_LOST)
             outcome = await self._outcome(request)
         if outcome.stop_until_ns and outcome.duplicate:
-            return await self._made(request.payment.payment_id)  # a retry returns the first outcome, not today's state
+            # a retry returns the first outcome, not the current state
+            return await self._made(request.payment.payment_id)
         return _answer_of(outcome, promise)
 
     async def _outcome(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
-        """The payment's outcome, even if the step's quote was lost or replaced, so that the node sees a different
-        request under the same id. The node's first decision stands; without one the outcome is unknown."""
+        """Return the payment's outcome.
+
+        If the step's quote was lost or replaced, the node sees a different request under the same ID. The node's first
+        decision then stands, and without one the outcome is unknown.
+        """
         outcome = await (self._pay_with_trail(request) if TRAIL.is_on else self._client.pay(request))
         if not request.payment.payee_currency or outcome.status_name != "payment_id_used_for_another_payment":
             return outcome
@@ -178,7 +186,7 @@ class PaymentAnswers:
         return outcome
 
     async def _payment_id(self, order: Order, step: int) -> bytes:
-        """The id under which this step's payment was made."""
+        """Return the ID under which this step's payment was made."""
         payment_id, anew = self._ids.of_payment(order, step), self._ids.of_payment_anew(order, step)
         if anew:
             found = await self._client.lookup_payment(payment_id, self._msisdn)

@@ -1,4 +1,4 @@
-"""Other countries as the menu knows them: whose number it is, which money is paid there, how it is written. Pure."""
+"""This module maps foreign phone numbers to their country's currency and default language."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ LANGUAGE_OF = {"KE": "en", "UG": "en", "TZ": "sw", "NG": "en", "ZA": "en", "US":
 
 @lru_cache(maxsize=4_096)
 def read_number(text: str, home_currency: str) -> tuple[str, str]:
-    """`+256 772 000 001`, `00256772000001`, `256772000001` -> its digits and the currency of its country; both empty
-    when it is no mobile number of a country that money goes to. A number in its national form says no country."""
+    """Return the digits and the currency of a foreign number, such as `+256 772 000 001` or `00256772000001`.
+
+    Both are empty unless the text is a mobile number, with its country code, of a country that money can be sent to.
+    """
     digits = phones.normalised(text, home_currency)
     currency = CURRENCY_OF.get(phones.country_of(digits), "")
     names_country = len("".join(filter(str.isdigit, text))) >= len(digits)
@@ -23,5 +25,5 @@ def read_number(text: str, home_currency: str) -> tuple[str, str]:
 
 
 def language_of(digits: str) -> str:
-    """In which a number's country is written to, unless its owner has chosen; "" = no country that we know."""
+    """Return the default language of a number's country, or "" for an unknown country."""
     return LANGUAGE_OF.get(phones.country_of(digits), "")

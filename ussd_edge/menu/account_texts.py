@@ -1,4 +1,4 @@
-"""What an account's holder reads behind the PIN. A balance is always what can be spent."""
+"""This module writes the balance, mini statement and voucher screens. The balance shown is the available balance."""
 
 from __future__ import annotations
 

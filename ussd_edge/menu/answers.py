@@ -1,4 +1,4 @@
-"""What the menu hears back from the ledger and from the edge's memory."""
+"""This module defines the answers that the menu receives from the ledger and from the session store."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ussd_edge.menu.orders import Kind, Order
 
 @dataclass(frozen=True, slots=True)
 class Recent:
-    """A past payment; a negative amount went out."""
+    """A line of the mini statement. A negative amount left the account."""
 
     timestamp_ns: int
     amount_minor: int
@@ -25,8 +25,10 @@ class Recent:
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """An item of a list that this phone can choose from: a request to pay, or a payment that can be stopped or
-    returned. `is_requested`: the other party has asked for that."""
+    """An item that the customer can choose: a payment request, or a payment that can be stopped or reversed.
+
+    `is_requested` is true if the other party has requested the reversal.
+    """
 
     number: int
     name: str
@@ -35,9 +37,9 @@ class Waiting:
     time_ns: int = 0  # when it was paid
     other_number: str = ""
     receipt: str = ""
-    until_ns: int = 0  # when the operator decides about it
-    is_received: bool = False  # it was paid to this phone, which can give it back
-    reference: str = ""  # of a request to pay
+    until_ns: int = 0  # the deadline for the operator's decision on the reversal
+    is_received: bool = False  # this phone received the payment, and can return it
+    reference: str = ""  # the reference of a payment request
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class Voucher:
 
 @dataclass(frozen=True, slots=True)
 class Consent:
-    """A mandate, link or code that waits for this phone or is in force. Zero or empty = no such bound."""
+    """A mandate, account link or authorisation code that is pending or active. Zero or empty means no limit."""
 
     number: int
     name: str
@@ -72,7 +74,7 @@ class Consent:
 
 
 class Habit(Struct, frozen=True, gc=False):
-    """An earlier payment that may be made again."""
+    """An earlier payment that the menu offers as a shortcut."""
 
     order: Order
     name: str
@@ -86,48 +88,60 @@ class Habits(Struct, frozen=True, gc=False):
 
 
 class Profile(Struct, frozen=True, gc=False):
-    """Whose phone it is. The defaults give the plain menu, for a ledger that does not say."""
+    """The facts about a phone's account that decide which menu it sees.
+
+    The defaults give the full menu, and apply when the ledger returns no profile.
+    """
 
     is_known: bool = False
     has_account: bool = True
     is_agent: bool = True
     is_business: bool = True
     has_paid: bool = False
-    paid_lately_ns: int = 0  # when it last paid, if a dropped session may be as old
+    paid_lately_ns: int = 0  # the time of the last payment, if it is recent enough to belong to a dropped session
     is_first_pin_due: bool = False
     is_pin_locked: bool = False
     is_blocked: bool = False  # reported as stolen
     may_register: bool = False
     id_kinds: tuple[str, ...] = ()
     resets_by_id: bool = False
-    reset_ready_ns: int = 0  # when a forgotten PIN can be replaced; 0 = nobody has asked for that
+    reset_ready_ns: int = 0  # when a forgotten PIN can be replaced; 0 if no reset was requested
     is_reset_ready: bool = False
 
 
 class Offer(Struct, frozen=True, gc=False):
-    """What a screen said and what its keys stand for. The next input is read by this, not by the ledger."""
+    """What a screen showed and what its keys mean.
+
+    The next input is interpreted by this record, not by the current state of the ledger.
+    """
 
     text: str = ""
-    choices: dict[str, tuple[str, ...]] = {}  # by key, the accepted inputs that it leads to
-    fee_minor: int | None = None  # a PIN pays, at this fee; None = no PIN was asked for
-    earlier_ns: int = 0  # it said that the same was paid then
-    pin_page: int = 0  # which of its pages asks for the PIN
+    choices: dict[str, tuple[str, ...]] = {}  # maps each key to the accepted inputs that it leads to
+    fee_minor: int | None = None  # the fee that the PIN authorises; None if the screen did not ask for a PIN
+    earlier_ns: int = 0  # the time of an identical earlier payment that the screen warned about
+    pin_page: int = 0  # the page that asks for the PIN
     refusal: str = ""
-    field_index: int = 0  # with a refusal: which of the journey's fields is asked again
-    goes_on: tuple[str, ...] = ()  # it showed the quote of these accepted inputs instead
-    disputable: str = ""  # the receipt of a payment that is asked back
-    asked_name: str = ""  # who is asked to give money back
+    field_index: int = 0  # after a refusal, the index of the field that is asked again
+    goes_on: tuple[str, ...] = ()  # if set, the screen showed the quote for these accepted inputs instead
+    disputable: str = ""  # the receipt of a reversal that this phone can dispute
+    asked_name: str = ""  # the name of the recipient from whom a reversal is requested
     payee_account: int = 0  # the PIN pays only this account, even if the number has changed hands
     hides_name: bool = False  # the payee's name was withheld, so a refusal must not show it either
 
     @property
     def asks_again(self) -> bool:
-        """Whether it wanted a yes for a second payment: a PIN is typed without looking."""
+        """Whether the screen asked to confirm a duplicate payment.
+
+        A PIN does not count as that confirmation, because people type it without reading.
+        """
         return bool(self.earlier_ns and self.choices)
 
 
 class Answer(Struct, gc=False):
-    """`status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED where there was no answer."""
+    """The answer to any query of the menu.
+
+    `status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED if the ledger did not answer.
+    """
 
     status: str
     payee_name: str = ""
@@ -137,33 +151,33 @@ class Answer(Struct, gc=False):
     tries_left: int = 0
     receipt: str = ""
     recent: tuple[Recent, ...] = ()
-    amount_minor: int = 0  # where the order names none: what a reversal is of
-    secret: str = ""  # of a voucher, or an authorisation code
+    amount_minor: int = 0  # the amount, for an order that names none, such as a reversal
+    secret: str = ""  # a voucher's withdrawal code, or an authorisation code
     waiting: tuple[Waiting, ...] = ()
-    question: int = 0  # with CHALLENGED: what the payer must answer first, a number of kibubu.payments.v1.Question
-    gets_minor: int = 0  # what the receiver abroad gets, in `currency`
+    question: int = 0  # with CHALLENGED, the step-up challenge as a kibubu.payments.v1.Question number
+    gets_minor: int = 0  # what the recipient abroad receives, in `currency`
     currency: str = ""
     rate: str = ""
     until_ns: int = 0  # when the quote expires, a reversal is decided, or the wait for a new PIN is over
-    time_ns: int = 0  # when it was decided
-    stop_s: int = 0  # of a payment that could be stopped when it was made: how long
-    left_s: int = 0  # ... and how much of that is left
-    limit_minor: int = 0  # refused by a limit of the payer's: which number, 0 = this is not known
-    left_minor: int = 0  # ... and what can still be paid today
-    asked_name: str = ""  # who has the money that is to go back, and is asked first
-    payee_number: str = ""  # beside `asked_name` if there is one, else beside `payee_name`
+    time_ns: int = 0  # when the ledger decided the payment
+    stop_s: int = 0  # for how many seconds the payment could be stopped when it was made
+    left_s: int = 0  # how many of those seconds are left
+    limit_minor: int = 0  # the payer's limit that caused the refusal; 0 if unknown
+    left_minor: int = 0  # what the payer can still pay today
+    asked_name: str = ""  # the name of the recipient who must agree to a reversal
+    payee_number: str = ""  # the number of `asked_name` if that is set, otherwise of `payee_name`
     payee_account: int = 0
     hides_name: bool = False  # the payer has looked up too many names without paying
-    request_kind: int = 0  # what a request to pay is paid as
-    request_reference: str = ""  # the account or order for which a request to pay asks
+    request_kind: int = 0  # the payment kind of a payment request
+    request_reference: str = ""  # the account or order number in a payment request
     requester_name: str = ""  # the business that asks for a transfer to somebody else
     requester_number: str = ""
-    earlier_ns: int = 0  # when the same was paid, in the last minutes
-    has_minor: int | None = None  # what there is, where it is too little
+    earlier_ns: int = 0  # the time of an identical payment in the last few minutes
+    has_minor: int | None = None  # the available balance, if it is insufficient
     commission_minor: int = 0
     vouchers: tuple[Voucher, ...] = ()
     consents: tuple[Consent, ...] = ()
-    payable_as: tuple[tuple[Kind, str], ...] = ()  # how a number's owner is paid, and under which number
+    payable_as: tuple[tuple[Kind, str], ...] = ()  # the payment kinds and numbers by which a number's owner can be paid
     profile: Profile = Profile()
     habits: Habits = Habits()
     permit: str = ""
@@ -176,12 +190,12 @@ class Answer(Struct, gc=False):
 
 NEW_QUOTE = frozenset(
     {"quote_has_expired", "quote_malformed", "price_has_changed"}
-)  # nothing was paid: another is shown
+)  # nothing was paid, and a new quote is shown
 UNKNOWN, NOT_APPLIED = "unknown", "not_applied"
-NO_CASH = "amount_has_cents"  # the menu's own refusal of a withdrawal or deposit
+NO_CASH = "amount_has_cents"  # the menu's own refusal of a withdrawal or deposit with cents
 NOT_MADE = "not_made"
-STOPPABLE = "may_still_be_stopped"  # the money is reserved, and nobody else has it yet
+STOPPABLE = "may_still_be_stopped"  # the money is reserved, and the payee does not have it yet
 WAS_STOPPED = "was_stopped"
-MAY_BE_STOPPED = "may_be_stopped"  # the outcome of a screen behind such a payment
+MAY_BE_STOPPED = "may_be_stopped"  # the outcome of the screen that offers to stop a payment
 SESSION_LOST = "session_lost"  # this step pays nothing, because it might be a retry
-CHALLENGED = "payment_challenged"  # nothing was paid yet
+CHALLENGED = "payment_challenged"  # a step-up challenge is pending, and nothing was paid yet

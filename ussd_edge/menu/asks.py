@@ -1,4 +1,4 @@
-"""What the menu wants to know or to have done: the line between the pure menu and the network."""
+"""This module defines the queries and commands that the pure menu yields, and that the edge carries out."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ from ussd_edge.menu.orders import Kind, Order
 
 
 class AskQuote(Struct, frozen=True, gc=False):
-    """`screen`: how many inputs lead to the screen that shows the answer; asked for again, it shows the same one."""
+    """Quote an order.
+
+    `screen` is the number of inputs before the screen that shows the quote. The same `screen` gets the same quote
+    again.
+    """
 
     order: Order
     screen: int = 0
@@ -22,7 +26,10 @@ class AskQuote(Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class AskFirstQuote:
-    """The quote of that screen, if it was refused or told of the same payment; else NOT_MADE."""
+    """Look up the quote that a screen first showed, if it was a refusal or a duplicate warning.
+
+    Otherwise the status is NOT_MADE.
+    """
 
     order: Order
     screen: int
@@ -30,30 +37,33 @@ class AskFirstQuote:
 
 @dataclass(slots=True)
 class AskPay:
-    """`step` is the place of the PIN among the session's inputs: the same step is the same payment. `screen`: which
-    one showed the quote that the PIN is for."""
+    """Make a payment.
+
+    `step` is the index of the PIN among the session's inputs, and the same step is the same payment. `screen`
+    identifies the screen whose quote the PIN authorises.
+    """
 
     order: Order
     pin: str
     step: int
     screen: int = 0
-    offer: Offer | None = field(default=None, compare=False)  # of that screen, unless it is forgotten
+    offer: Offer | None = field(default=None, compare=False)  # that screen's offer, if it is still stored
 
 
 @dataclass(frozen=True, slots=True)
 class AskAnswer:
-    """What the payer answers to the question about an order; `step` is the place of its PIN, for it is that payment."""
+    """Answer a payment's step-up challenge. `step` is the index of the payment's PIN, which identifies it."""
 
     order: Order
     answer: str
     step: int
     screen: int = 0
-    offer: Offer | None = field(default=None, compare=False)  # of that screen, unless it is forgotten
+    offer: Offer | None = field(default=None, compare=False)  # that screen's offer, if it is still stored
 
 
 @dataclass(frozen=True, slots=True)
 class AskMade:
-    """What has become of a payment that could be stopped; `step` is the place of its PIN."""
+    """Look up the state of a stoppable payment. `step` is the index of its PIN."""
 
     order: Order
     step: int
@@ -61,7 +71,7 @@ class AskMade:
 
 @dataclass(frozen=True, slots=True)
 class AskLeft:
-    """Whether the payment of a session that dropped at its PIN was made; NOT_MADE if the ledger has none."""
+    """Look up the payment of a session that dropped at the PIN. The status is NOT_MADE if the ledger has none."""
 
     order: Order
     step: int
@@ -77,7 +87,7 @@ class AskStop:
 
 @dataclass(frozen=True, slots=True)
 class AskStoppable:
-    """Which payments of this phone may still be stopped."""
+    """List this phone's payments that can still be stopped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +99,7 @@ class AskStopNumbered:
 
 @dataclass(frozen=True, slots=True)
 class AskBalance:
-    """`recent`: how many of the last payments are wanted, too."""
+    """Read the balance, and the last `recent` payments."""
 
     pin: str
     step: int
@@ -99,24 +109,24 @@ class AskBalance:
 
 @dataclass(frozen=True, slots=True)
 class AskWaiting:
-    """Which requests to pay wait for this phone."""
+    """List this phone's pending payment requests."""
 
 
 @dataclass(frozen=True, slots=True)
 class AskReturnable:
-    """What this phone may give back or ask back."""
+    """List the payments that this phone can return or request a reversal of."""
 
 
 @dataclass(frozen=True, slots=True)
 class AskRefuse:
-    """Refuse a request to pay."""
+    """Decline a payment request."""
 
     request: int
 
 
 @dataclass(frozen=True, slots=True)
 class AskForPayment:
-    """A business asks a customer to pay; the same step is the same request, and the same try of the PIN."""
+    """Send a business's payment request to a customer. The same step is the same request and the same PIN attempt."""
 
     pin: str
     payer: str
@@ -141,25 +151,25 @@ class AskBlock:
 
 
 class AskProfile(Struct, frozen=True, gc=False):
-    """Whose phone this is."""
+    """Read this phone's profile."""
 
 
 class AskHabits(Struct, frozen=True, gc=False):
-    """Whom this phone pays often."""
+    """List this phone's frequent payees."""
 
     only: Kind | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class AskIdentity:
-    """What kind of payee a number belongs to."""
+    """Look up whether a number belongs to a customer, a till, a paybill or an agent."""
 
     number: str
 
 
 @dataclass(frozen=True, slots=True)
 class AskDispute:
-    """Refuse to give back what this reversal has reserved."""
+    """Dispute the reversal that has this receipt."""
 
     receipt: str
 
@@ -172,7 +182,7 @@ class AskForgetBiller:
 
 @dataclass(frozen=True, slots=True)
 class AskCheckPin:
-    """A permit for a new PIN, by the old one."""
+    """Verify the old PIN, to get a permit for setting a new one."""
 
     pin: str
     step: int
@@ -180,7 +190,7 @@ class AskCheckPin:
 
 @dataclass(frozen=True, slots=True)
 class AskCheckId:
-    """A permit for a first or forgotten PIN, by the ID number."""
+    """Verify the ID number, to get a permit for setting a first or forgotten PIN."""
 
     id_number: str
     step: int
@@ -196,7 +206,10 @@ class AskSetPin:
 
 @dataclass(frozen=True, slots=True)
 class AskRegister:
-    """`given`: number, names, kind of ID, ID number and date of birth, as far as they are typed."""
+    """Register a customer.
+
+    `given` holds the number, name, ID type, ID number and date of birth, as far as they have been entered.
+    """
 
     given: tuple[str, ...]
     by_agent: bool
@@ -208,14 +221,14 @@ class AskRegister:
 
 @dataclass(frozen=True, slots=True)
 class AskCancel:
-    """End the registration or the PIN reset that waits for this phone."""
+    """Cancel this phone's pending registration or PIN reset."""
 
     step: int
 
 
 @dataclass(frozen=True, slots=True)
 class AskConsents:
-    """What businesses ask of this phone, and what it has allowed them."""
+    """List this phone's pending and active consents."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,7 +244,7 @@ class AskEndConsent:
 
 
 class AskOffer(Struct, frozen=True, gc=False):
-    """What a screen offered. With `keep`: that is its offer, unless it has one already."""
+    """Read a screen's stored offer. If the screen has none yet, `keep` is stored as its offer."""
 
     screen: int
     about: Order | str
@@ -240,7 +253,10 @@ class AskOffer(Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class AskTurn:
-    """Where an input led, `typed` being the accepted ones and itself. With `keep`: it led there."""
+    """Read the stored result of an input, or store `keep` as its result.
+
+    `typed` holds the accepted inputs followed by this one.
+    """
 
     step: int
     typed: tuple[str, ...]
@@ -249,20 +265,20 @@ class AskTurn:
 
 @dataclass(frozen=True, slots=True)
 class AskDigest:
-    """A keyed hash of a PIN, good for this session alone."""
+    """Compute a keyed hash of a PIN that is valid only in this session."""
 
     pin: str
 
 
 AskOfList = AskWaiting | AskReturnable | AskStoppable | AskConsents
-AskOfHint = AskProfile | AskHabits | AskIdentity  # the menu does without these where the ledger is slow
+AskOfHint = AskProfile | AskHabits | AskIdentity  # the menu works without these if the ledger is slow
 AskOfStop = AskMade | AskLeft | AskStop | AskStoppable | AskStopNumbered
 AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswer | AskOfStop
 AskOfRequest = AskWaiting | AskRefuse | AskForPayment
 AskOfAccount = AskBalance | AskReturnable | AskDispute | AskHabits | AskIdentity | AskForgetBiller | AskOfRequest
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
 AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
-AskOfMemory = AskOffer | AskTurn | AskDigest  # the edge answers these itself
+AskOfMemory = AskOffer | AskTurn | AskDigest  # the edge answers these without the ledger
 Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskProfile | AskOfMemory
 
 Result = TypeVar("Result")

@@ -1,4 +1,4 @@
-"""A mandate, a link or a code in words: all that the PIN below them allows."""
+"""This module writes the full terms of a mandate, account link or authorisation code, to be shown above the PIN."""
 
 from __future__ import annotations
 

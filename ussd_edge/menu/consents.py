@@ -1,5 +1,7 @@
-"""Allowing a business something, and taking it back. The lists carry the ledger's numbers, and what a number allows
-never changes, so no screen has to be remembered."""
+"""This module implements the journeys that grant and cancel a business's consent.
+
+The lists use the ledger's consent numbers, and a number's terms never change, so no screen needs to be stored.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ def view(at: Walk) -> Asking[View]:
     if answer.status != "ok":
         return last_view(at.words(texts.BUSY_READING), answer.status)
     is_ending = at.place.node is journeys.END_A_CONSENT
-    # The PIN shows a code again to somebody whose session dropped before it.
+    # An approved code stays listed, so that a customer whose session dropped can see it again with the PIN.
     offered = [one for one in answer.consents if is_ending or one.waits or one.is_code]
     if at.place.given:
         chosen = next((one for one in offered if one.number == int(at.place.given[0])), None)
@@ -40,7 +42,7 @@ def _line(at: Walk, consent: Consent) -> str:
 
 
 def _question(at: Walk, consent: Consent, *, is_ending: bool) -> View:
-    """The prompt is the last line and not on each page, so that the terms are read before it."""
+    """Return the confirmation screen. The prompt is on the last page only, so that the terms are read before it."""
     words, prompt = at.words, at.words(at.place.field.prompt)
     if at.tries_left is not None:
         return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")

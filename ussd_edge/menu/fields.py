@@ -1,4 +1,4 @@
-"""The things that a person is asked to type, and what passes for each."""
+"""This module defines the input fields of the menu, each with its prompt, validation and error message."""
 
 from __future__ import annotations
 
@@ -20,11 +20,14 @@ class Field:
     prompt: str
     accepts: Accepts
     complaint: str
-    is_secret: bool = False  # what was typed is never kept
+    is_secret: bool = False  # the input is never stored
 
 
 def payee_of(text: str, currency: Currency) -> str:
-    """The digits as they were typed wherever they name the same phone, because payment ids follow from them."""
+    """Return the payee's number as digits.
+
+    The typed form is kept wherever it names the same phone, because payment IDs are derived from it.
+    """
     if text.isdigit():
         return text
     digits, msisdn = re.sub(r"[^0-9]", "", text), phones.normalised(text, currency.letters)
@@ -41,18 +44,21 @@ def _is_phone(text: str, currency: Currency) -> bool:
 
 
 def _or_phone(pattern: str) -> Accepts:
-    """People give a shop's or an agent's phone number for its own; the ledger then says which one they mean."""
+    """Return a validator that accepts the pattern or a phone number.
+
+    People often enter the phone number of a shop or an agent, and the ledger resolves it.
+    """
     matches = _matches(pattern)
     return lambda text, currency: matches(text.replace(" ", ""), currency) or _is_phone(text, currency)
 
 
-CHOICE = Field("", lambda *_: False, texts.NOT_A_CHOICE)  # nothing but a key of the screen's list
+CHOICE = Field("", lambda *_: False, texts.NOT_A_CHOICE)  # accepts only a key of the screen's list
 LAST_PAYMENT, SAVED_BILLER, ID_KIND = replace(CHOICE), replace(CHOICE), replace(CHOICE)
 LANGUAGE = Field("", _matches(rf"[1-{len(LANGUAGES)}]"), texts.NOT_A_CHOICE)
 YES = Field(N_("1 Yes"), _matches("1"), texts.NOT_A_CHOICE)
 
 NUMBER = Field(texts.NUMBER, _is_phone, texts.NOT_A_NUMBER)
-PAYEE = replace(NUMBER)  # with the last ones above it
+PAYEE = replace(NUMBER)  # shown with a list of recent payees
 NEW_NUMBER = replace(NUMBER, prompt=N_("Enter the customer's phone number"))
 RECEIVER_NUMBER = replace(NUMBER, prompt=N_("Enter the recipient's phone number"))
 LOST_NUMBER = replace(NUMBER, prompt=N_("Enter the number of YOUR lost phone"))
@@ -65,7 +71,7 @@ TILL = Field(N_("Enter till number"), _or_phone("[0-9]{5,7}"), N_("A till has 5 
 PAYBILL = Field(N_("Enter business number"), _or_phone("[0-9]{5,7}"), N_("A business number has 5 to 7 digits."))
 AGENT = Field(N_("Enter agent number"), _or_phone("[0-9]{4,7}"), N_("An agent number has 4 to 7 digits."))
 REFERENCE = Field(
-    N_("Enter account number (without *)"),  # gateways that send whole paths take * for the end of an input
+    N_("Enter account number (without *)"),  # gateways that send whole paths treat * as the end of an input
     _matches("[0-9A-Za-z #/._-]{1,20}"),
     N_("An account number has 1 to 20 letters or digits."),
 )
@@ -81,10 +87,10 @@ CONSENT = replace(STOP, accepts=_matches("[1-9][0-9]{2,7}"))
 
 PIN = Field(texts.PIN, _matches("[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
 LOST_PIN = replace(PIN, prompt=N_("Enter the PIN of {number}"))
-# Old, new and new again may also come as one row of twelve digits.
+# The old PIN, the new PIN and its repetition may also arrive as one input of twelve digits.
 OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=_matches(r"[0-9]{4}(?:([0-9]{4})\1)?"))
 
-# The ledger judges these more closely.
+# The ledger validates these fields more strictly.
 NAMES = Field(N_("Enter full name as on the ID"), _matches("[^0-9?]{3,}"), N_("Enter at least two names, in letters."))
 ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z /-]{4,30}"), N_("Invalid ID number."))
 OWN_ID_NUMBER = replace(ID_NUMBER, prompt=N_("Enter your ID number"), is_secret=True)

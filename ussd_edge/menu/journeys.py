@@ -1,7 +1,7 @@
-"""What can be done on the phone: a tree of menus, at its leaves journeys, each a few fields and then the PIN.
+"""This module defines the menu tree. Its leaves are journeys: a few input fields, usually followed by the PIN.
 
-An item's key is its place in the tree. People save codes that dial straight through, so items are only ever added at
-the end; which ones are shown, and in which order, is up to menus.py.
+An item's key is its position in the tree. People save codes that dial straight through, so new items are added only at
+the end. menus.py decides which items a phone is shown.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ussd_edge.menu.texts import N_
 
 
 class Caller(Struct, frozen=True, gc=False):
-    """Whose phone it is, without +, and the currency of this edge."""
+    """The calling phone's number, without +, and the currency of this edge."""
 
     number: str
     currency: Currency
@@ -31,8 +31,9 @@ MakeOrder = Callable[[Sequence[str], Caller], Order]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Journey:
-    """After the fields comes `last`, mostly the PIN. `order` makes a payment of the fields; what the other journeys do
-    is in services.py."""
+    """A sequence of input fields, followed by the field `last`, which is usually the PIN. `order` builds a payment from
+    the fields. services.py implements the journeys that have no `order`.
+    """
 
     item: str
     fields: tuple[Field, ...] = ()
@@ -43,7 +44,7 @@ class Journey:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Menu:
-    """`title` heads its page, `item` is its line in the menu above."""
+    """A list of items. `title` heads its screen, and `item` is its line in the parent menu."""
 
     item: str
     title: str
@@ -60,7 +61,7 @@ def _abroad(given: Sequence[str], who: Caller) -> Order:
 
 
 def _voucher(given: Sequence[str], who: Caller) -> Order:
-    """Only agents at home pay vouchers out."""
+    """Return a voucher order, or a remittance for a foreign number, because only local agents pay out vouchers."""
     is_abroad = fields.NUMBER_ABROAD.accepts(given[0], who.currency)
     return (_abroad if is_abroad else _payee_and_amount(Kind.SEND_TO_UNREGISTERED))(given, who)
 
@@ -146,17 +147,17 @@ OF_KIND = {
     Kind.CASH_OUT: WITHDRAW,
 }  # fmt: skip
 
-# The main menu's keys that an operator's numbering moves: what is typed -> the place in the tree. 9 stays "My account"
-# in each, because SMS name codes that begin with it.
+# For each numbering, the main menu's keys that it moves, mapped to their positions in the tree. 9 is "My account" in
+# every numbering, because SMS messages contain codes that begin with it.
 NUMBERINGS: Mapping[str, Mapping[str, str]] = {
     "classic": {},
     "withdraw_second": {"2": "7", "3": "4", "4": "2", "5": "3", "6": "5", "7": "9", "8": "6", "18": "8"},
 }
-_KEYS = tuple(str(number) for number in range(1, 21))  # no digit of another script, no zero in front
+_KEYS = tuple(str(number) for number in range(1, 21))  # ASCII digits only, without leading zeros
 
 
 def path_to(journey: Journey, menu: Menu = HOME) -> tuple[str, ...]:
-    """Its place in the tree."""
+    """Return the keys that lead from `menu` to the journey, or () if it is not in that menu."""
     for number, item in enumerate(menu.items, 1):
         below = path_to(journey, item) if isinstance(item, Menu) else ()
         if item is journey or below:
@@ -165,15 +166,15 @@ def path_to(journey: Journey, menu: Menu = HOME) -> tuple[str, ...]:
 
 
 class Place(Struct, frozen=True, gc=False):
-    """Where accepted inputs lead: a menu or a journey, that journey's fields so far, and what is asked next."""
+    """The position that accepted inputs lead to: a menu or journey, the fields given so far, and the next field."""
 
     node: Menu | Journey
     field: Field = fields.CHOICE
     given: tuple[str, ...] = ()
-    is_last: bool = False  # the next input does what the journey is for
+    is_last: bool = False  # the next input completes the journey
 
     def read(self, text: str, currency: Currency, numbering: str) -> str | None:
-        """The input as it is accepted here; None = it is not."""
+        """Return the input in its accepted form, or None if it is invalid here."""
         if isinstance(self.node, Journey):
             return text if self.field.accepts(text, currency) else None
         key = NUMBERINGS[numbering].get(text, text) if self.node is HOME else text
@@ -184,16 +185,19 @@ class Place(Struct, frozen=True, gc=False):
         return self.node.fields if isinstance(self.node, Journey) else ()
 
     def field_at(self, index: int) -> Field:
-        """Behind its own fields, a voucher's pay-out has one that only some ledgers ask for."""
+        """Return the field at an index.
+
+        One index past the form is the recipient's number, which some ledgers require for a voucher pay-out.
+        """
         return (*self.form, fields.RECEIVER_NUMBER)[index]
 
     @property
     def is_agreed(self) -> bool:
-        """A question between the last field and the PIN was answered with yes."""
+        """Whether the customer confirmed a question between the last field and the PIN."""
         return len(self.given) > len(self.form)
 
     def order(self, who: Caller) -> Order | None:
-        """None = nothing to pay, or not all of it is known yet."""
+        """Return the payment order, or None if this is not a payment or its fields are incomplete."""
         make = self.node.order if self.is_last and isinstance(self.node, Journey) else None
         return make(self.given, who) if make else None
 

@@ -1,7 +1,7 @@
-"""Screens that list what this phone can choose from.
+"""This module builds the screens that offer a list of choices.
 
-Requests and stoppable payments carry numbers of the ledger's. All other lists count from 1, so what their keys stand
-for is kept before they are shown.
+Payment requests and stoppable payments are listed under the ledger's own numbers. All other lists count from 1, so the
+meaning of their keys is stored before they are shown.
 """
 
 from __future__ import annotations
@@ -23,21 +23,21 @@ from ussd_edge.septets import abridged, to_gsm
 
 LISTED_NAME_SEPTETS_MAX = 14
 _KEYS = tuple(str(number) for number in range(1, 11))
-# What these take is no amount and no PIN, so behind a key it can only be meant instead of that key.
+# Valid inputs of these fields cannot be an amount or a PIN, so one that follows a list key must replace that key.
 _RETYPABLE = (fields.PAYEE, fields.RETURN)
 NO_LIST = N_("The list is not available now.")
 _TYPE_IT = N_("Go to Home and enter the full number.")
 _OR_CHOOSE = N_("{prompt}, or choose:")
-Choices = Iterator[tuple[str, tuple[str, ...]]]  # each line, and the accepted inputs that it stands for
+Choices = Iterator[tuple[str, tuple[str, ...]]]  # each line, with the accepted inputs that it stands for
 
 
 @dataclass(frozen=True, slots=True)
 class _Listing:
     ask: Ask
-    choices: Callable[[Walk, Answer], Choices] | None  # None = by the ledger's numbers
-    title: str = ""  # without one the list is only a short cut, and the field does without it
-    prompt: str = ""  # instead of the field's
-    none: str = ""  # said where there is nothing to choose from; "" = then something else can be typed
+    choices: Callable[[Walk, Answer], Choices] | None  # None if the list uses the ledger's numbers
+    title: str = ""  # a list without a title is only a shortcut, and the field works without it
+    prompt: str = ""  # replaces the field's prompt
+    none: str = ""  # shown if the list is empty; if this is "", the customer can type a value instead
 
 
 def _payees(at: Walk, answer: Answer) -> Choices:
@@ -104,7 +104,7 @@ def is_key(field: Field, text: str) -> bool:
 def choose(at: Walk, key: str) -> Asking[None]:
     field, offer = at.place.field, (yield from at.recall(_about(at)))
     if field in _RETYPABLE and any(field.accepts(text, at.words.currency) for text in at.ahead[:1]):
-        at.reject(NO_LIST)  # alike on every edge, with the list or without it
+        at.reject(NO_LIST)  # every edge does this, whether or not it has the stored list
     elif offer is None:
         yield from _choose_unseen(at, key)
     elif key in offer.choices:
@@ -115,8 +115,11 @@ def choose(at: Walk, key: str) -> Asking[None]:
 
 
 def _choose_unseen(at: Walk, key: str) -> Asking[None]:
-    """Today's list may name somebody else under the key, so it only tells a key from a slip of the finger. A list with
-    a title loses the line that was chosen, and does not even tell that."""
+    """Handle a list key when the list that was shown is no longer stored.
+
+    The current list may have another payee under that key, so it is used only to recognise a key that is out of range.
+    A list with a title loses the chosen line, so it cannot be used even for that.
+    """
     listing = LISTED[at.place.field]
     if listing.choices is not None and not listing.title:
         answer = yield listing.ask
@@ -135,10 +138,10 @@ def _choose_unseen(at: Walk, key: str) -> Asking[None]:
 def view(at: Walk) -> Asking[View]:
     words, field = at.words, at.place.field
     listing = LISTED[field]
-    if at.is_astray:  # an edge that has the list would take a till for the amount
+    if at.is_astray:  # an edge that has the list would read a till number as the amount
         return View((at.notice, words(_TYPE_IT)), words.back[1:])
     answer = yield listing.ask
-    if listing.title and answer.status != "ok":  # no answer must not look like an empty list
+    if listing.title and answer.status != "ok":  # a failed read must not look like an empty list
         return last_view(words(texts.BUSY_READING), answer.status)
     text = (yield from _kept(at, listing.choices(at, answer))) if listing.choices else _numbered(at, answer)
     if text and not listing.title:
@@ -147,7 +150,8 @@ def view(at: Walk) -> Asking[View]:
         return at.view(words.say(listing.title), text, prompt=words.say(listing.prompt or field.prompt))
     if answer.status == "ok" and (barred := (yield from menus.barred(at))) is not None:
         return barred
-    if text is None and field is fields.RETURN and answer.waiting:  # the ledger's own numbers need no store
+    # the ledger's own numbers work without the session store
+    if text is None and field is fields.RETURN and answer.waiting:
         return at.view(words(listing.title), _numbered(at, answer), prompt=words(listing.prompt))
     if not listing.none:
         return at.asking(field, at.notice)
@@ -155,13 +159,16 @@ def view(at: Walk) -> Asking[View]:
 
 
 def request_line(at: Walk, number: int) -> Asking[str]:
-    """Who asks for how much under that number."""
+    """Return the line with the requester and the amount of one payment request."""
     waiting = (yield AskWaiting()).waiting
     return _numbered(at, Answer("ok", waiting=tuple(one for one in waiting if one.number == number)))
 
 
 def _kept(at: Walk, choices: Choices) -> Asking[str | None]:
-    """The lines that this screen showed first. None = no key may be offered, since it could not be read."""
+    """Store the list, and return the lines that this screen showed first.
+
+    Returns None if the list cannot be stored, because its keys could then not be interpreted.
+    """
     if at.is_list_lost:
         return None
     keyed = dict(zip(_KEYS, choices, strict=False))

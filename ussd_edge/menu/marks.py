@@ -1,5 +1,8 @@
-"""A session's path never keeps a PIN. In its place stands a mark of what the PIN led to, so that every later input
-keeps its position, from which payment ids are derived."""
+"""This module defines the marks that replace PINs in a session's stored path.
+
+A mark records the result of the PIN. Every later input therefore keeps its position, from which payment IDs are
+derived.
+"""
 
 from __future__ import annotations
 
@@ -11,43 +14,48 @@ from msgspec import Struct
 
 @dataclass(frozen=True, slots=True)
 class WrongPin:
-    """The next input is another try."""
+    """The PIN was wrong, and the next input is another attempt."""
 
     tries_left: int
 
 
 @dataclass(frozen=True, slots=True)
 class StaleQuote:
-    """The rate, the price or the holder of the payee's number had changed. A new quote is shown, and the next input is
-    the PIN for it."""
+    """The rate, the price or the holder of the payee's number had changed.
+
+    A new quote is shown, and the next input is the PIN for that quote.
+    """
 
     is_of_payee: bool = field(default=False, compare=False)  # only chooses the notice, and is not stored
 
 
 @dataclass(frozen=True, slots=True)
 class Challenged:
-    """The PIN was right and the fraud check has a question; the next input answers it."""
+    """The PIN was right, and the fraud check issued a step-up challenge. The next input answers it."""
 
     question: int
 
 
 @dataclass(frozen=True, slots=True)
 class Stoppable:
-    """The payment was made and could be stopped for `stop_s`; the next input stops it or leads home."""
+    """The payment was made, and could be stopped for `stop_s` seconds. The next input stops it or leaves the screen."""
 
     stop_s: int
 
 
 class Turn(Struct, frozen=True, gc=False):
-    """The ledger's answer to an input moved the session to `accepted`, with `text` above the next screen; or, with an
-    `outcome`, ended it with that text."""
+    """The result of an input that the ledger decided.
+
+    The session moves to `accepted` with `text` above the next screen. If `outcome` is set, the session ends with
+    `text`.
+    """
 
     text: str = ""
     accepted: tuple[str, ...] = ()
-    permit: str = ""  # a new PIN is chosen first; the ledger takes it with this
-    digest: str = ""  # a keyed hash of the PIN just typed, by which it is known when it is typed again
+    permit: str = ""  # if set, a new PIN is chosen first, and this permit authorises it
+    digest: str = ""  # a keyed hash of the PIN just typed, to recognise it if it is typed again
     outcome: str = ""
-    recap: str = ""  # whether money moved, for the next dial: the last screen may never arrive
+    recap: str = ""  # says at the next dial whether money moved, because the last screen may never arrive
 
 
 Mark = WrongPin | StaleQuote | Challenged | Stoppable | Turn
@@ -55,10 +63,12 @@ Input = str | Mark
 
 
 def text_of(one: Input) -> str:
-    """What was typed; "" for a mark, which no field accepts."""
+    """Return the typed text, or "" for a mark. No field accepts ""."""
     return one.strip() if isinstance(one, str) else ""
 
 
 def stoppable_s(path: Sequence[Input]) -> int:
-    """For how many seconds the payment at the end of a path could be stopped; 0 = there is none."""
+    """Return for how many seconds the payment at the end of a path could be stopped, or 0 if there is no such
+    payment.
+    """
     return path[-1].stop_s if path and isinstance(path[-1], Stoppable) else 0

@@ -1,4 +1,4 @@
-"""Which items a phone is shown, and in which order. That never changes what a key means."""
+"""This module decides which menu items a phone is shown. Hiding an item never changes the meaning of a key."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ussd_edge.menu.texts import N_
 from ussd_edge.menu.walk import Walk, last_view
 from ussd_edge.menu.words import Words
 
-BLOCKED = "pin_locked"  # the outcome of a session on a phone that is locked as stolen
+BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported lost
 Items = tuple[Menu | Journey, ...]
 _PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN)
 _FOR_EVERY_ACCOUNT: Items = (
@@ -54,7 +54,9 @@ def home(at: Walk) -> Asking[View]:
 
 
 def locked(at: Walk) -> Asking[View | None]:
-    """Returns the screen that replaces this one if the phone is locked as stolen, or needs a PIN that is locked."""
+    """Return the screen that replaces this one if the account is blocked, or if the journey needs a PIN that is
+    locked.
+    """
     node, profile = at.place.node, (yield AskProfile()).profile
     if not profile.is_pin_locked or node is j.LOCK or at.is_stoppable:
         return None
@@ -68,12 +70,12 @@ def locked(at: Walk) -> Asking[View | None]:
 
 
 def acts_without_pin(at: Walk) -> bool:
-    """Returns whether the next input can change something without a PIN."""
+    """Return whether the next input can change something without a PIN."""
     return at.place.is_last and (at.place.field not in _PINS or at.place.node is j.RETURN_A_PAYMENT)
 
 
 def barred(at: Walk) -> Asking[View | None]:
-    """Says at the first screen that something is not for this phone, before anything is typed in vain."""
+    """Return a refusal if this phone may not use the menu or journey, so that it is shown before any field is typed."""
     node = at.place.node
     is_for_anybody = isinstance(node, Journey) and not node.needs_account and node is not j.OPEN_ACCOUNT
     if at.place.given or is_for_anybody:
@@ -99,7 +101,7 @@ def _refusal(node: Menu | Journey, profile: Profile) -> str:
     return ""
 
 
-@lru_cache(maxsize=256)  # languages times kinds of phones
+@lru_cache(maxsize=256)  # one entry for each language and kind of account
 def _main_lines(words: Words, is_agent: bool, is_business: bool, has_paid: bool) -> tuple[str, ...]:
     optional = (j.AGENT,) * is_agent + (j.BUSINESS,) * is_business + (j.PAY_AGAIN,) * has_paid
     return _lines(words, _FOR_EVERY_ACCOUNT + optional)
@@ -117,7 +119,7 @@ def _of_locked_pin(words: Words, profile: Profile) -> tuple[str, ...]:
     return refused(words, Answer("pin_locked")), by_id
 
 
-@lru_cache(maxsize=256)  # languages times kinds of phones
+@lru_cache(maxsize=256)  # one entry for each language and set of items
 def _lines(words: Words, items: Items) -> tuple[str, ...]:
     """Return the main menu's lines for these items, in ascending order of their keys."""
     moved = {place: key for key, place in j.NUMBERINGS[words.numbering].items()}

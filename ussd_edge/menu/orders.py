@@ -1,4 +1,4 @@
-"""What a person wants to be paid."""
+"""This module defines a payment order as the customer entered it."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ class Kind(IntEnum):
 
 
 class Order(Struct, frozen=True, gc=False):
-    """`original`: the receipt of what is to go back, or its number in the phone's list,
-    or the receipt of the voucher that is to be paid out with its `secret`; then no amount = all of it."""
+    """A payment that the customer wants to make.
+
+    `original` is the receipt or list number of the payment to reverse or refund, or the receipt of the voucher to
+    redeem with `secret`. With `original`, an amount of 0 means the whole amount.
+    """
 
     kind: Kind
     payee: str
@@ -36,5 +39,5 @@ class Order(Struct, frozen=True, gc=False):
     reference: str = ""
     original: str = ""
     secret: str = ""
-    request: int = 0  # the customer's number of a request to pay, which says all the rest
-    to_currency: str = ""  # of money that goes abroad
+    request: int = 0  # the number of a payment request, which determines all other fields
+    to_currency: str = ""  # the destination currency of a remittance

@@ -1,5 +1,7 @@
-"""Fits what is to be said to a gateway's screens: as much as there is room for, then `98` for more. Nothing is cut, and
-a key means the same on every page."""
+"""This module splits a view into pages that fit a gateway's screen size.
+
+`98` shows the next page, and a key has the same meaning on every page.
+"""
 
 from __future__ import annotations
 
@@ -14,35 +16,35 @@ from ussd_edge.menu.marks import Input
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, shortened
 
 NEXT = "98"
-_UNBROKEN_SEPTETS_MAX = 60  # the lines of a list are shorter, and stay whole
-# Where a longer line may break, best first: behind a sentence, then between words.
+_UNBROKEN_SEPTETS_MAX = 60  # list lines are shorter than this, and are never split
+# The places at which a longer line may break, best first: after a sentence, then between words.
 _BREAKS = (re.compile(r"(?<=[.?:]) "), re.compile(r"(?<![A-Z]{3}) "), re.compile(" "))
 
 
 class View(Struct, frozen=True, gc=False):
-    """All that a step has to say, in GSM text. `prompt` and `keys` stand on each page."""
+    """The whole content of one step, in the GSM alphabet. `prompt` and `keys` are repeated on each page."""
 
     lines: tuple[str, ...]
     keys: tuple[str, ...] = ()
     prompt: str = ""
     outcome: str = "continue"
     ends: bool = False
-    takes_next: bool = False  # 98 is an answer here, an amount for one, so it cannot turn a page
+    takes_next: bool = False  # 98 is a valid input here, such as an amount, so it cannot turn a page
 
 
 @dataclass(slots=True)
 class Screen:
     text: str
     ends: bool
-    outcome: str  # for the metrics: continue, or how it ended
+    outcome: str  # for the metrics: "continue", or how the session ended
     path: tuple[Input, ...] = field(default=(), compare=False)  # the inputs that led here, without PINs
     language: str = ""
-    depth: int = 0  # how many of them would be lost if the session dropped
-    recap: str = ""  # whether money moved, for the next dial
+    depth: int = 0  # how many inputs would be lost if the session dropped
+    recap: str = ""  # says at the next dial whether money moved
 
     @property
     def fitted(self) -> str:
-        """The text as every phone can show it, within one screen."""
+        """The text in the GSM alphabet, cut to the size of one screen."""
         return shortened(self.text, SCREEN_SEPTETS_MAX)
 
 
@@ -66,7 +68,7 @@ def pages(view: View, more: str, septets_max: int) -> Sequence[str]:
 
 
 def _filled(lines: list[str], room: int, more_septets: int) -> Iterator[str]:
-    """The pages' bodies; all but the last leave `more_septets` free."""
+    """Yield the body of each page. All but the last leave `more_septets` free."""
     pieces = [piece for line in lines for piece in _pieces("\n", line, room - more_septets)]
     sizes = [length(piece) for piece in pieces]
     start, used, left = 0, -1, sum(sizes)  # a page's first separator is not shown
@@ -79,7 +81,7 @@ def _filled(lines: list[str], room: int, more_septets: int) -> Iterator[str]:
 
 
 def _pieces(separator: str, text: str, room: int, level: int = 0) -> Iterator[str]:
-    """Parts that each fit a page, with the separator that stands before them."""
+    """Yield parts of the text that each fit a page, each with the separator before it."""
     if length(text) <= (room if level else min(room, _UNBROKEN_SEPTETS_MAX)):
         yield separator + text
     elif level == len(_BREAKS):
@@ -90,7 +92,10 @@ def _pieces(separator: str, text: str, room: int, level: int = 0) -> Iterator[st
 
 
 def _last_sentences(text: str, septets_max: int) -> str:
-    """A refusal gives its reason first, then what is possible, then the prompt: the reason can be spared best."""
+    """Drop sentences from the start until the text fits.
+
+    A refusal gives the reason, then the options, then the prompt, and the reason is the least necessary.
+    """
     while length(text) > septets_max and (found := re.search(r"[.?][ \n]", text)):
         text = text[found.end() :]
     return shortened(text, septets_max)

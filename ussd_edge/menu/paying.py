@@ -1,4 +1,4 @@
-"""A payment from its PIN on: wrong tries, the fraud check's question, the time to stop it, and how it ends."""
+"""This module handles a payment from its PIN onwards: wrong PINs, the step-up challenge, stopping, and the result."""
 
 from __future__ import annotations
 
@@ -26,16 +26,17 @@ from ussd_edge.menu.texts import N_
 from ussd_edge.menu.walk import GO_ON, Walk, last_view
 
 STOP = N_("Stop this payment")
-_STOP_KEYS = (GO_ON, "1")  # right behind the PIN, 1 has always meant it
-# A thumb types the PIN behind the amount, also where that was refused. Asking the ledger whether four digits are the
-# PIN would give a thief free tries, so only a round sum is taken there as it is.
+_STOP_KEYS = (GO_ON, "1")  # directly after the PIN, 1 is also a released key for stopping
+# People type the PIN after the amount out of habit, even if the amount was refused. Asking the ledger whether four
+# digits are the PIN would give a thief free attempts, so four digits are accepted as a corrected amount only if they
+# are a multiple of this.
 _ROUND_UNITS = 50
 _REQUEST_IS_OVER = ("request_was_declined", "request_expired")
 _DISPUTED = N_("You disputed the reversal. The money stays on hold. You will get an SMS by {day}.")
 
 
 def is_too_early(at: Walk, text: str, page: int) -> bool:
-    """A PIN pays only once all pages were shown: the fee may stand on the last."""
+    """Return whether a PIN was typed before the last page of the quote was shown. That page may contain the fee."""
     is_first_try = at.tries_left is None and at.question is None and not at.is_stoppable
     has_more = at.offer is not None and page < at.offer.pin_page
     return is_first_try and has_more and fields.PIN.accepts(text, at.words.currency)
@@ -55,7 +56,7 @@ def take(at: Walk, order: Order, text: str) -> Asking[None]:
         yield from at.settle(text, _pay(at, order, text))
     else:
         if at.tries_left is None:
-            at.go(at.accepted)  # it is quoted anew
+            at.go(at.accepted)  # request a new quote
         at.reject(texts.NOT_A_CHOICE if offer.choices else texts.NOT_A_PIN)
 
 
@@ -72,10 +73,11 @@ def view(at: Walk, order: Order) -> Asking[View]:
         return View((at.notice, questions.shown(at.question, words)), outcome="question")
     if at.tries_left is None:
         return (yield from quoting.view(at, order))
-    if order.request and (yield AskQuote(order, len(at.path))).status in _REQUEST_IS_OVER:  # one by the API has one try
+    # a request made through the API allows one PIN attempt
+    if order.request and (yield AskQuote(order, len(at.path))).status in _REQUEST_IS_OVER:
         ended = refused(words, Answer("request_expired"))
         return last_view(f"{words.wrong_pin(at.tries_left)} {ended}", "pin_wrong")
-    # If the screen is forgotten, those digits may have been a corrected amount: so it says what the next PIN pays.
+    # If the offer is no longer stored, the digits may have been a corrected amount. So say what the next PIN will pay.
     what = (
         "" if at.offer or not order.payee else payment_texts.about(words, payment_texts.NOT_PAID_YET, order, Answer(""))
     )
@@ -95,14 +97,17 @@ def stopped(at: Walk, answer: Answer) -> Turn:
 
 
 def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
-    """Whether another journey was offered depends on the ledger; a PIN right behind the key shows that it was."""
+    """Follow a key of the offer.
+
+    Whether another journey was offered depends on the ledger, but a PIN directly after the key proves that it was.
+    """
     at.go(accepted)
     is_signed = any(fields.PIN.accepts(text, at.words.currency) for text in at.ahead[:1])
     at.has_turned |= at.order() != order and not (is_signed and at.place.is_last)
 
 
 def _correct(at: Walk, index: int, text: str) -> None:
-    """The other fields stay as they were typed."""
+    """Replace the refused field with the new input, and keep the other fields."""
     expected, place = at.place.field_at(index), len(at.accepted) - len(at.place.given) + index
     if expected is fields.AMOUNT and fields.PIN.accepts(text, at.words.currency) and int(text) % _ROUND_UNITS:
         at.reject(texts.MAY_BE_THE_PIN)
@@ -136,7 +141,7 @@ def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
     if answer.status in pins.MUST_CHANGE:
         return (yield from pins.change_here(at, pin)) or _ending(at, order, answer)
     if at.offer is None and quoting.may_go_abroad(at, answer.status):
-        return at.lost()  # this PIN may have sent it abroad before
+        return at.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status == "same_payment_was_just_made":
         return Turn(refused(at.words, answer), at.filled_in)
     if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):
@@ -173,7 +178,7 @@ def _ending(at: Walk, order: Order, answer: Answer) -> Turn:
     words, status = at.words, answer.status
     if status == SESSION_LOST:
         return at.lost()
-    if status in (UNKNOWN, NOT_APPLIED):  # only this try is spoken of: an earlier one with its id may have paid
+    if status in (UNKNOWN, NOT_APPLIED):  # describe only this attempt: an earlier one with the same ID may have paid
         return at.end(texts.NOT_KNOWN if status == UNKNOWN else texts.NOT_TAKEN, status)
     if payment_texts.is_done(order, answer):
         text, status = payment_texts.done(words, order, answer), "ok"
@@ -182,6 +187,6 @@ def _ending(at: Walk, order: Order, answer: Answer) -> Turn:
         text = payment_texts.asked_back(words, order, answer)
     else:
         text = not_paid(words, answer, order)
-        if at.offer is None or at.offer.hides_name:  # or payments that fail on purpose would reveal names
+        if at.offer is None or at.offer.hides_name:  # otherwise, payments that fail on purpose would reveal names
             answer = replace(answer, payee_name="")
     return Turn(text, outcome=status, recap=payment_texts.recap_of(words, order, answer))

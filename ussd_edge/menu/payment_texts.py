@@ -1,4 +1,4 @@
-"""How a payment is told: before its PIN, after it, and at the next dial."""
+"""This module writes the texts about a payment: its confirmation, its result, and its recap at the next dial."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _DONE = {
     Kind.REFUND: N_("{amount} was returned to {name}."),
     Kind.REMITTANCE: N_("Sent {amount} to {name}, who gets {gets}."),
 }
-# Said again at the next dial, "take" and "hand out" would have the cash change hands twice.
+# A recap must not repeat "collect" or "hand out", or the cash could change hands twice.
 _DONE_BEFORE = _DONE | {
     Kind.CASH_OUT: N_("You withdrew {amount} from {name}."),
     Kind.REDEEM_VOUCHER: N_("Voucher {original} of {amount} was accepted."),
@@ -53,7 +53,7 @@ _CONFIRM = {
     Kind.REFUND: N_("Refund {amount} of {original} to {name}?"),
     Kind.REMITTANCE: N_("Send {amount} to {name}? They get {gets} (rate {rate} until {until})."),
 }
-# A request to send abroad holds no rate that could be shown.
+# A request to send abroad has no exchange rate to show.
 _REQUEST_SHOWN_AS: dict[int, Kind] = {
     Kind.CASH_OUT: Kind.CASH_OUT,
     Kind.SEND_MONEY: Kind.SEND_MONEY,
@@ -78,7 +78,10 @@ _SPEAK_FOR_THEMSELVES = (
 
 
 def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = False) -> str:
-    """The number stands beside the name: this is the only guard against a wrong one."""
+    """Return the confirmation question.
+
+    It shows the number beside the name, as the only guard against a wrong number.
+    """
     name = quote.asked_name or quote.payee_name
     name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
     if quote.asked_name:
@@ -106,7 +109,8 @@ def done(words: Words, order: Order, answer: Answer) -> str:
     plain, parts = words.currency.plain, [about(words, _template(_DONE, _TAKEN_BACK, order, answer), order, answer)]
     if answer.fee_minor:
         parts.append(words.say(_FEE, fee=plain(answer.fee_minor)))
-    if answer.commission_minor and order.kind in (Kind.CASH_IN, Kind.REDEEM_VOUCHER):  # the phone is the agent's
+    # only these are made on the agent's phone
+    if answer.commission_minor and order.kind in (Kind.CASH_IN, Kind.REDEEM_VOUCHER):
         parts.append(words.say(N_("You earned {amount}."), amount=plain(answer.commission_minor)))
     if not answer.hides_balance:
         parts.append(words.say(texts.BALANCE_AFTER, balance=plain(answer.balance_minor)))
@@ -120,7 +124,10 @@ def asked_back(words: Words, order: Order, answer: Answer) -> str:
 
 
 def recap_of(words: Words, order: Order, answer: Answer) -> str:
-    """An outcome that the phone may have missed. Whoever dials next has typed no PIN: no balance, no secret."""
+    """Return the recap of a result that the phone may have missed.
+
+    It contains no balance and no withdrawal code, because the next caller has not entered a PIN.
+    """
     if answer.status == "voucher_waits":
         return about(words, _VOUCHER_MADE, order, answer)
     if answer.status == "reversal_is_reserved":
@@ -138,7 +145,7 @@ def recap_of(words: Words, order: Order, answer: Answer) -> str:
 
 
 def waits(words: Words, order: Order, answer: Answer) -> str:
-    """A payment that its payer may still stop."""
+    """Return the text about a payment that its payer can still stop."""
     fee = words.say(_FEE, fee=words.currency.plain(answer.fee_minor)) if answer.fee_minor else words(_NO_FEE)
     text = about(words, N_("{amount} goes to {name} in {seconds} s."), order, answer, seconds=max(answer.left_s, 1))
     return f"{text} {fee}"
@@ -150,7 +157,7 @@ def stopped(words: Words, answer: Answer) -> str:
 
 
 def about(words: Words, template: str, order: Order, answer: Answer, **values: object) -> str:
-    """Fill in a sentence about a payment. `values` take the place of those that the order and the answer give."""
+    """Fill in a sentence about a payment. `values` override those from the order and the answer."""
     values["amount"] = words.currency.text(order.amount_minor or answer.amount_minor)
     values["original"], values["secret"] = order.original, answer.secret
     if "name" not in values:
@@ -170,7 +177,8 @@ def _template(by_kind: dict[Kind, str], of_taking_back: str, order: Order, answe
 
 
 def _shown_kind(order: Order, answer: Answer) -> Kind:
-    if answer.request_reference:  # anybody can have a biller ask this phone to pay for their own account
+    # show the reference: anybody can make a biller send this phone a request for their own account
+    if answer.request_reference:
         return Kind.PAY_BILL
     return _REQUEST_SHOWN_AS.get(answer.request_kind, order.kind)
 

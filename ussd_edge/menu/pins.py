@@ -1,5 +1,8 @@
-"""Coming by a new PIN: a proof (the old PIN or the ID number) gets a permit from the ledger, then the new PIN is asked
-for twice. Between the two only a keyed hash of it is kept."""
+"""This module implements setting a new PIN. The old PIN or the ID number gets a permit from the ledger, and the new PIN
+is then entered twice.
+
+Only a keyed hash of it is kept between the two entries.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from ussd_edge.menu.texts import N_
 from ussd_edge.menu.walk import Walk, last_view
 
 CANCEL = "1"
-RESET_BARRED_DAYS = 30  # by the ledger, after a reset was cancelled
+RESET_BARRED_DAYS = 30  # how long the ledger refuses a self-service reset after one was cancelled
 MUST_CHANGE = ("pin_is_temporary", "payer_dormant")
 CHOOSE = N_("Choose your own PIN now.")
 _OF_NEW_PIN = ("new_pin_too_easy", "new_pin_is_the_old_one")
@@ -39,13 +42,16 @@ def change(at: Walk, typed: str) -> Asking[Mark]:
             return at.done(texts.PIN_CHANGED) if answer.status == "ok" else at.failed(answer)
         notice = refused(at.words, answer)
     answer = yield AskCheckPin(old, at.step)
-    if answer.status == NOT_APPLIED:  # a node of an earlier release gives no permits
+    if answer.status == NOT_APPLIED:  # a node of an earlier release issues no permits
         return Turn(notice or at.words(N_("Enter old PIN, then new PIN twice (12 digits).")), at.accepted)
     return Turn(notice, at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer, changes=False)
 
 
 def change_here(at: Walk, pin: str) -> Asking[Turn | None]:
-    """For a right PIN that must be replaced first; afterwards the journey goes on. None = there is no permit."""
+    """Start a PIN change within a journey, for a correct PIN that must be replaced first.
+
+    The journey continues afterwards. Returns None if the ledger issues no permit.
+    """
     answer = yield AskCheckPin(pin, at.step)
     if answer.status != "ok":
         return None
@@ -61,7 +67,7 @@ def by_id(at: Walk, id_number: str) -> Asking[Mark]:
 
 
 def first_by_id(at: Walk, text: str) -> Asking[Mark]:
-    """The first screen asks for the ID number only of somebody whom an agent has registered."""
+    """Handle an ID number typed at the first screen, which only a customer registered by an agent is asked for."""
     if (yield AskProfile()).profile.is_first_pin_due:
         return (yield from by_id(at, text))
     return Turn(at.words(texts.NOT_A_CHOICE))

@@ -1,5 +1,7 @@
-"""The questions of the fraud check as a phone shows them, by the numbers of kibubu.payments.v1.Question, and which
-inputs are answers. What an answer is worth, the ledger alone knows."""
+"""This module shows the fraud check's step-up challenges and validates the form of their answers.
+
+Challenges are identified by kibubu.payments.v1.Question numbers. Only the ledger judges an answer.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +41,10 @@ def complaint(question: int) -> str:
 
 
 def shown(question: int, words: Words) -> str:
-    """A question that this edge does not know yet can still be left to an analyst."""
+    """Return a challenge's screen.
+
+    For a challenge that this edge does not know, it still offers a review by an analyst.
+    """
     prompt, choices = _QUESTIONS.get(question, ("", ()))
     lines = [prompt, *choices, *_ELSE]
     return "\n".join(words(line) for line in lines if line)

@@ -1,5 +1,8 @@
-"""The screen behind a payment's last field: the question before the PIN, or the field that was wrong once more, with
-what is possible instead. What it offers is kept before it is shown, and the first offer stands."""
+"""This module builds the screen after a payment's last field.
+
+That screen is either the confirmation before the PIN, or a refusal that asks for one field again and lists
+alternatives. Its offer is stored before it is shown, and the first stored offer wins.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ _ASKED_BACK = N_("{name} says {amount} was sent by mistake. We will decide by {d
 
 
 def shown_order(at: Walk) -> Asking[Order | None]:
-    """The payment that the last screen was about, with its offer recalled."""
+    """Return the order that the last screen showed, and load that screen's offer."""
     order = at.order()
     offer = None if order is None else (yield from at.recall(order))
     if offer is None or not offer.goes_on:
@@ -46,13 +49,16 @@ def shown_order(at: Walk) -> Asking[Order | None]:
 
 
 def may_go_abroad(at: Walk, status: str) -> bool:
-    """A number of another country may have an account at home, so only the ledger's refusal sends money abroad."""
+    """Return whether a refused send becomes a remittance.
+
+    A foreign number may have a local account, so money goes abroad only after the ledger has refused the local send.
+    """
     is_unknown = at.place.node is journeys.SEND and status in ("payee_not_found", "payee_is_abroad")
     return is_unknown and fields.NUMBER_ABROAD.accepts(at.place.given[0], at.words.currency)
 
 
 def has_cents_in_cash(at: Walk, order: Order) -> bool:
-    """An agent cannot count out cents, so the customer or the agent would lose them."""
+    """Return whether a cash amount has cents. An agent cannot count out cents, so one party would lose them."""
     return order.kind in (Kind.CASH_OUT, Kind.CASH_IN) and order.amount_minor % 10**at.words.currency.exponent > 0
 
 
@@ -62,13 +68,13 @@ def view(at: Walk, order: Order) -> Asking[View]:
     quote = Answer(NO_CASH) if has_cents_in_cash(at, order) else (yield AskQuote(order, at.screen))
     if quote.hides_name and (locked := (yield from menus.locked(at))) is not None:
         return locked
-    # A dormant account is woken by a new PIN, which is asked for behind the old one.
+    # A new PIN reactivates a dormant account, and is asked for after the old PIN.
     is_payable = quote.status == "ok" or (quote.status == "payer_dormant" and not order.to_currency)
     question = _question(at, order, quote) if is_payable else None
     offer = yield from (to_pay(at, order, quote, question) if is_payable else to_correct(at, order, quote))
     kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
     if kept is None and offer is not None and not offer.goes_on:
-        kept = offer  # the store is down; recalling.py does without it
+        kept = offer  # the session store is down, and recalling.py reconstructs the offer
     if kept is not None and kept.goes_on:
         _go_on(at, kept)
         return (yield from view(at, at.order() or order))
@@ -91,7 +97,8 @@ def _correcting(at: Walk, offer: Offer) -> View:
     if offer.choices:
         return at.view(offer.text, at.words(N_("Or enter another number")), outcome=offer.refusal)
     is_rejected = at.screen < len(at.path) and at.notice
-    above = f"{offer.text}\n{at.notice}" if is_rejected else offer.text  # a hasty thumb has not read the reason yet
+    # somebody typing quickly has not read the reason yet
+    above = f"{offer.text}\n{at.notice}" if is_rejected else offer.text
     return at.asking(at.place.field_at(offer.field_index), above, offer.refusal)
 
 
@@ -104,7 +111,7 @@ def to_pay(at: Walk, order: Order, quote: Answer, question: View | None = None) 
     if quote.earlier_ns and not at.place.is_agreed:
         text = f"{payment_texts.confirm(words, order, quote)}\n{words(fields.YES.prompt)}"
         return replace(offer, text=text, choices={INSTEAD: (*at.accepted, INSTEAD)}, pin_page=0)
-    if quote.asked_name:  # the outcome does not name who was asked
+    if quote.asked_name:  # the payment's outcome does not contain this name
         return replace(offer, asked_name=words.name(quote.asked_name, quote.payee_number))
     if order.kind is not Kind.REVERSAL or at.place.is_agreed:
         return offer
@@ -118,7 +125,7 @@ def to_pay(at: Walk, order: Order, quote: Answer, question: View | None = None) 
 
 
 def to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
-    """None = nothing that can be typed would help."""
+    """Return the offer that lets the customer correct a refused order, or None if no input would help."""
     status, form = quote.status, at.place.form
     if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
         return None
@@ -149,7 +156,10 @@ def _or_voucher(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
 
 
 def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
-    """Till, bill, agent and phone numbers are mixed up every day."""
+    """Offer the right journey if the number is of another kind.
+
+    People often confuse till, bill, agent and phone numbers.
+    """
     if order.kind is Kind.AGENT_FLOAT:
         journey_of = {Kind.CASH_OUT: journeys.SEND_FLOAT}
     elif order.kind in _IS_OF_KIND:
@@ -157,7 +167,7 @@ def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
     else:
         return offer
     for kind, number in (yield AskIdentity(order.payee)).payable_as:
-        # Who stands at a counter for cash is not led to send money to a private phone.
+        # A customer who wants cash at a counter is never led to send money to a private phone.
         if kind in journey_of and (order.kind, kind) != (Kind.CASH_OUT, Kind.SEND_MONEY):
             text = at.words.say(_IS_OF_KIND[kind], number=at.words.number(order.payee))
             return _or_instead(at, replace(offer, text=text), journey_of[kind], number)
@@ -165,7 +175,7 @@ def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
 
 
 def _or_instead(at: Walk, offer: Offer, journey: Journey, payee: str, line: str = "") -> Offer:
-    """The offer with a key into another journey, which takes along what was typed as far as it fits."""
+    """Return the offer with a key that leads to another journey, and carries over the inputs that fit it."""
     given = at.place.given[: len(at.place.form)]
     amount = () if journey is journeys.PAY_BILL else given[-1:]
     rest = given[1:] if journey is at.place.node else amount

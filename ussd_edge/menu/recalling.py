@@ -1,6 +1,8 @@
-"""What the screen behind a payment's last field offered, where the store does not say: another edge showed it, the
-store is down, or the whole path came in one request. The ledger knows whether it refused that screen's quote, and which
-inputs were tried as a PIN."""
+"""This module reconstructs the offer of a payment's confirmation screen when the session store does not have it.
+
+That happens if another edge showed the screen, the store is down, or the whole path came in one request. The ledger
+records whether it refused that screen's quote, and which inputs were tried as a PIN.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ _UNANSWERED = (NOT_APPLIED, UNKNOWN)
 
 
 def is_readable(at: Walk, order: Order, text: str) -> Asking[bool]:
-    """Whether it is known what the input answers. Sets `at.offer`, unless that screen only asked for a PIN."""
+    """Return whether the input can be interpreted safely. Sets `at.offer`, unless the screen only asked for a PIN."""
     if at.is_stoppable or at.question is not None:
         return True
     if at.offer is None and (at.has_turned or at.may_be_resumed):
@@ -27,9 +29,9 @@ def is_readable(at: Walk, order: Order, text: str) -> Asking[bool]:
     if at.offer is None:
         quote = yield AskFirstQuote(order, at.screen)
         if quote.status in _UNANSWERED:
-            return is_pin and at.is_newest  # a corrected amount would be a wrong PIN, and pay nothing
+            return is_pin and at.is_newest  # a corrected amount would count as a wrong PIN, and pay nothing
         if quoting.may_go_abroad(at, quote.status):
-            return False  # its rate is only in the store
+            return False  # the exchange rate is only in the session store
         at.offer = yield from quoting.to_correct(at, order, quote)
     if is_pin and not at.is_newest:
         return (yield from _earlier_pin(at, order, quote))
@@ -39,8 +41,10 @@ def is_readable(at: Walk, order: Order, text: str) -> Asking[bool]:
 
 
 def _earlier_pin(at: Walk, order: Order, first: Answer) -> Asking[bool]:
-    """An edge that has the offer passes over a PIN that comes too early, and one without it pays. Both must go on from
-    what the first of them did."""
+    """Interpret a replayed PIN as the first edge did, and return whether that could be determined.
+
+    An edge that has the offer skips a PIN that comes too early, and an edge without the offer pays.
+    """
     if at.offer is not None and (at.offer.refusal or not _defers_pin(at.offer)):
         return True
     tried = yield AskLeft(order, at.step)
@@ -52,7 +56,9 @@ def _earlier_pin(at: Walk, order: Order, first: Answer) -> Asking[bool]:
 
 
 def _anew(at: Walk, order: Order, first: Answer) -> Asking[Offer | None]:
-    """Its keys stay with this payment, so today's quote will do where the first is not kept."""
+    """Rebuild an offer that defers the PIN. Its keys stay within this payment, so a current quote can replace a missing
+    first one.
+    """
     if order.to_currency:
         return None
     quote = first if first.status == "ok" else (yield AskQuote(order))

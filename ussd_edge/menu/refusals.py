@@ -1,4 +1,4 @@
-"""A sentence for each status with which the ledger says no."""
+"""This module maps each refusal status of the ledger to the sentence that the customer reads."""
 
 from __future__ import annotations
 
@@ -114,14 +114,14 @@ REFUSED = {
     "reset_needs_customer_care": N_("Only customer care can reset your PIN. {care}"),
     "nothing_to_cancel": N_("There is nothing to cancel."),
 }
-# Where the phone is the payee's, "your account" is the payee's too, and the payer's state is not disclosed.
+# In these journeys the caller is the payee, so "your account" is the payee's. The payer's state is not disclosed.
 _WHEN_REDEEMING = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
 _WHEN_ASKING_BACK = {
     "payee_frozen": "payer_frozen",
     "payer_frozen": "original_is_not_reversible",
     "payer_closed": "original_is_not_reversible",
 }
-LIMITS = {  # where the ledger says which number it is
+LIMITS = {  # used if the ledger reports the limit's value
     "agent_has_not_enough_float": N_("Insufficient float. You have {limit}."),
     "amount_under_tier_minimum": N_("Minimum amount is {limit}."),
     "amount_over_tier_maximum": N_("Maximum amount is {limit}."),
@@ -150,7 +150,7 @@ def refused(words: Words, answer: Answer, order: Order | None = None) -> str:
 
 
 def not_paid(words: Words, answer: Answer, order: Order) -> str:
-    """The refusal of a payment after its PIN, which always says where the money is."""
+    """Return the refusal of a payment after its PIN. It always says whether money moved."""
     says_so = answer.status in _TELL_OF_THE_MONEY or texts.NOT_PAID in _sentence(answer, order)
     return refused(words, answer, order) + ("" if says_so else f" {words(texts.NOT_PAID)}")
 

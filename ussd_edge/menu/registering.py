@@ -1,4 +1,7 @@
-"""Becoming a customer, at an agent's counter or alone. The ledger judges each field as it is typed."""
+"""This module implements registration, by an agent or by the customer.
+
+The ledger validates each field as it is typed.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
 
 JOURNEYS = (journeys.REGISTER, journeys.OPEN_ACCOUNT)
-_NAMES_SEPTETS_MAX = 64  # all that can be typed: the agent checks the spelling
+_NAMES_SEPTETS_MAX = 64  # the whole name, so that the agent can check its spelling
 _DATE_IN_A_ROW = re.compile(r"^(\d\d)(\d\d)(\d{4})$")
 _ID_KINDS = {
     "national_id": N_("National ID"), "passport": N_("Passport"), "alien_id": N_("Foreigner's ID"),

@@ -1,5 +1,8 @@
-"""The first screen after a dropped session: the main menu with its usual keys, and above it whether money moved. Going
-on, looking again or stopping is one line more."""
+"""This module builds the first screen after a dropped session.
+
+It is the main menu with its usual keys, below a recap that says whether money moved. One extra key continues the
+payment, checks it again or stops it.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do N
 _DONE_ONCE = N_("Already paid at {time}: {amount} to {name}.")
 _LAST_PAID = N_("Your last payment was at {time}.")
 _GO_ON, _LOOK_AGAIN = N_("Continue"), N_("Check again")
-_MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on behind one
+_MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the resumed session continues after this mark
     "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
     CHALLENGED: lambda answer: Challenged(min(answer.question, 9)),
     STOPPABLE: lambda answer: Stoppable(max(answer.left_s, 1)),
@@ -34,8 +37,11 @@ _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on beh
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """A dropped session as the ledger knows it. `recap` stands above the menu; `looks`: GO_ON looks the payment up
-    again instead of going on behind `inputs`."""
+    """The state of a dropped session according to the ledger.
+
+    `recap` is shown above the menu. If `looks` is true, GO_ON looks the payment up again instead of continuing after
+    `inputs`.
+    """
 
     inputs: tuple[Input, ...]
     recap: str
@@ -45,8 +51,11 @@ class Left:
 def look_up(
     inputs: tuple[Input, ...], tried_s: float | None, phone: Phone, *, only_looks: bool = False
 ) -> Asking[Left]:
-    """`tried_s`: seconds since a last input whose outcome stayed unknown, None = there was none. `only_looks`: GO_ON
-    has been offered for looking again, and keeps that meaning."""
+    """Return the state of a dropped session.
+
+    `tried_s` is the number of seconds since a last input with an unknown outcome, or None if there was no such input.
+    `only_looks` means that GO_ON was already offered as "Check again", and must keep that meaning.
+    """
     at, words = (yield from fold(inputs, phone)), phone.words_of[phone.language]
     if at.ending is not None:
         return Left(inputs, at.ending.recap or words(texts.LOST), looks=True)
@@ -72,7 +81,7 @@ def look_up(
 
 
 def first_screen(recap: str, inputs: Sequence[Input], phone: Phone) -> Asking[Screen]:
-    """`inputs` have only turned its pages or looked again."""
+    """Return the main menu below the recap. `inputs` holds only keys that turned its pages or checked again."""
     if len(inputs) > INPUTS_MAX:
         return (yield from converse(inputs, phone))
     page = len(list(takewhile(lambda one: text_of(one) == NEXT, reversed(inputs))))
@@ -82,7 +91,7 @@ def first_screen(recap: str, inputs: Sequence[Input], phone: Phone) -> Asking[Sc
 
 
 def lately(lost_ms: int, words: Words) -> Asking[str]:
-    """The last thing that this phone sent in the minutes before the store lost its memory; "" = nothing."""
+    """Return the recap of this phone's last send in the minutes before the session store lost its data, or ""."""
     from_ns, until_ns = (lost_ms - RESUME_S_MAX * 1_000) * 1_000_000, lost_ms * 1_000_000
     for one in (yield AskReturnable()).waiting:
         if from_ns < one.time_ns < until_ns and not (one.is_requested or one.is_received):
@@ -92,7 +101,7 @@ def lately(lost_ms: int, words: Words) -> Asking[str]:
 
 
 def offers_key(recap: str) -> bool:
-    """Without one, what is told is final."""
+    """Return whether the recap offers a key. A recap without a key is final."""
     return f"\n{GO_ON} " in recap
 
 
@@ -120,14 +129,17 @@ def _unpaid(words: Words, sentence: str, order: Order) -> Asking[tuple[str, str]
 
 
 def _with_last_payment(words: Words, recap: str) -> Asking[str]:
-    """The dropped session may have been a second try at a payment whose receipt never arrived. "Not paid" alone would
-    be read as being about that one."""
+    """Append the time of the last payment to the recap.
+
+    The dropped session may have been a second attempt at a payment whose receipt never arrived, and "Not paid" alone
+    would seem to refer to that payment.
+    """
     paid_ns = (yield AskProfile()).profile.paid_lately_ns
     return f"{recap} {words.say(_LAST_PAID, time=words.time(paid_ns))}" if paid_ns else recap
 
 
 def _quote(order: Order) -> Asking[Answer]:
-    """Name and amount come from a quote, since the order for a request or a return has neither."""
+    """Return a quote for the name and the amount, which the order for a request or a reversal does not contain."""
     return Answer(NOT_APPLIED) if order.to_currency else (yield AskQuote(order))
 
 

@@ -1,4 +1,4 @@
-"""The journeys that pay nothing: the question before their last input, and what that input does."""
+"""This module implements the journeys that make no payment: their last screen, and the effect of their last input."""
 
 from __future__ import annotations
 
@@ -82,13 +82,15 @@ def _reading(tell: Callable[[Words, Answer], str], recent: int = 0, *, with_vouc
 
 def _done(at: Walk, ask: Ask, sentence: str) -> Asking[Mark]:
     answer = yield ask
-    if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):  # the number that was typed
+    # refers to the typed number, not to the caller's
+    if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):
         return Turn(refused(at.words, answer), at.accepted[: -len(at.place.given)])
     if answer.status == NOT_APPLIED and isinstance(ask, AskBlock):
         return at.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
     if answer.status != "ok":
         return at.failed(answer)
-    return at.done(sentence) if isinstance(ask, AskForPayment) else at.end(sentence)  # the rest can be done only once
+    # the other actions are safe to repeat, so they need no recap
+    return at.done(sentence) if isinstance(ask, AskForPayment) else at.end(sentence)
 
 
 def _refuse(at: Walk, _: str) -> Asking[Mark]:
@@ -102,7 +104,7 @@ def _lock(at: Walk, pin: str) -> Asking[Mark]:
 
 def _ask_for_payment(at: Walk, pin: str) -> Asking[Mark]:
     (number, amount), currency = at.place.given, at.words.currency
-    # Only a wrong PIN makes it another request: who goes on after an unknown outcome may slip before the right one.
+    # Only a wrong PIN changes the request's ID. After an unknown outcome, an invalid input may precede the right PIN.
     step = at.screen + sum(isinstance(one, WrongPin) for one in at.path[at.screen :])
     ask = AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), step)
     return _done(at, ask, N_("Payment request sent to the customer."))

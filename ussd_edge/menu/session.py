@@ -1,13 +1,14 @@
-"""The menu: a pure function of the inputs so far and of the answers that it gets.
+"""This module is the menu's entry point: a pure function of the inputs so far and of the answers to its queries.
 
-Every request brings all inputs of the session. Wrong inputs are passed over, `0` takes the last accepted one back, and
-`00` takes back all. The ledger changes meanwhile, so an input whose meaning depends on it (a key of a list, a
-correction after a refusal) is read by what its screen offered, and never guessed.
+Every request is evaluated from all inputs of the session. Invalid inputs are skipped, `0` undoes the last accepted
+input, and `00` undoes all of them. The ledger changes between requests. So an input whose meaning depends on the
+ledger, such as a list key or a correction after a refusal, is interpreted by its screen's stored offer, and is never
+guessed.
 
 An edge that has answered an earlier step continues from that step's `Progress`. Any other edge reads the inputs from
 the first one, and reaches the same screen.
 
-A screen carries the path that led to it, with marks in place of PINs (marks.py). An edge keeps that path for gateways
+A screen carries the path that led to it, with marks in place of PINs (marks.py). An edge stores that path for gateways
 that send only the last input.
 """
 
@@ -46,8 +47,10 @@ _NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_
 
 
 def dialled_inputs(tail: Sequence[str], currency: Currency, numbering: str = "classic") -> tuple[str, ...] | None:
-    """What was dialled behind the code, up to the first thing that is refused, wants a yes, or is a key of a list that
-    nobody has seen. None when it reaches the place of the PIN: the phone's list of calls would show it."""
+    """Return the inputs dialled after the service code, up to the first that is invalid, a confirmation or a list key.
+
+    Returns None if they reach the PIN, because the phone's call log would show it.
+    """
     accepted: list[str] = []
     for at, raw in enumerate(tail):
         text, place = raw.strip(), place_of(accepted)
@@ -63,7 +66,9 @@ def dialled_inputs(tail: Sequence[str], currency: Currency, numbering: str = "cl
 
 
 def has_pin(dialled: Sequence[str], currency: Currency, numbering: str) -> bool:
-    """Whether inputs that were dialled at once contain a PIN, or may contain one after a key of a list or a mistake."""
+    """Return whether inputs that were dialled at once contain a PIN, or may contain one after a list key or a
+    mistake.
+    """
     known = dialled_inputs(dialled, currency, numbering)
     return known is None or any(fields.OLD_PIN.accepts(one.strip(), currency) for one in dialled[len(known) :])
 
@@ -95,7 +100,7 @@ class Progress:
 def converse(
     inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[Screen]:
-    """Return the screen for these inputs, and yield what must be asked first."""
+    """Return the screen for these inputs. The generator yields the queries that must be answered first."""
     at = yield from fold(inputs, phone, is_resumed, progress)
     return screen_of(at, (yield from _view(at)))
 
@@ -148,8 +153,10 @@ def _recap(at: Walk) -> str:
 
 
 def _depth(at: Walk) -> int:
-    """How many inputs would be lost if the session dropped here; 0 = it is not worth resuming. Nor may whoever picks up
-    the phone next go on to choose a PIN."""
+    """Return how many inputs would be lost if the session dropped here, or 0 if it is not to be resumed.
+
+    Choosing a new PIN is never resumed, because somebody else may dial next.
+    """
     is_under_way = at.place.given or at.place.field is fields.OLD_PIN  # a balance enquiry is not worth resuming
     return len(at.accepted) if is_under_way and not at.permit else 0
 
@@ -195,7 +202,7 @@ def _back(at: Walk) -> None:
 
 
 def _turns_page(at: Walk) -> Asking[bool]:
-    """`98` may be an amount, an account number, or the number of a request."""
+    """Return whether `98` turns the page here. It may instead be an amount, an account number or a request's number."""
     expected = at.place.form[at.offer.field_index] if at.offer and at.offer.refusal else at.place.field
     if expected is fields.REQUEST:
         return all(one.number != int(NEXT) for one in (yield AskWaiting()).waiting)
@@ -203,7 +210,7 @@ def _turns_page(at: Walk) -> Asking[bool]:
 
 
 def _take(at: Walk, text: str) -> Asking[None]:
-    """An input anywhere but at the end of a payment."""
+    """Handle an input anywhere but at a payment's confirmation screen."""
     place = at.place
     read = place.read(text, at.words.currency, at.words.numbering)
     if read is None:
@@ -224,14 +231,14 @@ def _take(at: Walk, text: str) -> Asking[None]:
 
 
 def _take_other(at: Walk, text: str) -> Asking[None]:
-    """What the field itself does not take, though its screen may have asked for it."""
+    """Handle an input that the field rejects, but that its screen may have offered as a key."""
     place = at.place
     if listings.is_key(place.field, text):
         yield from listings.choose(at, text)
     elif place.node is journeys.HOME and fields.OWN_ID_NUMBER.accepts(text, at.words.currency):
         yield from at.settle(text, pins.first_by_id(at, text))
     elif place.node is journeys.PIN_FORGOTTEN and text == pins.CANCEL:
-        at.go(journeys.path_to(journeys.NOT_ME))  # it asks first: a cancelled reset bars the next one
+        at.go(journeys.path_to(journeys.NOT_ME))  # confirm first, because cancelling a reset bars the next one
     elif text == GO_ON and all(text_of(one) == NEXT for one in at.path[:-1]):
         yield from _refuse_go_on(at)
     else:
@@ -239,8 +246,11 @@ def _take_other(at: Walk, text: str) -> Asking[None]:
 
 
 def _refuse_go_on(at: Walk) -> Asking[None]:
-    """An offer to go on may have been taken and then forgotten: what follows would be an amount or a PIN, and no key of
-    the main menu. So the session goes on only where it is known that the menu was shown again."""
+    """Handle GO_ON at the main menu when no offer to resume is known.
+
+    The offer may have been accepted and then lost from the store, and the following inputs would then be an amount or a
+    PIN, not menu keys. So the session continues only if the main menu is known to have been shown again.
+    """
     refused = yield AskOffer(at.step, GO_ON, Offer() if at.is_newest else None)
     if at.is_newest or refused.offer is not None:
         at.may_be_resumed = True
@@ -255,7 +265,8 @@ def _view(at: Walk) -> Asking[View]:
         return last_view(at.ending.text, at.ending.outcome)
     if at.permit:
         return pins.view_new(at)
-    # A send reads no profile for this. It is checked only if it gets no list of payees, or a quote without a name.
+    # A send reads no profile for this check. It is checked only if it gets no list of payees, or a quote without a
+    # name.
     if place.node is not journeys.SEND and (locked := (yield from menus.locked(at))) is not None:
         return locked
     if isinstance(place.node, Menu):
@@ -274,6 +285,7 @@ def _payment_view(at: Walk, order: Order) -> Asking[View]:
     view = yield from paying.view(at, order)
     if view.ends or (at.place.form[0], view.outcome) not in _NOT_LISTED:
         return view
-    # Nobody knows the right number without the list. A correction takes the ledger's numbers, and no keys.
+    # The customer cannot know the right number without the list, so show it again. A correction accepts the ledger's
+    # numbers, not list keys.
     before = replace(at, place=place_of(at.filled_in[:-1]), notice=view.lines[0], is_list_lost=not order.request)
     return replace((yield from listings.view(before)), outcome=view.outcome)

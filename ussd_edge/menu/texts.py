@@ -1,4 +1,7 @@
-"""The languages, and the sentences that several screens share. Every other sentence stands where it is shown."""
+"""This module lists the languages and the sentences that several screens share.
+
+Every other sentence is defined where it is shown.
+"""
 
 from __future__ import annotations
 
@@ -6,18 +9,18 @@ from collections.abc import Callable
 
 from ussd_edge.septets import to_gsm
 
-LANGUAGES = {  # each by its own name, in the order of the menu
+LANGUAGES = {  # native names, in the order of the language menu
     "en": "English", "sw": "Kiswahili", "fr": "Français", "ha": "Hausa", "yo": "Yoruba", "pt": "Português",
 }  # fmt: skip
 
 
 def N_(text: str) -> str:  # noqa: N802
-    """Marks a text for the catalogues; it is translated where it is shown."""
+    """Mark a text for extraction into the catalogues. It is translated where it is shown."""
     return text
 
 
 BRAND = "Kibubu"
-BACK, HOME, EXIT, MORE = N_("Back"), N_("Home"), N_("Exit"), N_("More")  # no N_ is found within an f-string
+BACK, HOME, EXIT, MORE = N_("Back"), N_("Home"), N_("Exit"), N_("More")  # extraction misses N_ within an f-string
 NUMBER, NOT_A_NUMBER = N_("Enter phone number"), N_("Invalid phone number.")
 PIN, NOT_A_PIN = N_("Enter PIN"), N_("A PIN has 4 digits.")
 MAY_BE_THE_PIN = N_("Do not enter your PIN here. If it is the amount, start with 0.")
@@ -54,8 +57,10 @@ def _english_plural(one: str, many: str, count: int) -> str:
 
 
 class Sentences:
-    """All texts in one language, each as every phone can show it. `translate` and `plural` are gettext and ngettext of
-    its catalogue."""
+    """The texts of one language, converted to the GSM alphabet.
+
+    `translate` and `plural` are the gettext and ngettext functions of its catalogue.
+    """
 
     def __init__(
         self,
@@ -64,7 +69,7 @@ class Sentences:
     ) -> None:
         self.translate = translate
         self.plural = plural
-        self._known: dict[str, str] = {}  # grows to the catalogue's sentences, no further
+        self._known: dict[str, str] = {}  # bounded by the size of the catalogue
 
     def __call__(self, text: str) -> str:
         known = self._known.get(text)

@@ -1,4 +1,4 @@
-"""Collecting a voucher into the account of the number that it was sent to."""
+"""This module implements collecting a voucher into the account of the number that it was sent to."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from ussd_edge.menu.texts import N_
 from ussd_edge.menu.walk import Walk
 
 _COLLECTED = N_("The voucher of {amount} is now in your account. {receipt}")
-_FOR_ANOTHER_NUMBER = ("payer_is_no_agent", "payee_not_found", "pin_malformed")  # the ledger took it for a cash pay-out
+# the ledger treated it as a cash pay-out
+_FOR_ANOTHER_NUMBER = ("payer_is_no_agent", "payee_not_found", "pin_malformed")
 _REFUSED = {
     "voucher_secret_wrong": N_("Wrong withdrawal code. Ask the sender for it."),
     "payee_balance_limit_exceeded": N_("This would exceed your balance limit. Collect it in cash from an agent."),
@@ -19,7 +20,7 @@ _OF_OWN_ACCOUNT = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cann
 
 
 def collect(at: Walk, secret: str) -> Asking[Mark]:
-    """No PIN is asked, because the money can only go to this phone's own account."""
+    """Redeem the voucher. No PIN is needed, because the money can only go to this phone's own account."""
     order = Order(Kind.REDEEM_VOUCHER, "", 0, original=at.place.given[0].upper(), secret=secret)
     answer = yield AskPay(order, "", at.step, at.screen, None)
     if answer.status == "ok":

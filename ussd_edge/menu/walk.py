@@ -1,4 +1,4 @@
-"""Where the inputs read so far have led."""
+"""This module holds the state of the menu after the inputs that have been read so far."""
 
 from __future__ import annotations
 
@@ -19,13 +19,16 @@ from ussd_edge.menu.words import Words
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
 BACK, HOME = "0", "00"
-GO_ON = "99"  # goes on with a payment or stops it; no thumb presses it by habit
-_REJECTED = "?"  # in a path, in place of what was typed: it may have been a PIN
+GO_ON = "99"  # continues or stops a payment; nobody presses it by habit
+_REJECTED = "?"  # replaces an invalid input in a path, because the input may have been a PIN
 _START = place_of(())
 
 
 class Phone(Struct, frozen=True, gc=False):
-    """`number` is without +; `words_of` holds the languages that there are, `language` is the one to begin in."""
+    """The calling phone.
+
+    `number` has no +, `words_of` holds the available languages, and `language` is the initial one.
+    """
 
     number: str
     words_of: Mapping[str, Words]
@@ -36,29 +39,30 @@ class Phone(Struct, frozen=True, gc=False):
 class Walk(Struct, gc=False):
     phone: Phone
     language: str
-    words: Words  # of that language
+    words: Words  # the texts of `language`
     inputs: Sequence[Input] = ()
-    path: list[Input] = []  # up to the input that is being read
+    path: list[Input] = []  # the inputs up to and including the one being read
     accepted: tuple[str, ...] = ()
     place: Place = _START
-    screen: int = 0  # the inputs before the screen that is shown; its pages and further tries count as that screen
+    screen: int = 0  # the number of inputs before the current screen; paging and retries do not change it
     page: int = 0
-    notice: str = ""  # stands above the screen
-    offer: Offer | None = None  # of that screen, once it is recalled
-    has_turned: bool = False  # the inputs alone no longer say what is paid
-    may_be_resumed: bool = False  # the same, to the session's end: another edge may read its GO_ON otherwise
-    is_list_lost: bool = False  # a key of this screen's list could not be read
-    is_astray: bool = False  # so edges read what follows differently, up to HOME
-    tries_left: int | None = None  # after a wrong PIN
-    question: int | None = None  # of the fraud check; the next input answers it
-    is_stoppable: bool = False  # the next input stops the payment, or leads away from it
-    paid_step: int = 0  # with either: the place of its PIN
-    paid: Answer | None = None  # the outcome of a stoppable payment, while it is fresh
-    permit: str = ""  # as in Turn
+    notice: str = ""  # shown above the screen
+    offer: Offer | None = None  # the current screen's offer, once it is loaded
+    has_turned: bool = False  # the inputs alone no longer determine what is paid
+    # like `has_turned`, but for the whole session: another edge may read its GO_ON differently
+    may_be_resumed: bool = False
+    is_list_lost: bool = False  # a key of this screen's list could not be interpreted
+    is_astray: bool = False  # edges may therefore interpret the following inputs differently, until HOME
+    tries_left: int | None = None  # set after a wrong PIN
+    question: int | None = None  # the pending step-up challenge, which the next input answers
+    is_stoppable: bool = False  # the next input stops the payment or leaves its screen
+    paid_step: int = 0  # with `question` or `is_stoppable`, the index of the payment's PIN
+    paid: Answer | None = None  # the outcome of a stoppable payment, until the next input
+    permit: str = ""  # see Turn
     digest: str = ""
     ending: Turn | None = None
-    is_provisional: bool = False  # an input was read by what follows it, so a longer path may read it differently
-    _order: tuple[Place, Order | None] | None = None  # the order of that place
+    is_provisional: bool = False  # the reading of an input depended on later inputs, so a longer path may change it
+    _order: tuple[Place, Order | None] | None = None  # caches the order of a place
 
     def speak(self, language: str) -> None:
         self.language, self.words = language, self.phone.words_of[language]
@@ -69,19 +73,19 @@ class Walk(Struct, gc=False):
 
     @property
     def is_newest(self) -> bool:
-        """Whether the input was typed just now; all earlier ones have been answered before."""
+        """Whether the current input is the request's last. All earlier inputs have been answered before."""
         self.is_provisional = True
         return len(self.path) == len(self.inputs)
 
     @property
     def ahead(self) -> list[str]:
-        """What was typed after the input that is being read."""
+        """The inputs after the one that is being read."""
         self.is_provisional = True
         return [text_of(one) for one in self.inputs[len(self.path) :]]
 
     @property
     def filled_in(self) -> tuple[str, ...]:
-        """The accepted inputs without a yes behind the last field, which holds for one payment only."""
+        """The accepted inputs without the confirmation after the last field, which is valid for one payment only."""
         return self.accepted[:-1] if self.place.is_agreed else self.accepted
 
     def order(self) -> Order | None:
@@ -94,7 +98,7 @@ class Walk(Struct, gc=False):
     # --- moving -----------------------------------------------------------------------------------------------------
 
     def go(self, accepted: tuple[str, ...], notice: str = "") -> None:
-        """On to a new screen."""
+        """Move to a new screen, and clear the state of the previous one."""
         self.accepted, self.place, self.screen, self.notice = accepted, place_of(accepted), len(self.path), notice
         self.offer = self.tries_left = self.question = self.paid = None
         self.is_stoppable = self.is_list_lost = self.is_astray = False
@@ -126,8 +130,11 @@ class Walk(Struct, gc=False):
                 self.permit, self.digest = mark.permit, mark.digest
 
     def settle(self, text: str, deciding: Asking[Mark]) -> Asking[None]:
-        """Follows the ledger's answer to an input. A gateway that sends whole paths brings the input again with each
-        step, and by then the ledger may answer otherwise: so a turn is remembered."""
+        """Apply the ledger's decision on an input.
+
+        A gateway that sends whole paths repeats the input with each step, and the ledger may decide differently by
+        then. So the first result is stored and reused.
+        """
         typed = (*self.accepted, text)
         mark: Mark | None = None if self.is_newest else (yield AskTurn(self.step, typed)).turn
         if mark is None:
@@ -150,16 +157,19 @@ class Walk(Struct, gc=False):
         return Turn(self.words.say(sentence, **values), outcome=outcome)
 
     def done(self, sentence: str, **values: object) -> Turn:
-        """An ending that the next dial tells again, because who misses it would do the same once more."""
+        """Return an ending that the next dial repeats, because a customer who missed it would do the same again."""
         text = self.words.say(sentence, **values)
         return Turn(text, outcome="ok", recap=text)
 
     def lost(self) -> Turn:
-        """For an input that answers a screen of which nothing is known any more."""
+        """Return the ending for an input that answers a screen whose offer is lost."""
         return self.end(texts.LOST, SESSION_LOST)
 
     def failed(self, answer: Answer, *, changes: bool = True) -> Mark:
-        """Of what is no payment. `changes`: it matters whether it was done."""
+        """Return the result of a failed action that is not a payment.
+
+        `changes` says whether the action changes anything, so that an unknown outcome matters.
+        """
         if answer.status == "pin_wrong":
             return WrongPin(min(answer.tries_left, 9))
         if answer.status in (UNKNOWN, NOT_APPLIED):

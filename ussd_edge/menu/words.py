@@ -1,4 +1,4 @@
-"""How an edge writes in one language: sentences, names, numbers and times, with what its operator has set."""
+"""This module formats sentences, names, numbers and times in one language, with the operator's settings."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from ussd_edge.menu.texts import N_, Sentences
 from ussd_edge.septets import shortened, to_gsm
 
 NAME_SEPTETS_MAX = 24
-_PLAIN_NAME = re.compile(r"[A-Za-z]+(?: [A-Za-z0-9]+)*")  # needs no change
+_PLAIN_NAME = re.compile(r"[A-Za-z]+(?: [A-Za-z0-9]+)*")  # such a name needs no conversion
 _MINUTE_NS = 60_000_000_000
 
 
 class Words(Sentences):
-    """`numbering`: of the main menu, one of journeys.NUMBERINGS."""
+    """The texts and formats of one language. `numbering` is the main menu's, and one of journeys.NUMBERINGS."""
 
     def __init__(
         self, currency: Currency, sentences: Sentences, customer_care: str = "", numbering: str = "classic"
@@ -26,9 +26,9 @@ class Words(Sentences):
         self.currency, self.customer_care, self.numbering = currency, customer_care, numbering
         self.back = (f"0 {self(texts.BACK)}", f"00 {self(texts.HOME)}")
         self.more, self.exit = self(texts.MORE), (f"0 {self(texts.EXIT)}",)
-        self._prepared: dict[str, str] = {}  # grows to the catalogue's sentences, no further
+        self._prepared: dict[str, str] = {}  # bounded by the size of the catalogue
         self._clock = clock_of(currency.letters)
-        # Who is told to call and not which number asks around, and swindlers answer.
+        # Never say "call us" without a number: a customer who has to ask for it may get a swindler's.
         no_number = N_("Ask a Kibubu agent.")
         self._everywhere = {
             "currency": currency.letters,
@@ -60,12 +60,12 @@ class Words(Sentences):
         return to_gsm(warning).format(count=tries_left)
 
     def number(self, number: str) -> str:
-        """A phone's as people here write it; that of a till or an agent as it is."""
+        """Return a phone number in its national form, and a till or agent number unchanged."""
         msisdn = phones.normalised(number, self.currency.letters)
         return phones.national(msisdn, self.currency.letters) if msisdn else to_gsm(number)
 
     def name(self, name: str, number: str = "", septets_max: int = NAME_SEPTETS_MAX) -> str:
-        """On one line. The number stands in for a name that is missing or that phones cannot show."""
+        """Return a name on one line. The number replaces a name that is missing or that phones cannot show."""
         if len(name) <= septets_max and _PLAIN_NAME.fullmatch(name):
             return name
         name = " ".join(name.split())
@@ -80,12 +80,12 @@ class Words(Sentences):
         return name if number in ("", name) else f"{name} {number}"
 
     def time(self, time_ns: int) -> str:
-        """Rounded down to the minute, so that a deadline never promises too much."""
+        """Return the local time, rounded down to the minute so that a deadline is never shown too late."""
         local = self._clock.local(time_ns)
         return f"{local.hour:02}:{local.minute:02}"
 
     def end_of_wait(self, time_ns: int) -> str:
-        """Rounded up to the minute, so that nobody comes back too early."""
+        """Return the local date and time, rounded up to the minute so that nobody comes back too early."""
         return f"{self._clock.local(time_ns + _MINUTE_NS - 1):%d/%m %H:%M}"
 
     def day(self, time_ns: int) -> str:

@@ -1,2 +1,5 @@
-"""USSD over SMPP 3.4: a process that is bound to a message centre and passes its deliver_sm to the edge, each answer
-back as submit_sm with the same session. It keeps nothing: sessions and money are the edge's and the nodes' business."""
+"""This package bridges USSD over SMPP 3.4 to the edge.
+
+It binds to a message centre, forwards each deliver_sm to the edge, and returns the answer as a submit_sm of the same
+session. It stores no state.
+"""

@@ -1,4 +1,4 @@
-"""`python -m ussd_edge.smpp --config FILE`: USSD over SMPP, passed to the edge. SIGTERM unbinds and ends it."""
+"""Run the USSD bridge for SMPP: `python -m ussd_edge.smpp --config FILE`. SIGTERM unbinds and stops it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Converts between text and the octets of an SMPP message, by its `data_coding` (SMPP 3.4, 5.2.19).
+"""This module converts between text and the octets of an SMPP message, by its `data_coding` (SMPP 3.4, 5.2.19).
 
 `data_coding` 0 means the message centre's default alphabet, which is agreed with the operator. GSM characters are not
 packed: each takes one octet, or two if it is in the extension table (3GPP TS 23.038, 6.2.1).
@@ -33,7 +33,7 @@ _CODECS_OF_BITS = {1: "latin1", 2: UCS2}
 
 
 def encode(text: str, alphabet: str) -> bytes:
-    """Raises UnicodeError if the alphabet lacks a character of the text."""
+    """Return the text's octets. Raises UnicodeError if the alphabet lacks one of its characters."""
     if alphabet != GSM:
         return text.encode(alphabet)
     try:
@@ -43,7 +43,7 @@ def encode(text: str, alphabet: str) -> bytes:
 
 
 def decode(octets: bytes, data_coding: int, alphabet: str) -> str:
-    """`alphabet` is the centre's default. Octets without a meaning become U+FFFD."""
+    """Return the text of a message. `alphabet` is the centre's default. Invalid octets become U+FFFD."""
     codec = _codec_of(data_coding) or alphabet
     if codec != GSM:
         return octets.decode(codec, "replace")
@@ -51,14 +51,20 @@ def decode(octets: bytes, data_coding: int, alphabet: str) -> str:
 
 
 def _gsm_character(octets: bytes) -> str:
-    """An escape before a code that the extension table lacks is ignored, as TS 23.038 requires."""
+    """Decode one character.
+
+    An escape before a code that the extension table lacks is ignored, as TS 23.038 requires.
+    """
     extended = _EXTENSION.get(octets[-1]) if len(octets) > 1 else None
     return extended or _BASIC.get(octets[-1], _UNKNOWN)
 
 
 def _codec_of(data_coding: int) -> str | None:
-    """None means the default alphabet. For values that SMPP reserves, centres pass on the network's own coding scheme
-    (TS 23.038, chapters 4 and 5), such as 0x0F for GSM text and 0x48 for UCS-2."""
+    """Return the codec of a `data_coding`, or None for the default alphabet.
+
+    For values that SMPP reserves, centres pass on the network's own coding scheme (TS 23.038, chapters 4 and 5), such
+    as 0x0F for GSM text and 0x48 for UCS-2.
+    """
     match data_coding >> 4:
         case 0x0:
             return _CODECS.get(data_coding)

@@ -1,4 +1,4 @@
-"""From the link to the edge and back: each deliver_sm is one HTTP call, each answer one submit_sm."""
+"""This module forwards each deliver_sm to the edge as an HTTP call, and returns each answer as a submit_sm."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ussd_edge.smpp.link import NotBoundError, SmppLink
 from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, Delivered, LinkSettings, UssdReply
 
 EDGE_TIMEOUT_S = 10.0
-SCREEN_S_MAX = 10.0  # for handing a screen to the centre: after that the network has given up on it
+SCREEN_S_MAX = 10.0  # for delivering a screen to the centre; by then the network has timed out
 THROTTLED_PAUSE_S = 0.5
 _TOO_FAST = (consts.SMPP_ESME_RTHROTTLED, consts.SMPP_ESME_RMSGQFUL)
 _log = logging.getLogger("kibubu.smpp")
@@ -55,8 +55,9 @@ class Bridge:
         metrics.last_contact.set_function(self._link.last_contact_s)
 
     async def run(self) -> None:
-        """Bound for ever, as far as the message centre allows it."""
-        await self._link.start()  # cancelled here, the connection is left to `close`, for what is under way
+        """Stay bound to the message centre until cancelled."""
+        # after a cancellation the connection stays open, so that `close` can finish the steps in flight
+        await self._link.start()
 
     async def close(self) -> None:
         if self._tasks:
@@ -66,7 +67,7 @@ class Bridge:
 
     def _take(self, delivered: Delivered) -> None:
         if not delivered.op:
-            self._metrics.steps.labels("no_ussd").inc()  # an SMS, which is nobody's here
+            self._metrics.steps.labels("no_ussd").inc()  # an SMS, which this process does not handle
         elif len(self._tasks) >= IN_FLIGHT_MAX:
             self._metrics.steps.labels("too_many").inc()
         else:
@@ -94,7 +95,11 @@ class Bridge:
             self._metrics.steps.labels("answered" if is_shown else "lost").inc()
 
     async def _show(self, answer: UssdReply) -> bool:
-        """Sends a screen again only if it surely was not taken: shown twice, it would be answered twice."""
+        """Send a screen, and return whether the centre accepted it.
+
+        It is sent again only if it was certainly rejected, because a screen that is shown twice would be answered
+        twice.
+        """
         fields = ussd.submitted(answer, self._settings)
         with contextlib.suppress(LinkError, TimeoutError):
             async with asyncio.timeout(SCREEN_S_MAX), self._window:
@@ -104,7 +109,10 @@ class Bridge:
         return False
 
     async def _submit(self, fields: dict[str, object]) -> int:
-        """The centre's status. "Too fast" is about the account, so all screens pause."""
+        """Submit a screen, and return the centre's status.
+
+        Throttling applies to the whole account, so it pauses all screens.
+        """
         await asyncio.sleep(max(0.0, self._paused_until_s - time.monotonic()))
         try:
             status = (await self._link.submit(**fields)).status

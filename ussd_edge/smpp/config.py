@@ -1,4 +1,4 @@
-"""The bridge's configuration: what its file may hold, and what the process makes of it."""
+"""This module defines the SMPP bridge's configuration file, and loads and validates it."""
 
 from __future__ import annotations
 
@@ -61,12 +61,12 @@ class BridgeFile(Table, frozen=True):
 class BridgeConfig:
     metrics_address: tuple[str, int]
     edge_url: str
-    secret: str  # the edge's [gateways.smpp] secret_file, "" = none
+    secret: str  # the secret of the edge's [gateways.smpp], or ""
     link: LinkSettings
 
 
 def load_config(path: Path) -> BridgeConfig:
-    """Raises ConfigError."""
+    """Return the validated configuration. Raises ConfigError."""
     with reading(path, BridgeFile) as file:
         return BridgeConfig(
             metrics_address=host_and_port(file.listen.metrics),

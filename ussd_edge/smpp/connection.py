@@ -1,6 +1,7 @@
-"""One SMPP 3.4 session, from bind to unbind. It reads all the time, so the centre is answered also while we are idle.
+"""This module implements one SMPP 3.4 session, from bind to unbind. It reads continuously, so it answers the message
+centre even while idle.
 
-smpplib packs the PDUs that we send. Its own client blocks, and can wait for one answer only.
+smpplib packs the outgoing PDUs. Its own client is not used, because it blocks and can wait for only one response.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ ENQUIRE_S = 30.0
 TIMEOUT_S = 10.0
 ENQUIRIES_UNANSWERED_MAX = 2
 PDU_BYTES_MAX = 1 << 17  # message_payload alone may have 64 KiB
-UNSENT_BYTES_MAX = 1 << 20  # beyond it the centre has stopped reading
+UNSENT_BYTES_MAX = 1 << 20  # a larger backlog means that the centre has stopped reading
 _SEQUENCE_MAX = 0x7FFF_FFFF
 _HEADER = struct.Struct(">IIII")  # length, command, status, sequence
 _GENERIC_NACK, _DELIVER_SM, _UNBIND, _ENQUIRE_LINK, _ALERT_NOTIFICATION = 0x00, 0x05, 0x06, 0x15, 0x102
@@ -30,7 +31,7 @@ _log = logging.getLogger("kibubu.smpp")
 
 
 class LinkError(Exception):
-    """No answer came: nobody knows whether the centre has taken the request."""
+    """No response arrived, so it is unknown whether the centre accepted the request."""
 
 
 class SmppResponse(Struct, frozen=True, gc=False):
@@ -42,10 +43,10 @@ class Connection:
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, take: Callable[[DeliverSm], None]
     ) -> None:
-        """`take` is given each deliver_sm."""
+        """`take` is called with each deliver_sm."""
         self._reader, self._writer, self._take = reader, writer, take
         self._sequence = self._pdus_read = 0
-        # By sequence, with the time at which each is given up; None = the connection ended.
+        # Pending requests by sequence number, each with its deadline. A result of None means that the connection ended.
         self._awaited: dict[int, tuple[asyncio.Future[SmppResponse | None], float]] = {}
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
@@ -58,7 +59,7 @@ class Connection:
         return not self._writer.is_closing()
 
     def post(self, name: str, **fields: object) -> int:
-        """Sends a request without waiting for its answer, and returns its sequence number. Raises LinkError."""
+        """Send a request without waiting for its response, and return its sequence number. Raises LinkError."""
         self._flush()
         pdu = smpp.make_pdu(name, need_sequence=False, **fields)
         pdu.sequence = self._next_sequence()
@@ -68,11 +69,17 @@ class Connection:
         return self._sequence
 
     async def ask(self, name: str, **fields: object) -> SmppResponse:
-        """Many may wait at once, and the centre may answer in any order. Raises LinkError."""
+        """Send a request, and return its response.
+
+        Many may be pending, and be answered in any order. Raises LinkError.
+        """
         return await self._answer(name, self.post(name, **fields))
 
     def submit(self, body: bytes) -> Awaitable[SmppResponse]:
-        """As `ask`, of a submit_sm that is packed already. All of one turn of the loop leave in one write."""
+        """Like `ask`, for a submit_sm that is already packed.
+
+        All those of one event loop iteration are sent in one write.
+        """
         if not self._gathered:
             self._loop.call_soon(self._flush)
         sequence = self._next_sequence()
@@ -96,7 +103,7 @@ class Connection:
         try:
             response = await awaited
         except TimeoutError as error:
-            if self._pdus_read == pdus_read:  # to end a connection that lives would lose the others' answers too
+            if self._pdus_read == pdus_read:  # closing a live connection would lose the other requests' responses
                 self._writer.transport.abort()
             raise LinkError(f"no answer to {name}") from error
         finally:
@@ -106,7 +113,10 @@ class Connection:
         return response
 
     def _time_out(self) -> None:
-        """One timer serves all requests, since they fall due in the order in which they were made."""
+        """Fail the overdue requests.
+
+        One timer is enough, because requests become due in the order in which they were made.
+        """
         self._timer = None
         for awaited, due_s in self._awaited.values():
             if due_s > self._loop.time():
@@ -116,7 +126,9 @@ class Connection:
                 awaited.set_exception(TimeoutError())
 
     async def keep_alive(self) -> None:
-        """Returns when the connection has ended or the centre has fallen silent."""
+        """Send enquire_link while idle, and return when the connection has ended or the centre has stopped
+        responding.
+        """
         unanswered = 0
         with contextlib.suppress(LinkError):
             while self.is_open and unanswered <= ENQUIRIES_UNANSWERED_MAX:
@@ -146,7 +158,7 @@ class Connection:
                 header = await self._reader.readexactly(_HEADER.size)
                 size, code, status, sequence = _HEADER.unpack(header)
                 if not _HEADER.size <= size <= PDU_BYTES_MAX:
-                    return  # nobody can tell where the next PDU begins
+                    return  # the start of the next PDU cannot be found
                 body = await self._reader.readexactly(size - _HEADER.size)
                 self._pdus_read, self.last_contact_s = self._pdus_read + 1, time.time()
                 if code & _RESPONSE:
@@ -154,7 +166,7 @@ class Connection:
                 else:
                     self._on_request(code, sequence, body)
         except (asyncio.IncompleteReadError, OSError):
-            pass  # the link binds anew
+            pass  # the link binds again
         finally:
             self._hang_up()
             for awaited, _ in self._awaited.values():
@@ -163,11 +175,11 @@ class Connection:
 
     def _on_response(self, code: int, status: int, sequence: int, body: bytes) -> None:
         if code == _GENERIC_NACK and status == consts.SMPP_ESME_ROK:
-            status = consts.SMPP_ESME_RUNKNOWNERR  # a refusal, even without a reason
+            status = consts.SMPP_ESME_RUNKNOWNERR  # a nack is a refusal even without a status
         awaited, _ = self._awaited.get(sequence, (None, 0))
         if awaited is not None and not awaited.done():
             awaited.set_result(SmppResponse(status, body.partition(b"\0")[0].decode("ascii", "replace")))
-        if status == consts.SMPP_ESME_RINVBNDSTS:  # the centre has forgotten our bind
+        if status == consts.SMPP_ESME_RINVBNDSTS:  # the centre no longer knows this bind
             self._hang_up()
 
     def _on_request(self, code: int, sequence: int, body: bytes) -> None:
@@ -181,7 +193,10 @@ class Connection:
             self._hang_up()
 
     def _deliver(self, body: bytes) -> int:
-        """The status to answer with. What cannot be read is refused for good: else it would come after every bind."""
+        """Handle a deliver_sm, and return the response's status.
+
+        A malformed one is rejected permanently, or the centre would send it again after every bind.
+        """
         try:
             pdu = parse_deliver_sm(body)
         except ValueError:

@@ -1,4 +1,4 @@
-"""Reads the body of a deliver_sm (SMPP 3.4, 4.6.1).
+"""This module parses the body of a deliver_sm (SMPP 3.4, 4.6.1).
 
 A receiver must ignore optional parameters that it does not expect (3.3). smpplib's parser fails on standard parameters
 that its own table for deliver_sm lacks, so it is not used here.
@@ -25,7 +25,7 @@ class DeliverSm:
     optional: dict[int, bytes] = field(repr=False)  # by tag
 
     def number(self, tag: int) -> int | None:
-        """The value of an optional parameter of one or two octets. An empty or longer one counts as absent."""
+        """Return the value of an optional parameter of one or two octets. An empty or longer one counts as absent."""
         value = self.optional.get(tag, b"")
         return int.from_bytes(value) if 1 <= len(value) <= 2 else None
 
@@ -48,7 +48,7 @@ class _Octets:
 
 
 def parse_deliver_sm(body: bytes) -> DeliverSm:
-    """Raises ValueError if the body is cut short."""
+    """Return the fields of a deliver_sm. Raises ValueError if the body is truncated."""
     octets = _Octets(body)
     service_type = octets.text()
     octets.take(2)  # TON and NPI

@@ -1,4 +1,7 @@
-"""A link to a message centre that stays up: it binds again whenever its connection ends. USSD and SMS both use it."""
+"""This module keeps a link to a message centre bound, and binds again whenever the connection ends.
+
+The USSD bridge and the SMS outbox both use it.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,12 @@ from dataclasses import dataclass, field
 from ussd_edge.smpp.connection import TIMEOUT_S, Connection, LinkError, SmppResponse
 from ussd_edge.smpp.deliver_sm import DeliverSm
 
-PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0  # between two times that we bind
+PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0  # between bind attempts
 _log = logging.getLogger("kibubu.smpp")
 
 
 class NotBoundError(LinkError):
-    """The request was surely not sent."""
+    """The request was certainly not sent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +37,12 @@ class Login:
 
 class SmppLink:
     def __init__(self, login: Login, take: Callable[[DeliverSm], None]) -> None:
-        """`take` is given each deliver_sm."""
+        """`take` is called with each deliver_sm."""
         self._login, self._take = login, take
         # The connections of the last successful bind: a transceiver, or a transmitter and then a receiver.
         self._bound: tuple[Connection, ...] = ()
         self._binding: asyncio.Task[None] | None = None
-        self._tried = asyncio.Event()  # set for a moment after each bind, good or bad
+        self._tried = asyncio.Event()  # pulsed after each bind attempt, successful or not
         self._has_tried = False
         self._began_s = time.time()
 
@@ -49,26 +52,31 @@ class SmppLink:
 
     @property
     def is_down(self) -> bool:
-        """Not bound, though it has tried."""
+        """Whether the link is unbound after at least one bind attempt."""
         return self._has_tried and not self.is_bound
 
     def last_contact_s(self) -> float:
-        """When the centre last said anything on a bound connection, or we began, as Unix time."""
+        """Return the Unix time at which the centre last sent anything on a bound connection, or at which the link
+        started.
+        """
         return min((connection.last_contact_s for connection in self._bound), default=self._began_s)
 
     def start(self) -> asyncio.Task[None]:
-        """The task that keeps the link up until `close`."""
+        """Start and return the task that keeps the link bound until `close`."""
         if self._binding is None:
             self._binding = asyncio.create_task(self._stay_bound())
         return self._binding
 
     async def submit(self, **fields: object) -> SmppResponse:
-        """Without a connection it waits for the next bind and does not hasten it, for centres lock out who binds too
-        often. Raises LinkError."""
+        """Send a submit_sm, and return its response.
+
+        If the link is unbound, wait for the next scheduled bind, because centres lock out clients that bind too often.
+        Raises LinkError.
+        """
         return await (await self.bound()).ask("submit_sm", **fields)
 
     async def bound(self) -> Connection:
-        """As `submit` waits for it. Raises NotBoundError."""
+        """Return the bound connection, after waiting for the next bind attempt if necessary. Raises NotBoundError."""
         if not self.is_bound:
             self.start()
             await self._tried.wait()
@@ -93,7 +101,7 @@ class SmppLink:
         while True:
             try:
                 await self._bind()
-            except (LinkError, OSError, UnicodeError) as error:  # the last: a host or password that cannot be written
+            except (LinkError, OSError, UnicodeError) as error:  # UnicodeError: the host or password cannot be encoded
                 reason = error if isinstance(error, LinkError | ssl.SSLError) else type(error).__name__
                 _log.warning("not bound to the message centre: %s", reason)
             self._has_tried = True
@@ -124,7 +132,7 @@ class SmppLink:
             on_failure.pop_all()
 
     async def _hold(self) -> None:
-        """Returns when one of the connections has ended."""
+        """Keep the connections alive, and return when one of them has ended."""
         _log.info("bound to the message centre")
         keeping = [asyncio.create_task(connection.keep_alive()) for connection in self._bound]
         try:

@@ -1,4 +1,4 @@
-"""The settings of a link to a message centre that the USSD bridge and the SMS outbox have in common."""
+"""This module defines the SMPP link settings that the USSD bridge and the SMS outbox share."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class LinkTable(Table, frozen=True, kw_only=True):
 
 
 def tls_context(table: LinkTable, table_name: str) -> ssl.SSLContext | None:
-    """Raises ConfigError."""
+    """Return the link's TLS context, or None without TLS. Raises ConfigError."""
     if not table.tls:
         if table.tls_ca_file is not None:
             raise ConfigError(f"{table_name}.tls_ca_file: needs tls = true")

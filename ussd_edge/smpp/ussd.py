@@ -1,4 +1,4 @@
-"""USSD in SMPP's fields: a step as a deliver_sm has it, and its answer as a submit_sm."""
+"""This module maps USSD to SMPP fields: a step arrives as a deliver_sm, and its screen leaves as a submit_sm."""
 
 from __future__ import annotations
 
@@ -13,19 +13,22 @@ from ussd_edge.smpp.link import Login
 USSR_REQUEST, PSSR_RESPONSE, USER_ABORT = 2, 17, 0x81
 MESSAGE_BYTES_MAX = 254
 SESSION_TAGS = {"user_message_reference": 0x0204, "its_session_info": 0x1383}
-IN_FLIGHT_MAX = 500  # beyond it a step is dropped: its phone shows the network's own time-out
+IN_FLIGHT_MAX = 500  # further steps are dropped, and their phones show the network's timeout
 
 
 @dataclass(frozen=True, slots=True)
 class LinkSettings(Login):
-    """`session_field`: the optional parameter that numbers sessions: user_message_reference, or its_session_info, or ""
-    for none. `end_op`: a vendor writes 17 in hexadecimal."""
+    """The settings of a USSD link.
+
+    `session_field` is the optional parameter that identifies sessions: user_message_reference, its_session_info, or ""
+    for none. `end_op` is configurable because one vendor reads 17 as hexadecimal.
+    """
 
     session_field: str = "user_message_reference"
     end_op: int = PSSR_RESPONSE
     window: int = IN_FLIGHT_MAX  # screens that the centre has not acknowledged yet
     alphabet: str = alphabets.GSM
-    service_type: str | None = None  # None = that of the request
+    service_type: str | None = None  # None repeats the request's
     source_ton: int = consts.SMPP_TON_NWSPEC
     source_npi: int = consts.SMPP_NPI_UNK
 
@@ -37,7 +40,7 @@ class Delivered:
     op: int
     session: int | None
     text: str
-    unit: int = 0  # its number within the session, where the centre counts them; the answer has the same
+    unit: int = 0  # the message's sequence number within its session, if the centre sends one; the response repeats it
     service_type: str = ""
 
 
@@ -49,7 +52,7 @@ class UssdReply:
 
 
 def submitted(answer: UssdReply, settings: LinkSettings) -> dict[str, object]:
-    """The fields of its submit_sm."""
+    """Return the submit_sm fields of a screen."""
     (message, coding), to = encoded(answer.text, settings.alphabet), answer.to
     fields = {
         "service_type": to.service_type if settings.service_type is None else settings.service_type,
@@ -64,7 +67,9 @@ def submitted(answer: UssdReply, settings: LinkSettings) -> dict[str, object]:
 
 
 def encoded(text: str, alphabet: str = alphabets.GSM) -> tuple[bytes, int]:
-    """Octets, at most 254, and data_coding: the centre's alphabet if it has every character, else UCS-2."""
+    """Return at most 254 octets and their data_coding: the centre's alphabet if it has every character, otherwise
+    UCS-2.
+    """
     try:
         return alphabets.encode(text, alphabet)[:MESSAGE_BYTES_MAX], alphabets.DEFAULT_CODING
     except UnicodeError:
@@ -72,7 +77,7 @@ def encoded(text: str, alphabet: str = alphabets.GSM) -> tuple[bytes, int]:
 
 
 def delivered(pdu: DeliverSm, settings: LinkSettings) -> Delivered:
-    """A deliver_sm, which is of USSD only if it has a ussd_service_op or ends a session; else `op` is 0."""
+    """Return the USSD step in a deliver_sm. `op` is 0 unless it has a ussd_service_op or ends a session."""
     text = alphabets.decode(pdu.message, pdu.data_coding, settings.alphabet)
     session = pdu.number(SESSION_TAGS[settings.session_field]) if settings.session_field else None
     op, unit = pdu.number(USSD_SERVICE_OP) or 0, 0
@@ -84,5 +89,7 @@ def delivered(pdu: DeliverSm, settings: LinkSettings) -> Delivered:
 
 
 def _session_back(field: str, to: Delivered, session: int, *, ends: bool) -> int:
-    """its_session_info (SMPP 3.4, 5.3.2.43): an octet for the session, seven bits for the unit, one that ends it."""
+    """Return the session parameter of a response. its_session_info (SMPP 3.4, 5.3.2.43) has an octet for the session,
+    seven bits for the sequence number, and one bit that ends the session.
+    """
     return session << 8 | to.unit << 1 | ends if field == "its_session_info" else session

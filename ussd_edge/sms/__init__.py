@@ -1,1 +1,1 @@
-"""Texts to phones: what was committed becomes an SMS to payer and payee, at least once, whatever fails in between."""
+"""This package is the SMS outbox. It sends each committed payment's SMS to the payer and the payee at least once."""

@@ -1,4 +1,7 @@
-"""`python -m ussd_edge.sms --config FILE`: the outbox. SIGTERM ends it; whatever was under way is sent by the next."""
+"""Run the SMS outbox: `python -m ussd_edge.sms --config FILE`.
+
+SIGTERM stops it, and unsent messages are sent after the next start.
+"""
 
 from __future__ import annotations
 
@@ -48,9 +51,12 @@ async def serve_in_turn(config: SmsConfig, store: OutboxStore, metrics: Metrics)
 
 
 def _make_room() -> None:
-    """For thousands of texts on their way: each may have a connection, and each is objects that die young."""
+    """Raise the open-file limit and make garbage collection rarer, for thousands of messages in flight.
+
+    Each may have its own connection, and creates short-lived objects.
+    """
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(ValueError, OSError):  # macOS names a maximum that it does not grant
+    with contextlib.suppress(ValueError, OSError):  # macOS reports a maximum that it does not grant
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     gc.freeze()
     gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)

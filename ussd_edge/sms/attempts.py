@@ -1,4 +1,4 @@
-"""One try to hand a text to the gateway, and what its answer means for the text and for the account's pace."""
+"""This module makes one attempt to send an SMS, classifies the result, and adjusts the sending rate."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ class Outcome(enum.Enum):
     THROTTLED = "throttled"
     REFUSED = "refused"
     TOO_OLD = "too_old"
-    GONE = "gone"  # its payment, by a restore
+    GONE = "gone"  # a restore removed its payment
 
     @property
     def label(self) -> str:
-        """In the metrics, where an outage is a failure like any other."""
+        """The label in the metrics, which count an outage as a failure."""
         return "failed" if self is Outcome.OUTAGE else self.value
 
 
@@ -48,7 +48,7 @@ async def attempt(
         _log.warning("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
         return Outcome.FAILED
     except Exception as error:
-        # The name only: what it says may quote the text.
+        # Log only the error's type, because its message may quote the SMS.
         _log.error("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, type(error).__name__)
         return Outcome.FAILED
     pace.taken()

@@ -1,4 +1,4 @@
-"""The outbox's configuration: what its file may hold, and what the process makes of it."""
+"""This module defines the SMS outbox's configuration file, and loads and validates it."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ from ussd_edge.sms.seam import SmsGateway
 from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.writing import GRAMMARS, SHORT, Style
 
-_MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # is given what counts delivery reports
+_MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # its argument counts delivery reports
 _START_RULE = "now, beginning or a time as 2026-12-19T14:05"
 _OFFSET = between(OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX)
 _log = logging.getLogger("kibubu.sms")
@@ -123,7 +123,7 @@ class SmsConfig:
 
 
 def load_config(path: Path, start: str = "") -> SmsConfig:
-    """Raises ConfigError. `start` overrides the file's own."""
+    """Return the validated configuration. `start` overrides the file's value. Raises ConfigError."""
     with reading(path, SmsFile) as file:
         if file.shards > 1 and not file.standby:
             raise ConfigError("shards: more than one needs standby = true")
@@ -162,13 +162,16 @@ def _settings(file: SmsFile, start: object) -> OutboxSettings:
 
 
 def _senders(file: SmsFile) -> int:
-    """No more than the windows hold: a text that waits for room in one would go out in the middle of a pause."""
+    """Return the number of senders, limited to what the SMPP windows hold.
+
+    A message that waited for a window could otherwise be sent during a pause.
+    """
     gateway = file.gateway
     return min(file.senders, gateway.binds * gateway.window) if isinstance(gateway, SmppGateway) else file.senders
 
 
 def _time_ns(value: object, clock: Clock) -> int:
-    """A local time, unless it says how far it is from UTC."""
+    """Parse a time, which is local unless it has a UTC offset."""
     try:
         moment = datetime.fromisoformat(str(value))
     except ValueError as error:

@@ -1,4 +1,7 @@
-"""An outbox's side of the lease (node/service/outputs/feed/outbox_lease.py): its calls, and until when it may send."""
+"""This module requests and renews an outbox's lease from the leader, and tracks until when the outbox may send.
+
+The leader's side is node/service/outputs/feed/outbox_lease.py.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,15 @@ _UPTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def uptime_s() -> float:
-    """Unlike Linux's monotonic clock, this one goes on while the machine is suspended."""
+    """Return the time on a clock that, unlike Linux's monotonic clock, advances while the machine is suspended."""
     return time.clock_gettime(_UPTIME)
 
 
 class Lease:
-    """Of one shard. All leases of an outbox have the same `holder_id`, by which the leader shares them out."""
+    """The lease of one shard.
+
+    All leases of an outbox have the same `holder_id`, by which the leader distributes them.
+    """
 
     def __init__(
         self,
@@ -37,7 +43,7 @@ class Lease:
         self._holder_id, self._sequence = holder_id or os.urandom(16), itertools.count(1)
         self.shard = shard or Shard(index=0, count=1)
         self._ends_s = -math.inf
-        self.is_unknown_to_nodes = False  # by the last call: the leader runs release 0.1.0
+        self.is_unknown_to_nodes = False  # the last call found a leader of release 0.1.0, which has no leases
 
     def is_valid(self) -> bool:
         return self._clock_s() < self._ends_s
@@ -46,9 +52,11 @@ class Lease:
         self._ends_s = -math.inf
 
     async def ask(self, request: HoldLeaseRequest, *, was_alone: bool = False) -> HoldLeaseResponse | None:
-        """None = no answer. The time counts from before the call, as this process may be frozen during it.
+        """Call the leader, and return its response, or None if it gave none. The lease is counted from before the call,
+        because this process may be suspended during it.
 
-        A leader that knows no leases gives none to anybody else, so under it an outbox that was sending goes on."""
+        A leader without leases grants none to another outbox either, so an outbox that was sending continues under it.
+        """
         request.holder_id, request.sequence = self._holder_id, next(self._sequence)
         request.shard.CopyFrom(self.shard)
         began_s, self.is_unknown_to_nodes = self._clock_s(), False

@@ -1,4 +1,4 @@
-"""What the outbox tells on its metrics' port."""
+"""This module defines the SMS outbox's Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ussd_edge.sms.text_log import TextLog
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """Of one shard. All are called in another thread."""
+    """Functions that return one shard's gauges. They are called from the scraper's thread."""
 
     waiting: Callable[[], int]
     oldest_s: Callable[[], float]
@@ -25,8 +25,10 @@ class Followed:
 
 
 class Metrics:
-    """A gauge that events set goes stale when events stop, so each has the event's time beside it or is computed at the
-    scrape."""
+    """The outbox's metrics.
+
+    A gauge that events set would go stale when events stop, so each gauge is a timestamp or is computed at scrape time.
+    """
 
     def __init__(self, registry: CollectorRegistry, text_log: TextLog | None = None, shards: int = 1) -> None:
         self._text_log = text_log or TextLog()
@@ -35,7 +37,7 @@ class Metrics:
             "kibubu_sms_delivery_reports", "Parts of texts by what the message centre reports", ["state"],
             registry=registry,
         )  # fmt: skip
-        self._shards: dict[int, Followed] = {}  # those that this outbox has, by index
+        self._shards: dict[int, Followed] = {}  # the shards that this outbox holds, by index
         self._last_contact = Gauge(
             "kibubu_sms_feed_heard_timestamp_seconds", "When a node last said how far it is, or we began",
             registry=registry,
@@ -69,7 +71,7 @@ class Metrics:
         self._last_contact.set(time.time())
 
     def note(self, ended: Mapping[Outcome, Sequence[str]]) -> None:
-        """The ids of texts, by what became of an attempt."""
+        """Count and log attempts. `ended` holds the SMS IDs by outcome."""
         for outcome, ids in ended.items():
             self._texts.labels(outcome.label).inc(len(ids))
             self._text_log.note(zip(ids, repeat(outcome.label)))
@@ -81,5 +83,5 @@ class Metrics:
         self._shards = self._shards | {shard: followed}  # never changed in place, for scrapes run in other threads
 
     def stand_by(self, shard: int) -> None:
-        """What waits is another outbox's to report."""
+        """Stop reporting a shard, whose queue another outbox now reports."""
         self._shards = {index: one for index, one in self._shards.items() if index != shard}

@@ -1,6 +1,6 @@
-"""Receipts in M-PESA's grammar, for the bookkeeping programs that were written for it. They read English only.
+"""This module writes receipts in M-PESA's format, for bookkeeping programs that parse it. They read English only.
 
-The missing spaces, and which time has a full stop, are M-PESA's: strict programs insist on them.
+The missing spaces and the irregular full stops are M-PESA's, and strict parsers require them.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _RECEIPTS = {
     sentences.AIRTIME_FOR: _AIRTIME + " for {number} on {date} at {time}." + _BALANCE,
     sentences.WITHDRAWN: "{receipt} Confirmed.on {date} at {time}Withdraw {amount} from {number} - {name} " + _BALANCE,
     sentences.DEPOSITED: "{receipt} Confirmed. On {date} at {time} Give {amount} cash to {name} " + _BALANCE,
-    # Few programs know M-PESA's words for these. As money sent and received they are in everybody's books.
+    # Few programs know M-PESA's wording for these, but all of them parse money sent and money received.
     sentences.RETURNED: _SENT,
     sentences.GOT_BACK: _RECEIVED,
     sentences.FLOAT: _SENT,
@@ -38,7 +38,7 @@ _RECEIPTS = {
     sentences.SENT_ABROAD: _SENT,
     sentences.BILL_RECEIVED: _RECEIVED,
 }
-# What those words have no place for stands at the end, where programs pass over M-PESA's advertisements.
+# Details that the format has no place for go at the end, where parsers skip M-PESA's advertisements.
 _REMARKS = {
     sentences.RETURNED: "This payment was a return.",
     sentences.GOT_BACK: "This payment was a return.",

@@ -1,5 +1,8 @@
-"""The time that the nodes go by. A machine's own clock may be a day ahead for some seconds, when it starts or its
-battery is empty, and everything that waits would be too old."""
+"""This module estimates the cluster's time.
+
+The local clock may briefly be a day ahead after a boot or with an empty clock battery, which would make every queued
+message look too old.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,13 @@ class NodesTime:
         self._newest_ns, self._received_s = 0, 0.0
 
     def advance_to(self, timestamp_ns: int) -> None:
-        """Takes the timestamp of the newest entry. The nodes' time is at least that."""
+        """Record the newest log entry's timestamp, which is a lower bound of the cluster's time."""
         if timestamp_ns > self.now_ns:
             self._newest_ns, self._received_s = timestamp_ns, self._monotonic()
 
     @property
     def now_ns(self) -> int:
-        """0 = no node was heard yet."""
+        """The cluster's time, or 0 before any node has responded."""
         if not self._newest_ns:
             return 0
         return self._newest_ns + int((self._monotonic() - self._received_s) * 1e9)

@@ -1,4 +1,4 @@
-"""What a customer reads that is no payment: a business asks for one, or something happens to the account or its PIN."""
+"""This module writes the SMS messages that are not receipts: payment requests, consents, and account or PIN changes."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED: N_(
         "A voucher you sent is locked after wrong withdrawal codes. You will be refunded when it expires. {help}"
     ),
-    # Without a name: the agent may have mistyped the number.
+    # No name is included, because the agent may have mistyped the number.
     feed_pb2.ACCOUNT_CHANGE_REGISTERED: N_(
         "An agent registered you with {brand}. Before {day} {time} dial {menu}, give your ID number and choose a PIN. "
         "Not you? Ignore this."
@@ -61,7 +61,7 @@ _CHANGES = {
 
 
 def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
-    """To a customer whom a business asks to pay."""
+    """Return the SMS to a customer who has received a payment request."""
     name = readable(request.merchant_name) or request.merchant
     reference = shown_reference(request)
     asks = _ASKS_OF_KIND.get(request.kind, _ASKS_FOR if reference else _ASKS)
@@ -72,7 +72,7 @@ def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
 
 
 def of_consent(consent: consents_pb2.PhoneConsent, writer: Writer) -> str:
-    """The terms would not fit into one SMS, so it leads to the screen that has them."""
+    """Return the SMS about a consent. The terms would not fit, so it gives the code of the screen that shows them."""
     name, number = readable(consent.business_name) or consent.business_number, str(consent.number)
     if consent.state == consents_pb2.CONSENT_STATE_WAITING:
         to_read = writer.dial(N_("To read it, dial {code}."), (*path_to(ALLOW_A_BUSINESS), number))
@@ -84,7 +84,10 @@ def of_consent(consent: consents_pb2.PhoneConsent, writer: Writer) -> str:
 
 
 def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: Writer) -> str:
-    """To the owner, in case a thief did it. Empty for a change that only a newer node knows."""
+    """Return the SMS about an account change, which warns the owner if a thief made it.
+
+    It is empty for a change that only a newer node knows.
+    """
     if account.change not in _CHANGES:
         return ""
     return writer.say(

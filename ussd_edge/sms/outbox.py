@@ -1,4 +1,4 @@
-"""The outbox: follows the change feed, keeps what is to be sent, sends it, and tries again what failed."""
+"""This module runs the outbox: it follows the change feed, stores the messages, sends them and retries failures."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Outbox:
         may_send: Callable[[], bool] = lambda: True,
         share: Share = EVERYTHING,
     ) -> None:
-        """`clock_ns`: the machine's own clock, by which no text is judged. `may_send` is asked before each text."""
+        """`clock_ns` is the local clock, which never expires a message. `may_send` is checked before each message."""
         self._may_send = may_send
         self._client, self._store, self._gateway = client, store, gateway
         self._source = Source(client, words_of, settings.style, share)
@@ -62,23 +62,23 @@ class Outbox:
         self._age_ns_max = settings.age_s_max * _SECOND_NS
         self._changed, self._settled = asyncio.Event(), asyncio.Event()
         self._is_in_place = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
-        self._gone: list[range] = []  # positions of a log that a restore has ended
+        self._gone: list[range] = []  # log positions that a restore removed
         self._queue, self._pace = Queue(), Pace(settings.texts_per_second_max / share.count)
         self._on_their_way = self._lag = 0
-        self._attempts: dict[str, asyncio.Task[None]] = {}  # by id; none raises, so they need no task group
-        self._ended: list[tuple[QueuedSms, Outcome]] = []  # with what became of the attempt, not noted yet
-        self._parts_taken: dict[str, int] = {}  # by id, not noted yet
+        self._attempts: dict[str, asyncio.Task[None]] = {}  # by SMS ID; none raises, so they need no task group
+        self._ended: list[tuple[QueuedSms, Outcome]] = []  # finished attempts that are not stored yet
+        self._parts_taken: dict[str, int] = {}  # accepted parts by SMS ID, not stored yet
         self._oldest_ns = 0
-        self._brings_back = True  # as long as there may be texts that are not too old any more
+        self._brings_back = True  # true while expired messages may be within a raised age limit
         self._load()
         metrics.follow(share.index, Followed(lambda: len(self._queue), self._oldest_s, lambda: self._lag, may_send))
 
     def _load(self) -> None:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
         for one, due_ms in self._store.all_waiting():
-            # A text that others wait behind is due at once, or they would overtake it.
+            # A message that blocks later ones to its phone is due at once, or they would overtake it.
             left_s = (due_ms - now_ms) / 1_000 if one.attempts >= IN_ORDER_ATTEMPTS else 0.0
-            # No pause is longer, whatever this machine's clock was or is.
+            # Cap the delay, in case the local clock was or is wrong.
             self._queue.add(one, now_s + min(max(left_s, 0.0), RETRY_S_MAX))
         self._oldest_ns = self._queue.oldest_ns
 
@@ -87,7 +87,7 @@ class Outbox:
         return max(now_ns - self._oldest_ns, 0) / _SECOND_NS if self._oldest_ns else 0.0
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Read and send until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._read())
@@ -95,13 +95,13 @@ class Outbox:
         finally:
             for task in self._attempts.values():
                 task.cancel()
-            self._settle()  # what was sent in the last moment
+            self._settle()  # store the last results
 
     async def until_none_is_on_its_way(self) -> None:
         while self._on_their_way:
             await asyncio.sleep(SETTLE_S)
 
-    # --- in -------------------------------------------------------------------------------------------------------
+    # --- reading the feed -----------------------------------------------------------------------------------------
 
     async def _read(self) -> None:
         while True:
@@ -117,7 +117,7 @@ class Outbox:
                 self._is_in_place.set()
 
     async def _follow(self) -> None:
-        """Returns where the feed is to be read from a later place on."""
+        """Read the feed into the queue. Return when reading must restart at a later position."""
         place = self._store.cursor or await self._first_place()
         async with self._source.pages(place) as pages:
             async for page in pages:
@@ -142,7 +142,7 @@ class Outbox:
         return place, 0
 
     def _bring_back(self) -> None:
-        """Queues old texts again, in case `age_s_max` was raised."""
+        """Queue expired messages again, in case `age_s_max` was raised."""
         if self._brings_back and self._nodes.now_ns and len(self._queue) < WAITING_MAX // 2:
             found = self._store.bring_back(self._nodes.now_ns - self._age_ns_max, WAITING_MAX // 2)
             self._brings_back = bool(found)
@@ -153,27 +153,30 @@ class Outbox:
         for one in texts:
             self._queue.add(one, now_s)
         self._oldest_ns = self._queue.oldest_ns
-        self._changed.set()  # also where the nodes' time alone is new
+        self._changed.set()  # even without new messages, because the cluster's time may have advanced
 
-    # --- out ------------------------------------------------------------------------------------------------------
+    # --- sending --------------------------------------------------------------------------------------------------
 
     async def _send_all(self) -> None:
-        """Each sender is free for the next text as soon as its own has ended, however slow the others are."""
+        """Send messages as they become due.
+
+        A sender is free as soon as its own message has finished, however slow the others are.
+        """
         await self._is_in_place.wait()
         while True:
             self._changed.clear()
             if self._ended or self._parts_taken:
                 if len(self._ended) < self._on_their_way:
-                    await asyncio.sleep(SETTLE_S)  # others may end, and are noted with it
+                    await asyncio.sleep(SETTLE_S)  # let more attempts finish, to store them together
                 self._settle()
             next_due_s = self._begin_what_is_due()
-            await asyncio.sleep(0)  # texts that are too old end without waiting, and the feed must get its turn
+            await asyncio.sleep(0)  # expired messages finish without awaiting, so yield to the feed reader
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(max(next_due_s, 0.0), IDLE_S_MAX)):
                     await self._changed.wait()
 
     def _begin_what_is_due(self) -> float:
-        """Returns the seconds until more may be due."""
+        """Start the attempts that are due, and return the seconds until more may be due."""
         oldest_sent_ns, can_judge = self._nodes.now_ns - self._age_ns_max, self._can_judge()
         begin = asyncio.get_running_loop().create_task
         while can_judge and self._on_their_way < self._settings.senders and self._may_send():
@@ -192,7 +195,10 @@ class Outbox:
         return IDLE_S_MAX
 
     def _can_judge(self) -> bool:
-        """Where this machine's clock finds a text too old, only the nodes' time can tell."""
+        """Return whether messages' ages can be judged.
+
+        If the local clock finds one too old, only the cluster's time decides.
+        """
         if self._nodes.now_ns or not self._oldest_ns:
             return True
         return self._clock_ns() - self._oldest_ns <= self._age_ns_max
@@ -211,8 +217,10 @@ class Outbox:
         self._changed.set()
 
     def _settle(self) -> None:
-        """Note what became of all that ended, in one transaction. Only then is a sender free again: so a crash makes no
-        more texts come twice than there are senders."""
+        """Store the results of all finished attempts in one transaction.
+
+        A sender is free only after that, so a crash duplicates at most as many messages as there are senders.
+        """
         ended, self._ended = self._ended, []
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
         ids: dict[Outcome, list[str]] = {outcome: [] for outcome in Outcome}
@@ -241,6 +249,6 @@ class Outbox:
 
 
 def pause_s(attempts: int) -> float:
-    """Growing pauses with jitter, so that a gateway that recovers does not get all retries at once."""
+    """Return an exponential backoff with jitter, so that a recovering gateway does not get all retries at once."""
     longest_s = min(RETRY_S_MIN * 2.0 ** min(attempts, 20), RETRY_S_MAX)
     return longest_s * random.uniform(0.5, 1.0)

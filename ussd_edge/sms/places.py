@@ -1,4 +1,4 @@
-"""Where in the feed an outbox without a memory begins."""
+"""This module finds the feed position at which a new outbox starts."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.sms.settings import OutboxSettings
 
-_END_OF_THE_LOG = 1 << 62  # a position that is never reached: the node only says how far it is
+_END_OF_THE_LOG = 1 << 62  # never reached, so the node only reports its own position
 
 
 async def first_position(client: Client, settings: OutboxSettings) -> int:
@@ -19,14 +19,14 @@ async def first_position(client: Client, settings: OutboxSettings) -> int:
 
 
 async def end_of_the_log(client: Client) -> int:
-    """The first position that is still to come."""
+    """Return the position after the last applied entry."""
     async with contextlib.aclosing(aiter(client.pages(_END_OF_THE_LOG, transfers=False))) as pages:  # type: ignore[type-var]
         page = await anext(pages)
     return int(page.applied_position) + 1
 
 
 async def place_at(client: Client, timestamp_ns: int) -> int:
-    """The first position of that time or later: times never go back in the log, so a few looks find it."""
+    """Return the first position at or after a time. Times never decrease in the log, so a binary search finds it."""
     low, high = 1, await end_of_the_log(client)
     while low < high:
         middle = (low + high) // 2
@@ -39,7 +39,7 @@ async def place_at(client: Client, timestamp_ns: int) -> int:
 
 
 async def _first_event(client: Client, position: int) -> feed_pb2.Event | None:
-    """At this position or behind it; None = nothing has happened since."""
+    """Return the first event at or after a position, or None if there has been no event since."""
     try:
         async with contextlib.aclosing(aiter(client.pages(position, only_stored=True))) as pages:  # type: ignore[type-var]
             async for page in pages:
@@ -48,5 +48,5 @@ async def _first_event(client: Client, position: int) -> feed_pb2.Event | None:
     except AheadOfLogError as error:
         if not error.next_position:
             raise
-        return await _first_event(client, error.next_position)  # a restore left out the places between
+        return await _first_event(client, error.next_position)  # a restore skipped the positions in between
     return None

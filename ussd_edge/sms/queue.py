@@ -1,5 +1,7 @@
-"""Which text is sent next: the oldest that is due, and one at a time to a phone, so that the last text a person reads
-has the current balance. Pure: time comes in as an argument."""
+"""This module orders the unsent messages: the oldest that is due goes first.
+
+A phone gets one at a time, so that the last one read has the current balance. It reads no clock.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,7 @@ from dataclasses import dataclass
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
 from ussd_edge.sms.seam import Sms
 
-_Place = tuple[float, int, str]  # when it is due, its number in the line, its id
+_Place = tuple[float, int, str]  # due time, sequence number, SMS ID
 
 
 @dataclass(slots=True)
@@ -22,20 +24,20 @@ class QueuedSms:
 
 class Queue:
     def __init__(self) -> None:
-        self._waiting: dict[str, QueuedSms] = {}  # by id, in the order in which they came
-        self._line: deque[_Place] = deque()  # of what came in the order in which it is due: nearly all
+        self._waiting: dict[str, QueuedSms] = {}  # by SMS ID, in order of arrival
+        self._line: deque[_Place] = deque()  # messages that arrived in order of due time, as nearly all do
         self._due: list[_Place] = []  # a heap of the rest
         self._numbers = itertools.count()
-        self._served: dict[str, str] = {}  # phone -> id of the text whose turn it is there
-        self._behind: dict[str, deque[_Place]] = {}  # by phone: what was due meanwhile
+        self._served: dict[str, str] = {}  # maps a phone to the ID of its current message
+        self._behind: dict[str, deque[_Place]] = {}  # by phone, the due messages that wait for the current one
 
     def __len__(self) -> int:
-        """Texts that are being sent included."""
+        """Return the number of queued messages, including those in flight."""
         return len(self._waiting)
 
     @property
     def oldest_ns(self) -> int:
-        """When the payment was made whose text waits longest; 0 = none waits."""
+        """The commit time of the oldest queued message, or 0 if the queue is empty."""
         return next((one.sms.made_ns for one in self._waiting.values()), 0)
 
     @property
@@ -51,7 +53,7 @@ class Queue:
                 self._line.append((due_s, next(self._numbers), one.sms.id))
 
     def take(self, now_s: float) -> QueuedSms | None:
-        """One to be sent now; `done`, `again` or `put_back` must follow."""
+        """Return a message to send now, or None. The caller must then call `done`, `again` or `put_back`."""
         while (place := self._pop(now_s)) is not None:
             one = self._waiting[place[2]]
             if self._served.setdefault(one.sms.msisdn, one.sms.id) == one.sms.id:
@@ -60,19 +62,22 @@ class Queue:
         return None
 
     def done(self, one: QueuedSms) -> None:
-        """Removes a text that needs no further attempt."""
+        """Remove a message that needs no further attempt."""
         del self._waiting[one.sms.id]
         self._serve_next(one.sms.msisdn)
 
     def again(self, one: QueuedSms, due_s: float) -> None:
-        """It failed. Those behind it wait for a few more tries, not for a text that never gets through."""
+        """Schedule a retry. Later messages to the phone wait only for the first IN_ORDER_ATTEMPTS attempts."""
         one.attempts += 1
         self._put(one, due_s)
         if one.attempts >= IN_ORDER_ATTEMPTS:
             self._serve_next(one.sms.msisdn)
 
     def put_back(self, one: QueuedSms, now_s: float) -> None:
-        """The gateway takes nothing at present. That counts as no try, and no later text to the phone overtakes it."""
+        """Queue a message again after an outage.
+
+        This counts as no attempt, and no later message to the phone overtakes it.
+        """
         self._put(one, now_s)
 
     def _pop(self, now_s: float) -> _Place | None:

@@ -1,5 +1,8 @@
-"""The texts of payments that simply went through, from the feed's columns, in the short grammar. They are what texts.py
-would make of their events, for a third of its work; a test compares the two in every kind and language. Pure."""
+"""This module is the fast path for receipts of plain successful payments, in the short grammar.
+
+It reads the feed's columns, and produces the same messages as texts.py for a third of the work. A test compares the two
+for every kind and language.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +73,7 @@ def _text(
     full = writer.say_all(_sentences(news, FULL_ENDING, wanted), fields)
     if is_within(full, ONE_SMS_SEPTETS_MAX):
         return full
-    may_fit = len(full) <= ONE_SMS_SEPTETS_MAX or not full.isascii()  # accents may join their letters
+    may_fit = len(full) <= ONE_SMS_SEPTETS_MAX or not full.isascii()  # combining accents may merge with their letters
     if may_fit and length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
         return cut(full)
     return cut(writer.say_all(_sentences(news, SHORT_ENDING, wanted), fields))

@@ -1,10 +1,10 @@
-"""What the outbox wants of a gateway for SMS, and how a gateway says that it could not.
+"""This module defines the interface of an SMS gateway, and its errors.
 
 SmsError
-  SmsRefusedError      the text ends
-  SmsFailedError       the text waits
-    SmsOutageError     all texts wait
-    SmsTooFastError    all texts wait, and go on more slowly
+  SmsRefusedError      the message is discarded
+  SmsFailedError       the message is retried
+    SmsOutageError     all sending pauses
+    SmsTooFastError    all sending pauses, and resumes more slowly
 """
 
 from __future__ import annotations
@@ -15,15 +15,17 @@ from typing import Protocol
 
 
 class SmsError(Exception):
-    """The common ancestor."""
+    """The base class of SMS gateway errors."""
 
 
 class SmsFailedError(SmsError):
-    """Not sent, or nobody knows: it is tried again. The message says why and quotes nothing of the text."""
+    """The message was not sent or its outcome is unknown, so it is retried. The error never quotes the message."""
 
 
 class SmsOutageError(SmsFailedError):
-    """Surely not this text's fault: the gateway is down, the key wrong or the credit used up."""
+    """The failure is certainly not caused by this message: the gateway is down, the key is wrong or the credit is used
+    up.
+    """
 
 
 class SmsTooFastError(SmsFailedError):
@@ -33,28 +35,28 @@ class SmsTooFastError(SmsFailedError):
 
 
 class SmsRefusedError(SmsError):
-    """This number or this text will never be taken."""
+    """The gateway will never accept this number or this message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sms:
-    id: str  # the event and the side that it is for: a gateway that knows it need not send it again
+    id: str  # position.offset.party, which a gateway can use to skip duplicates
     msisdn: str  # E.164 digits without +
     text: str
     made_ns: int  # when the payment was committed
-    parts_taken: int = 0  # of a long text, by earlier tries
+    parts_taken: int = 0  # the parts of a long message that earlier attempts delivered
 
 
-OnPart = Callable[[int], None]  # told how many parts are taken, as long as some are left
+OnPart = Callable[[int], None]  # called with the number of accepted parts while more remain
 
 
 def ignore(_: object) -> None:
-    """For a caller who does not want to be told."""
+    """Do nothing. This is the default callback."""
 
 
 class SmsGateway(Protocol):
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
-        """Returns when the gateway has taken it. Raises SmsFailedError or SmsRefusedError."""
+        """Return when the gateway has accepted the message. Raises SmsFailedError or SmsRefusedError."""
         ...
 
     async def close(self) -> None: ...

@@ -1,4 +1,4 @@
-"""The sentences of an SMS about a payment, in English. The other languages are in locale/*/LC_MESSAGES/sms.po."""
+"""This module holds the English sentences of payment SMS. The other languages are in locale/*/LC_MESSAGES/sms.po."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ OVER_MONTH = N_(
 )
 OVER_BALANCE = N_("Your payment of {amount} to {name} failed: it would exceed the recipient's balance limit.")
 
-# What may follow one of the above.
+# Sentences that may follow one of the above.
 TO_ANSWER = N_("To accept or dispute, dial {code}.")
 TO_SEE_THE_SECRET = N_("For the withdrawal code, dial {code}.")
 DECIDED_BY, WE_WILL_TELL = N_("We will decide by {day}."), N_("You will get an SMS.")

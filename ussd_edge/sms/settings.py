@@ -1,4 +1,4 @@
-"""What an outbox is told by its configuration, once that is read."""
+"""This module defines the settings that an outbox gets from its configuration."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from ussd_edge.sms.writing import Style
 
 @dataclass(frozen=True, slots=True)
 class OutboxSettings:
-    """The starting point applies only while the store has no cursor."""
+    """An outbox's settings. The starting point applies only while the store has no cursor."""
 
     style: Style
-    from_beginning: bool = False  # of the log; else from the first start on
-    from_ns: int = 0  # or from this time on
+    from_beginning: bool = False  # start at the beginning of the log, not at its end
+    from_ns: int = 0  # if set, start at this time
     age_s_max: int = AGE_S_DEFAULT
-    senders: int = SENDERS_DEFAULT  # of each shard
-    texts_per_second_max: float = math.inf  # of all shards together
+    senders: int = SENDERS_DEFAULT  # for each shard
+    texts_per_second_max: float = math.inf  # for all shards together

@@ -1,4 +1,4 @@
-"""An outbox stands by for every shard, each with a file of its own, and sends those whose leases it gets."""
+"""This module runs a standby for every shard, each with its own state file. A shard sends while it holds its lease."""
 
 from __future__ import annotations
 
@@ -23,8 +23,10 @@ async def run_shards(
     count: int, book_file: Path, store: OutboxStore, lease: Callable[..., Lease],
     standby: Callable[[Lease, OutboxStore], Standby],
 ) -> None:  # fmt: skip
-    """Until it is cancelled. `store` is `book_file` itself, which serves where there is one shard. Raises
-    OutboxStoreError."""
+    """Run all shards until cancelled.
+
+    `store` is `book_file` itself, which is used if there is only one shard. Raises OutboxStoreError.
+    """
     holder_id = os.urandom(16)
     whole = standby(lease(holder_id=holder_id), store)
     if count == 1:

@@ -1,10 +1,11 @@
-"""Which texts a shard owes: those of its accounts, unless they ended while the work had another number of shards. Pure.
+"""This module decides which messages a shard must send: those of its accounts, unless they were finished under an
+earlier number of shards.
 
-Texts are shared out by account and not by phone. The feed tells the number that an account has when it is read, so two
-shards could each take a text for the other's, and nobody would send it.
+Messages are sharded by account, not by phone. The feed reports an account's number at the time of reading, so two
+shards could each assign a message to the other, and neither would send it.
 
-A progress says what has ended, and stays true for ever. So a new number of shards needs no hand-over: each shard asks
-all that were there before.
+A progress report lists what is finished, and stays true permanently. Changing the number of shards therefore needs no
+handover: each shard reads the progress of all earlier shards.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ def place_of(text_id: str) -> Place:
 
 @dataclass(frozen=True, slots=True)
 class Earlier:
-    """A shard of another count: its texts before this place have ended, but for those that wait."""
+    """A shard from an earlier shard count. Its messages before `place` are finished, except for `waiting_ids`."""
 
     index: int
     count: int
@@ -38,29 +39,40 @@ class Earlier:
 class Share:
     def __init__(self, index: int, count: int, earlier: Sequence[Earlier] = ()) -> None:
         self.index, self.count, self._earlier = index, count, earlier
-        self.earlier_end = max((one.place for one in earlier), default=(0, 0))  # they know of nothing from here on
+        self.earlier_end = max((one.place for one in earlier), default=(0, 0))  # no earlier shard has read past this
         self._stops = _stops_of(earlier)
 
     def owes(self, place: Place, party: str, account: int | None) -> bool:
-        """Where an older node names no account, every shard sends the text: twice is better than not at all."""
+        """Return whether this shard must send the message.
+
+        If an older node names no account, every shard sends it, because a duplicate is better than a lost message.
+        """
         if account is not None and account % self.count != self.index:
             return False
         return place >= self.earlier_end or not any(one.has_ended(place, party, account) for one in self._earlier)
 
     def next_place(self, place: Place) -> Place:
-        """The first from here on that may have a text: one that has waited for a day costs no day of reading."""
+        """Return the first place from here on that may have a message to send.
+
+        One message that has waited for a day then does not cost a day of reading.
+        """
         at = bisect_left(self._stops, place)
         return self._stops[at] if at < len(self._stops) else place
 
     def first_place(self, start: Place) -> Place:
-        """For a shard without a memory. `start` holds where the earlier ones do not account for all texts."""
+        """Return where a shard without a cursor starts.
+
+        `start` applies unless the earlier shards account for all messages.
+        """
         if self._stops:
             return self._stops[0]
         return min([start, *(min([one.place, *map(place_of, one.waiting_ids)]) for one in self._earlier)])
 
 
 def _stops_of(earlier: Sequence[Earlier]) -> list[Place]:
-    """The last is the furthest place that all shards of one count have reached; the others are of texts that wait."""
+    """Return the places of the earlier shards' unsent messages, followed by the furthest place that all shards of one
+    count have reached.
+    """
     counts = [[one for one in earlier if one.count == count] for count in {one.count for one in earlier}]
     complete = [shards for shards in counts if len(shards) == shards[0].count]
     if not complete:

@@ -1,4 +1,4 @@
-"""Which party of a payment is told what, by its kind and by how it ended."""
+"""This module chooses the sentence for each party of a payment, by the payment's kind and state."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from msgspec import Struct
 from ussd_edge.sms import sentences
 
 _BULK_KIND = 16
-# By the number of kibubu.payments.v1.PaymentKind: what the payer reads and what the payee reads; "" = nothing.
+# The payer's and the payee's sentence, by kibubu.payments.v1.PaymentKind number. "" means no SMS.
 SENTENCES: Mapping[int, tuple[str, str]] = {
     1: (sentences.SENT, sentences.RECEIVED),  # send money
     2: (sentences.PAID, sentences.RECEIVED),  # till
     3: (sentences.BILL, sentences.BILL_RECEIVED),
     4: (sentences.AIRTIME_FOR, ""),
     6: (sentences.COLLECTED, ""),  # a voucher, once it was collected
-    7: (sentences.AGENT_TAKES, sentences.DEPOSITED),  # cash in: the agent pays in e-money what it takes in cash
+    7: (sentences.AGENT_TAKES, sentences.DEPOSITED),  # cash in: the agent pays e-money for the cash
     8: (sentences.WITHDRAWN, sentences.AGENT_PAYS),  # cash out
     9: (sentences.FLOAT, sentences.RECEIVED),
     10: (sentences.SENT, sentences.RECEIVED),  # a merchant pays out
@@ -25,14 +25,14 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
     12: (sentences.RETURNED, sentences.GOT_BACK),  # reversal
     13: (sentences.RETURNED, sentences.GOT_BACK),  # refund
     14: (sentences.SENT_ABROAD, sentences.RECEIVED),
-    15: (sentences.PAID, sentences.RECEIVED),  # a request to pay, approved
-    _BULK_KIND: ("", sentences.RECEIVED),  # thousands at once: what became of them is told by the batch
+    15: (sentences.PAID, sentences.RECEIVED),  # an approved payment request
+    _BULK_KIND: ("", sentences.RECEIVED),  # the payer sees the results in the batch, not in thousands of messages
 }
 _OTHERWISE = (sentences.SENT, sentences.RECEIVED)
 _VOUCHER_KIND, _REQUEST_KIND = 6, 15
 _AIRTIME_KIND, _REDEEMED_KIND, _REVERSAL_KIND = 4, 11, 12
 AGENT_IS_PAYER, AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
-# Refusals that a person should hear of even when the screen was gone; a wrong PIN or number is told by the screen.
+# These refusals are sent by SMS, in case the screen was lost. A wrong PIN or number appears only on the screen.
 _NOTIFIED_REFUSALS = {
     "insufficient_funds": sentences.INSUFFICIENT,
     "refused_by_fraud_check": sentences.FAILED,
@@ -52,7 +52,7 @@ class Side(Struct, frozen=True, gc=False):
     msisdn: str
     language: str
     sentence: str
-    available_minor: int | None  # None = the text tells no balance
+    available_minor: int | None  # None if the message shows no balance
     fee_minor: int = 0
     commission_minor: int = 0
 
@@ -62,17 +62,17 @@ class Side(Struct, frozen=True, gc=False):
 
 
 def sides_of_a_dispute(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
-    """A reversal's payer is who received the money, and now says that it was no mistake."""
+    """Yield the parties of a disputed reversal. Its payer is the original recipient, who disputes it."""
     yield Side("payer", details.payment.payer_msisdn, details.payer_language, sentences.YOU_DISPUTE, None)
     yield Side("payee", details.payee_msisdn, details.payee_language, sentences.DISPUTED, None)
 
 
 def when_done(kind: int, payee: str, payer_msisdn: str) -> tuple[str, str]:
-    """What the payer reads and what the payee reads."""
+    """Return the payer's and the payee's sentence for a completed payment."""
     payers, payees = SENTENCES.get(kind, _OTHERWISE)
     if kind == _AIRTIME_KIND and payee == payer_msisdn:
         payers = sentences.AIRTIME
-    if kind == _REDEEMED_KIND and payee:  # at an agent; else the number has an account by now
+    if kind == _REDEEMED_KIND and payee:  # paid out by an agent, not into the recipient's account
         payees = sentences.VOUCHER_PAID
     return payers, payees
 
@@ -101,7 +101,7 @@ def sides_of(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
 def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
     may_be_stopped = details.outcome.stop_until_ns > 0
     if details.state == feed_pb2.PAYMENT_STATE_HELD and may_be_stopped:
-        return "", "", None  # the screen says it, and an SMS follows within seconds
+        return "", "", None  # the screen shows this, and an SMS follows within seconds
     if details.state == feed_pb2.PAYMENT_STATE_HELD:
         return _while_reserved(details)
     if details.state == feed_pb2.PAYMENT_STATE_CHALLENGED:
@@ -118,7 +118,7 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
 def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
     if details.outcome.status_name == "held_for_review":
         return sentences.HELD, "", details.payer_available_minor
-    if details.payment.kind == _REVERSAL_KIND:  # no room for a balance beside the day and what to dial
+    if details.payment.kind == _REVERSAL_KIND:  # the deadline and the dial code leave no room for a balance
         return sentences.WANTED_BACK, sentences.SOON_BACK, None
     if details.payment.kind == _VOUCHER_KIND:
         return sentences.VOUCHER, sentences.VOUCHER_FOR_YOU, details.payer_available_minor
@@ -127,7 +127,7 @@ def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
 
 def _when_freed(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
     is_cancelled = details.state == feed_pb2.PAYMENT_STATE_CANCELLED
-    available_minor = details.payer_available_minor if is_cancelled else None  # an expiry's event tells none
+    available_minor = details.payer_available_minor if is_cancelled else None  # an expiry event has no balance
     if details.payment.kind == _REVERSAL_KIND:
         return sentences.KEPT, sentences.NOT_RETURNED, available_minor
     return sentences.STOPPED if is_cancelled and details.outcome.stop_until_ns else sentences.FREED, "", available_minor

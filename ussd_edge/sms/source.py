@@ -1,4 +1,4 @@
-"""Where a shard's texts come from: its part of the feed, and the words for it."""
+"""This module reads a shard's part of the change feed, and turns its pages into messages."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ from ussd_edge.sms.writing import SHORT, Style, Writers
 class Source:
     def __init__(self, client: Client, words_of: Mapping[str, Sentences], style: Style, share: Share) -> None:
         self._client, self._writers, self.share = client, Writers(words_of, style), share
-        self._in_columns = style.grammar == SHORT  # the other tells what can still be sent today
+        # the M-PESA grammar needs the remaining daily limit, which the columns lack
+        self._in_columns = style.grammar == SHORT
 
     def pages(self, place: Place) -> contextlib.AbstractAsyncContextManager[AsyncIterator[FollowResponse]]:
-        """Each shard begins at another node, so that the followers share the work too."""
+        """Open the feed at a place. Each shard starts at a different node, so that the followers share the work."""
         feed = self._client.pages(
             *place, transfers=False, notices=True, shard=Shard(index=self.share.index, count=self.share.count),
             in_columns=self._in_columns, first_node=self.share.index, spares_leader=True,
@@ -30,7 +31,7 @@ class Source:
         return contextlib.aclosing(aiter(feed))  # type: ignore[type-var]
 
     def texts_of(self, page: FollowResponse) -> list[Sms]:
-        """In the order of the feed."""
+        """Return a page's messages in feed order."""
         receipts = receipts_of(page.plain, self._writers, self.share)
         others = [sms for event in page.events for sms in texts_of(event, self._writers, self.share)]
         if receipts and others:

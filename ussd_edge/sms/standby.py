@@ -1,4 +1,4 @@
-"""One shard in one of several outboxes: it stands by until it gets the lease, sends, and hands the lease over."""
+"""This module runs one shard in one of several outboxes: it waits for the lease, sends, and hands the lease over."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class Standby:
         self._start, self._state = 0, ""
 
     async def run(self) -> None:
-        """Until it is cancelled."""
-        # "now" is the moment of the start, however much later the first lease comes.
+        """Wait for the lease and send while holding it, until cancelled."""
+        # A start of "now" means when the process started, however much later it first gets the lease.
         self._start = 0 if self._store.cursor else await first_position(self._client, self._settings)
         while True:
             response = await self._take()
@@ -54,7 +54,7 @@ class Standby:
             await asyncio.sleep(RENEW_EVERY_S)
 
     async def hand_on(self) -> None:
-        """Puts the progress of a file that has only run alone into the log, where the shards find it."""
+        """Report the progress of a state file that has only run alone to the leader, where the shards find it."""
         while self._store.cursor is not None and not self._store.is_one_of_several:
             response = await self._lease.ask(HoldLeaseRequest(takes=True, has_begun=True))
             if response is not None and response.lease_ms:
@@ -81,7 +81,7 @@ class Standby:
         return response
 
     async def _send_alone(self) -> HoldLeaseResponse:
-        """Until a leader knows leases; returns its answer."""
+        """Send without a lease until a leader supports leases, and return that leader's response."""
         self._enter("goes on alone: the leader's release knows no leases")
         async with self._sending(HoldLeaseResponse()):
             while (response := await self._take()) is None:
@@ -102,8 +102,10 @@ class Standby:
         await self._lease.ask(HoldLeaseRequest(gives_up=True, progress=self._progress()))
 
     async def _renew(self) -> bool:
-        """Until another has the lease, or should have it (True). A report is an entry of the log itself, so a new place
-        alone is no news."""
+        """Renew the lease until it is lost (False) or another outbox should have it (True).
+
+        A progress report is itself a log entry, so a new position alone is not reported.
+        """
         reported_changes, reported_position = -1, 0
         while True:
             changes, (position, _) = self._store.changes, self._store.cursor or (0, 0)
@@ -140,7 +142,7 @@ class Standby:
 
     async def _send(self, taken: HoldLeaseResponse) -> None:
         share = await self._catch_up(taken)
-        gateway = self._make_gateway()  # only now, as a message centre allows few binds
+        gateway = self._make_gateway()  # created only now, because a message centre allows few binds
         try:
             self._outbox = Outbox(
                 self._client, self._store, gateway, self._words_of, self._settings, self._metrics,

@@ -1,5 +1,7 @@
-"""The outbox's own memory, in one SQLite file: how far the feed was read, and which texts wait. Both change in one
-transaction, so that no event is lost or made a text twice, whenever the process dies."""
+"""This module stores the outbox's feed cursor and unsent messages in one SQLite file.
+
+Both change in one transaction, so a crash never loses an event or turns one into a message twice.
+"""
 
 from __future__ import annotations
 
@@ -22,22 +24,25 @@ CREATE TABLE IF NOT EXISTS too_old (
 );
 CREATE INDEX IF NOT EXISTS too_old_by_time ON too_old (made_ns);
 """
-# The file's user_version says how many of these it has had. Each only adds, so an older outbox still reads the file.
+# The file's user_version counts the migrations applied. Each only adds, so an older outbox can still read the file.
 _MIGRATIONS = (
     "ALTER TABLE waiting ADD COLUMN parts_taken INTEGER NOT NULL DEFAULT 0;",
     "CREATE TABLE one_of_several (only_row INTEGER PRIMARY KEY CHECK (only_row = 1));",
 )
-# An id is position.offset.side, and as a text "7.10" would come before "7.2".
+# An ID is position.offset.party, and as a string "7.10" would sort before "7.2".
 _AS_IN_THE_FEED = "made_ns, CAST(id AS INTEGER), CAST(substr(id, instr(id, '.') + 1) AS INTEGER), id"
 _TEXT = "id, msisdn, text, made_ns"
 
 
 class OutboxStoreError(Exception):
-    """The file cannot be opened, or another outbox has it."""
+    """The state file cannot be opened, or another outbox is using it."""
 
 
 def _close_to_others(path: Path) -> None:
-    """Makes the files private: they hold customers' texts. SQLite gives new side files the mode of the main one."""
+    """Make the files private, because they hold customers' messages.
+
+    SQLite gives new side files the main file's mode.
+    """
     path.touch(mode=0o600)
     for file in (path, *(path.with_name(path.name + end) for end in ("-wal", "-shm", "-journal"))):
         if file.exists():
@@ -46,7 +51,7 @@ def _close_to_others(path: Path) -> None:
 
 class OutboxStore:
     def __init__(self, path: Path) -> None:
-        self.changes = 0  # rises whenever a text begins or ceases to wait
+        self.changes = 0  # increases whenever a message is queued or finished
         try:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             _close_to_others(path)
@@ -69,12 +74,12 @@ class OutboxStore:
 
     @property
     def cursor(self) -> tuple[int, int] | None:
-        """(position, offset) where reading goes on; None = never begun."""
+        """The (position, offset) at which reading continues, or None before the first start."""
         row = self._db.execute("SELECT position, offset FROM cursor").fetchone()
         return (row[0], row[1]) if row else None
 
     def take_in(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
-        """Stores new texts together with the cursor up to which the feed was read."""
+        """Store new messages together with the cursor up to which the feed was read."""
         rows = [(sms.id, sms.msisdn, sms.text, sms.made_ns) for sms in texts]
         self.changes += len(rows)
         with self._db:
@@ -83,7 +88,7 @@ class OutboxStore:
             self._db.execute("INSERT OR REPLACE INTO cursor VALUES (1, ?, ?)", (position, offset))
 
     def all_waiting(self) -> list[tuple[QueuedSms, int]]:
-        """Each text with the machine's time in ms at which it is due, the oldest first."""
+        """Return each unsent message with its due time in milliseconds by the local clock, oldest first."""
         rows = self._db.execute(
             f"SELECT {_TEXT}, parts_taken, attempts, due_ms FROM waiting ORDER BY {_AS_IN_THE_FEED}"
         )
@@ -94,14 +99,14 @@ class OutboxStore:
 
     @property
     def is_one_of_several(self) -> bool:
-        """Whether another outbox may have sent texts that this file does not know of."""
+        """Whether another outbox may have sent messages that this file does not record."""
         return self._db.execute("SELECT 1 FROM one_of_several").fetchone() is not None
 
     def become_one_of_several(self) -> None:
         self._db.execute("INSERT OR IGNORE INTO one_of_several VALUES (1)")
 
     def go_back(self, position: int) -> int:
-        """After a restore: drops the texts from this position on, and returns how many of them were waiting."""
+        """After a restore, delete the messages from this position on, and return how many of them were queued."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             gone = self._db.execute("DELETE FROM waiting WHERE CAST(id AS INTEGER) >= ?", (position,))
@@ -117,7 +122,7 @@ class OutboxStore:
         too_old: Sequence[str] = (),
         parts_taken: Iterable[tuple[str, int]] = (),
     ) -> None:
-        """`done` are deleted, `again` are retried at the given time, `too_old` are kept unsent."""
+        """Store results: `done` are deleted, `again` are retried at the given time, and `too_old` are kept unsent."""
         self.changes += len(done) + len(too_old)
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
@@ -134,7 +139,7 @@ class OutboxStore:
             )
 
     def bring_back(self, since_ns: int, limit: int) -> list[QueuedSms]:
-        """Queues again the texts that were too old, but are within an age limit that has been raised."""
+        """Queue and return the expired messages that are within a raised age limit."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             rows = self._db.execute(
@@ -148,7 +153,7 @@ class OutboxStore:
         return [QueuedSms(Sms(*row[1:])) for row in rows]
 
     def forget_too_old(self, before_ns: int) -> None:
-        """Deletes the unsent texts from before this time, and all but the newest TOO_OLD_KEPT_MAX."""
+        """Delete the expired messages from before this time, and all but the newest TOO_OLD_KEPT_MAX."""
         self._db.execute(
             "DELETE FROM too_old WHERE made_ns < ? OR number <= (SELECT max(number) FROM too_old) - ?",
             (before_ns, TOO_OLD_KEPT_MAX),

@@ -1,5 +1,8 @@
-"""Brings an outbox's own file up to the progress that the nodes have. Either may be ahead, and each is right about the
-texts that it knows to have ended: a text waits only if neither does, nor any shard of another count."""
+"""This module merges an outbox's state file with the progress that the nodes have stored.
+
+Either may be ahead. A message stays queued only if neither of them, nor a shard from an earlier shard count, has
+finished it.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ async def _earlier(client: Client, shard: Shard) -> Earlier:
         try:
             progress = await client.outbox_progress(shard)
         except (NotAppliedError, UnknownOutcomeError):
-            await asyncio.sleep(RENEW_EVERY_S)  # without a leader no text is sent anyway
+            await asyncio.sleep(RENEW_EVERY_S)  # without a leader no message is sent anyway
         else:
             place = (progress.next_position, progress.next_offset)
             return Earlier(shard.index, shard.count, place, frozenset(progress.waiting_ids))
@@ -36,7 +39,7 @@ async def take_over(source: Source, store: OutboxStore, progress: OutboxProgress
     own_place, their_place = store.cursor or (0, 0), (progress.next_position, progress.next_offset)
     waiting = set(progress.waiting_ids)
     store.settle([one for one in store.waiting_ids() if place_of(one) < their_place and one not in waiting], [])
-    # The file names no accounts, so only the feed can tell which shard of another count such a text belonged to.
+    # The file records no accounts, so only the feed shows which earlier shard such a message belonged to.
     doubtful = {one for one in store.waiting_ids() if place_of(one) < source.share.earlier_end}
     store.settle(list(doubtful - {sms.id for sms in await _written_again(source, doubtful)}), [])
     if own_place < their_place:
@@ -45,7 +48,7 @@ async def take_over(source: Source, store: OutboxStore, progress: OutboxProgress
 
 
 async def _written_again(source: Source, ids: set[str]) -> list[Sms]:
-    """Those that are still owed. Reads only those pages of the feed that have one of the texts."""
+    """Rebuild those of the messages that this shard must still send. Only the feed pages that contain one are read."""
     places, texts = deque(sorted({place_of(one) for one in ids})), list[Sms]()
     while places:
         written, next_place = await _page_at(source, places[0])
@@ -62,5 +65,5 @@ async def _page_at(source: Source, place: Place) -> tuple[list[Sms], Place]:
             while (page.next_position, page.next_offset) <= place:  # this node has yet to apply it
                 page = await anext(pages)
     except AheadOfLogError:
-        return [], (place[0] + 1, 0)  # a restore has taken this entry away
+        return [], (place[0] + 1, 0)  # a restore removed this entry
     return source.texts_of(page), (page.next_position, page.next_offset)

@@ -1,5 +1,8 @@
-"""What became of each text lately, for customer care: its id, the outcome and the time, and neither number nor words.
-It is read at /texts on the metrics' port. It is no part of the outbox's memory: where it fails, texts go on."""
+"""This module logs each recent message's ID, outcome and time for customer care, without its phone number or content.
+
+The log is served at /texts on the metrics port. It is separate from the outbox's state, so sending continues if it
+fails.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ _log = logging.getLogger("kibubu.sms")
 
 
 class TextLog:
-    """Thread-safe."""
+    """The log of SMS outcomes. It is thread-safe."""
 
     def __init__(self, time_ns: Callable[[], int] = time.time_ns) -> None:
         self._time_ns, self._lock = time_ns, threading.Lock()
@@ -46,7 +49,7 @@ class TextLog:
             self._db = None
 
     def note(self, outcomes: Iterable[tuple[str, str]]) -> None:
-        """By the texts' ids. A later attempt replaces an earlier one."""
+        """Store outcomes by SMS ID. A later attempt replaces an earlier one."""
         now_ns = self._time_ns()
         with self._lock:
             if self._db is None:
@@ -60,7 +63,7 @@ class TextLog:
                 self._give_up(error)
 
     def page(self, query: str) -> bytes:
-        """For `event=POSITION.OFFSET&event=...`: a JSON list of [id, outcome, time_ns]. Raises ValueError."""
+        """Answer `event=POSITION.OFFSET&event=...` with a JSON list of [id, outcome, time_ns]. Raises ValueError."""
         events = parse_qs(query, max_num_fields=TEXT_LOG_PLACES_MAX).get("event", [])
         places = [(int(position[:15]), int(offset[:7])) for position, offset in (one.split(".") for one in events)]
         asked = "SELECT position || '.' || offset || '.' || party, outcome, time_ns FROM texts"

@@ -1,4 +1,4 @@
-"""The SMS of an event of the feed. Pure: an event comes in, texts go out."""
+"""This module turns an event of the change feed into SMS messages, without any I/O."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from ussd_edge.sms.share import EVERYTHING, Share
 from ussd_edge.sms.sides import Side, sides_of, sides_of_a_dispute
 from ussd_edge.sms.writing import MPESA, Writer, Writers, is_within, joined, money, readable
 
-_Owes = Callable[[str, int | None], bool]  # of party and account
+_Owes = Callable[[str, int | None], bool]  # takes the party and the account
 _ABROAD = payments_pb2.PAYMENT_KIND_REMITTANCE
 FOR_A_NUMBER = (payments_pb2.PAYMENT_KIND_BUY_AIRTIME, payments_pb2.PAYMENT_KIND_SEND_TO_UNREGISTERED)
-AS_TYPED = (  # the payee's number
+AS_TYPED = (  # these kinds show the payee's number as it was typed
     payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL, payments_pb2.PAYMENT_KIND_CASH_OUT,
     payments_pb2.PAYMENT_KIND_AGENT_FLOAT, *FOR_A_NUMBER,
 )  # fmt: skip
@@ -38,12 +38,12 @@ _TO_A_PERSON = (
 
 
 def position_of(sms: Sms) -> int:
-    """In the log, of what the text is about."""
+    """Return the log position of the event that the message is about."""
     return int(sms.id.partition(".")[0])
 
 
 def texts_of(event: feed_pb2.Event, writers: Writers, share: Share = EVERYTHING) -> list[Sms]:
-    """The texts to the parties of one event, the payer's first; those without a phone get none."""
+    """Return the messages to an event's parties, the payer's first. A party without a phone gets none."""
     place, made_ns = (event.position, event.offset), event.timestamp_ns
     return [
         Sms(f"{place[0]}.{place[1]}.{party}", msisdn, cut(text), made_ns)
@@ -57,7 +57,7 @@ def cut(text: str) -> str:
 
 
 def _addressed(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator[tuple[str, str, str]]:
-    """Party, phone and text."""
+    """Yield the party, the phone number and the text of each message."""
     what = event.WhichOneof("what")
     if what == "dispute" or (what == "payment" and not event.payment.outcome.duplicate):
         details, sides = (event.dispute, sides_of_a_dispute) if what == "dispute" else (event.payment, sides_of)
@@ -70,7 +70,8 @@ def _addressed(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator
             if side.name == event.copy.party and side.sentence and owes(side.name, _account_of(details, side)):
                 writer = _writer(details, side, writers)
                 text = _text(details, event.copy.original.timestamp_ns, side, writer)
-                yield side.name, side.msisdn, joined(writer.say(sentences.COPY), text)  # nobody takes it for more money
+                # so that nobody mistakes it for a second payment
+                yield side.name, side.msisdn, joined(writer.say(sentences.COPY), text)
     elif what == "manual_debit":
         yield from _of_manual_debit(event, writers, owes)
     elif what == "pay_request":
@@ -109,12 +110,12 @@ def _account_of(details: feed_pb2.PaymentEvent, side: Side) -> int:
 
 
 def _crosses_border(details: feed_pb2.PaymentEvent) -> bool:
-    """Returns whether it is a remittance, or the reversal of one."""
+    """Return whether the payment is a remittance, or the reversal of one."""
     return details.payment.kind == _ABROAD or details.payee_currency not in ("", details.payment.currency)
 
 
 def _writer(details: feed_pb2.PaymentEvent, side: Side, writers: Writers) -> Writer:
-    """A receiver abroad who has chosen no language is written to as that country is."""
+    """Return the writer for a party. A recipient abroad who has chosen no language gets that country's default."""
     payment = details.payment
     if side.is_payer or not _crosses_border(details):
         return writers[side.language, payment.currency]
@@ -139,11 +140,12 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
     payment = details.payment
     name = readable(details.outcome.payee_name if side.is_payer else details.payer_name)
     if side.sentence in _REFUSED and payment.kind in _TO_A_PERSON:
-        name = ""  # or payments that fail on purpose would get around the limit on name look-ups
+        name = ""  # otherwise, payments that fail on purpose would evade the limit on name look-ups
     digits = _payee_number(details) if side.is_payer else payment.payer_msisdn
     business = details.payee_business_number if side.is_payer else payment.payer  # shown instead of its private phone
     number = business or (f"+{digits}" if _crosses_border(details) else writer.number(digits))
-    is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER  # its payee is an account of the operator's
+    # the ledger's payee is one of the operator's accounts
+    is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER
     is_request = payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST
     return {
         "receipt": details.outcome.receipt,
@@ -158,7 +160,11 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
 
 
 def _amount_minor(details: feed_pb2.PaymentEvent, side: Side) -> int:
-    """At home both read the same, whatever fee or commission comes on top; but a fee that comes back is told."""
+    """Return the amount that a party's message shows.
+
+    Within a country both parties see the same amount, without fee or commission, except that a refunded fee is
+    included.
+    """
     amount_minor = details.outcome.amount_minor or details.payment.amount_minor
     if not side.is_payer and _crosses_border(details):
         return details.payee_amount_minor
@@ -177,7 +183,8 @@ def _what_next(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> It
         yield writer.say(sentence, **writer.moment(decide_by_ns))
     if side.sentence == sentences.WANTED_BACK:
         yield writer.dial(sentences.TO_ANSWER, (*path_to(RETURN_A_PAYMENT), str(details.return_number)))
-    if side.sentence == sentences.VOUCHER:  # not the secret itself: with the receipt beside it, the text would be cash
+    # never the withdrawal code itself: with the receipt, the SMS would be worth cash
+    if side.sentence == sentences.VOUCHER:
         yield writer.dial(sentences.TO_SEE_THE_SECRET, path_to(VOUCHER_SECRET))
 
 

@@ -1,4 +1,4 @@
-"""How an SMS writes what it tells: money, names, moments, what to dial and whom to call."""
+"""This module formats the amounts, names, times, dial codes and customer care number in an SMS."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ _CALL_US, _GO_TO_AN_AGENT = N_("Call us: {number}."), N_("Go to an agent.")
 
 @dataclass(frozen=True, slots=True)
 class Style:
-    """What an operator chooses once."""
+    """The operator's settings for the wording of SMS messages."""
 
     brand: str = "Kibubu"
     default_language: str = "en"
-    clock: Clock | None = None  # None = that of each reader's country
-    service_code: str = ""  # *384*100#
+    clock: Clock | None = None  # None uses each recipient's country
+    service_code: str = ""  # such as *384*100#
     customer_care: str = ""
     grammar: str = SHORT
 
 
 class Writer:
-    """For readers of one language and currency: in the money, numbering and time of that account's country."""
+    """Formats messages in one language, with the currency, phone numbers and time zone of one country."""
 
     def __init__(self, words_of: Mapping[str, Sentences], style: Style, language: str, currency: str) -> None:
         self.style, self.currency = style, currency
@@ -44,7 +44,7 @@ class Writer:
         self._always = {"brand": style.brand, "menu": style.service_code or style.brand}
         self._forms: dict[tuple[str, ...], str] = {}
         self._minute, self._moment = -1, dict[str, str]()
-        # Never "call customer care" alone: who has to ask for its number is answered by swindlers.
+        # Never say "call us" without a number: a customer who has to ask for it may get a swindler's.
         number = style.customer_care
         self.where_to_get_help = self.say(_CALL_US, number=number) if number else self.say(_GO_TO_AN_AGENT)
 
@@ -58,7 +58,7 @@ class Writer:
         fields.update(self._always)
         text = form.format_map(fields)
         if "  " in text or not text.isprintable():
-            return " ".join(text.split())  # an empty field leaves no gap, and a name begins no new line
+            return " ".join(text.split())  # close the gap of an empty field, and remove line breaks in names
         return text.strip()
 
     def money(self, minor: int) -> str:
@@ -78,13 +78,13 @@ class Writer:
         return self._moment
 
     def dial(self, sentence: str, keys: Sequence[str]) -> str:
-        """The sentence with a code that leads straight to that place of the menu; nothing without a service code."""
+        """Return the sentence with a code that dials straight to that menu item, or "" without a service code."""
         code = self.style.service_code
         return self.say(sentence, code="*".join((code.rstrip("#"), *keys)) + "#") if code else ""
 
 
 class Writers(dict[tuple[str, str], Writer]):
-    """By language and currency, each made when it is first wanted."""
+    """A cache of writers by language and currency."""
 
     def __init__(self, words_of: Mapping[str, Sentences], style: Style) -> None:
         super().__init__()
@@ -96,7 +96,9 @@ class Writers(dict[tuple[str, str], Writer]):
 
 
 def is_within(text: str, septets_max: int) -> bool:
-    """Whether it is so short as it stands, in ASCII that takes a septet a character, as nearly every text is."""
+    """Return whether the text fits without conversion and is ASCII of one septet a character, as nearly all messages
+    are.
+    """
     return len(text) <= septets_max and text.isascii() and not text.encode().translate(None, _PLAIN)
 
 
@@ -105,13 +107,13 @@ def joined(*sentences: str) -> str:
 
 
 def readable(name: str) -> str:
-    """Empty where phones would show question marks for its letters."""
+    """Return a name as phones can show it, or "" if its letters would become question marks."""
     if is_within(name, NAME_SEPTETS_MAX):
         return name
     return shortened(name, NAME_SEPTETS_MAX) if to_gsm(name).count("?") == name.count("?") else ""
 
 
-@lru_cache(maxsize=1_024)  # amounts and fees come again and again
+@lru_cache(maxsize=1_024)  # the same amounts and fees recur often
 def money(minor: int, letters: str) -> str:
     sign, mark = "-" if minor < 0 else "", _CURRENCY_SIGNS.get(letters, f"{letters} ")
     return f"{sign}{mark}{currency_of(letters).plain(abs(minor))}"

@@ -1,1 +1,1 @@
-"""The bank's statements of the trust account: reading them, and matching them with the e-money that was issued."""
+"""This package reads the trust account's bank statements, and reconciles them with the e-money that was issued."""

@@ -1,4 +1,7 @@
-"""Statements as ISO 20022 camt.053, of any version: the elements that are read here have kept their names."""
+"""This module reads ISO 20022 camt.053 bank statements.
+
+The elements that it reads have the same names in every version.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,12 @@ from kibubu_tables.problems import TableError, quoted
 from kibubu_tables.text_files import decoded
 from kibubu_tables.values import AMOUNT_MINOR_MAX, cleaned
 
-STATEMENTS_MAX = 2_000  # of one file: a year of days, of a few accounts
-TAGS_MAX = 4_000_000  # more than a file of real statements has room for
+STATEMENTS_MAX = 2_000  # in one file: enough for a year of daily statements of a few accounts
+TAGS_MAX = 4_000_000  # more than a real statement file can contain
 _AMOUNT = re.compile(r"\+?(?:[0-9]{1,18}(?:\.[0-9]{0,5})?|\.[0-9]{1,5})")
 _DECLARATION = re.compile(r"""\s*<\?xml[^>]{0,200}?(?:encoding\s*=\s*["']([\w.-]+)["'][^>]{0,200})?\?>""")
 _ENTRY, _STATEMENT = (re.compile(rf"<(?:[\w.-]{{1,40}}:)?{name}[\s>/]") for name in ("Ntry", "Stmt"))
-_REFERENCES = ("Ref", "EndToEndId", "NtryRef", "AcctSvcrRef")  # the payer's own first
+_REFERENCES = ("Ref", "EndToEndId", "NtryRef", "AcctSvcrRef")  # the payer's own reference first
 _WORDS = ("Nm", "Ustrd", "AddtlRmtInf", "AddtlTxInf", "AddtlNtryInf", *_REFERENCES, "InstrId", "TxId")
 _OTHER_KINDS = {"BkToCstmrAcctRpt": "camt.052, a report within the day", "BkToCstmrDbtCdtNtfctn": "camt.054, a notice"}
 
@@ -33,7 +36,7 @@ def is_xml(content: bytes) -> bool:
 
 
 def read_camt(content: bytes) -> list[Statement]:
-    """Raises TableError."""
+    """Return the file's statements, with their pages joined. Raises TableError."""
     root = _parsed(content)
     elements = [one for message in root.iter("BkToCstmrStmt") for one in message.findall("Stmt")]
     if not elements:
@@ -54,7 +57,10 @@ def read_camt(content: bytes) -> list[Statement]:
 
 
 def _parsed(content: bytes) -> Element:
-    """Without namespaces, in which the versions differ. Counting takes a hundredth of the time of parsing."""
+    """Parse the XML and strip the namespaces, which differ by version.
+
+    Size limits are checked first by counting, which takes a hundredth of the time of parsing.
+    """
     text = _decoded(content)
     if text.count("<") > TAGS_MAX or len(_STATEMENT.findall(text)) > STATEMENTS_MAX:
         raise TableError(f"a file has at most {STATEMENTS_MAX:,} statements and {TAGS_MAX:,} tags")
@@ -71,7 +77,10 @@ def _parsed(content: bytes) -> Element:
 
 
 def _decoded(content: bytes) -> str:
-    """An editor that saves a file in another encoding leaves its declaration as it was, so the bytes count first."""
+    """Decode the file, trying Unicode before the declared encoding.
+
+    An editor that saves a file in another encoding leaves the declaration unchanged.
+    """
     try:
         text = content.decode(unicode_encoding(content)).removeprefix("\ufeff")
     except UnicodeDecodeError:
@@ -86,7 +95,7 @@ def _decoded(content: bytes) -> str:
 
 
 def _statement(element: Element) -> tuple[Statement, bool]:
-    """And whether it is a later page: pages meet in interim balances."""
+    """Return a statement, and whether it continues an earlier page. Pages are linked by interim balances."""
     balances: dict[str, list[Element]] = {}
     for balance in element.findall("Bal"):
         code = _text(balance, "Tp/CdOrPrtry/Cd") or _text(balance, "Tp/CdOrPrtry/Prtry")
@@ -122,7 +131,7 @@ def _with_page(one: Statement, page: Statement) -> Statement:
 
 
 def _lines(statement: Element, currency: str) -> list[BankLine]:
-    """What is pending, or only for information, is in no balance."""
+    """Return the booked entries. Pending and informational entries are not part of any balance."""
     lines = []
     for number, entry in enumerate(statement.findall("Ntry"), 1):
         if (_text(entry, "Sts") or _text(entry, "Sts/Cd")) not in ("PDNG", "INFO", "FUTR"):
@@ -134,7 +143,7 @@ def _lines(statement: Element, currency: str) -> list[BankLine]:
 
 
 def _line(entry: Element, currency: str) -> BankLine:
-    """The indicator of a reversal is its direction, too."""
+    """Return an entry as a line. The credit/debit indicator gives the direction of a reversal too."""
     found: dict[str, list[str]] = {tag: [] for tag in _WORDS}
     for element in entry.iter():
         if element.tag in found and (word := cleaned(element.text or "")) not in ("", "NOTPROVIDED", "NONREF"):
@@ -158,7 +167,7 @@ def _signed(element: Element, currency: str) -> int:
 
 
 def _day(element: Element, name: str) -> date:
-    """As the bank writes it, in whatever zone."""
+    """Return the date as the bank wrote it, without converting time zones."""
     text = _text(element, f"{name}/Dt") or _text(element, f"{name}/DtTm")
     try:
         return date.fromisoformat(text[:10])
@@ -167,7 +176,7 @@ def _day(element: Element, name: str) -> date:
 
 
 def _text(element: Element, path: str) -> str:
-    """Step by step, which is several times as quick as ElementTree's paths."""
+    """Return the text at a path, or "". Walking it step by step is several times as fast as ElementTree's paths."""
     for tag in path.split("/"):
         if (child := element.find(tag)) is None:
             return ""

@@ -1,5 +1,8 @@
-"""Matches the bank's lines with the ledger's issues of e-money. A settlement ties some of each together; what is in
-none is the list that people work off. Their sums may differ only with a note, and the difference is shown."""
+"""This module reconciles bank statement lines with the ledger's issues of e-money.
+
+A match, which is stored as a "settlement", links some lines with some issues. Staff work through the unmatched items.
+The two sides of a match may differ only with a note, and the difference is shown.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +26,17 @@ from kibubu_admin.money import currency_named, money
 from kibubu_tables.problems import TableError
 
 EPOCH = date(1970, 1, 1)
-BANK_ACCOUNTS_MAX = 50  # of one currency
+BANK_ACCOUNTS_MAX = 50  # for each currency
 _REFERENCE_LETTERS_MIN = 4
 _REFERENCE_WORDS_MAX = 8
-_SAME_LINES_MIN = 3  # two banks may well get the same sum on the same day, and so have the same balance
+_SAME_LINES_MIN = 3  # two bank accounts may get the same amount on the same day, so fewer equal lines prove nothing
 _READ_S_MAX = 20.0
 _WORD = re.compile(r"[^\W_]+")
 _ACCENT = re.compile("[\u0300-\u036f]")
 
 
 class Item(NamedTuple):
-    """Of either side."""
+    """A bank line or an issue of e-money."""
 
     id: str
     day: date
@@ -43,13 +46,13 @@ class Item(NamedTuple):
 
 
 class Reconciliation:
-    """Of one currency."""
+    """The bank statements and matches of one currency."""
 
     def __init__(self, records: Records, index: IndexFile, currency: str, time_ns: Callable[[], int]) -> None:
         self._records, self._index, self._currency, self._time_ns = records, index, currency, time_ns
 
     def take_in(self, statements: Sequence[Statement], person: str) -> int:
-        """All or none. Returns how many lines were new. Raises TableError."""
+        """Import all of the statements or none, and return how many lines were new. Raises TableError."""
         today = currency_named(self._currency).clock.date_of(self._time_ns())
         for statement in statements:
             statement.check()
@@ -60,7 +63,7 @@ class Reconciliation:
                     f"it goes up to {statement.last_day}, which is yet to come: are day and month swapped?"
                 )
         with self._records.open() as db:
-            # From what is known outwards, so that each finds its neighbour there.
+            # Import outwards from the known period, so that each statement adjoins one that is already stored.
             begins = {one.name: one.first_day for one in self.accounts()}
             in_order = sorted(statements, key=lambda one: (one.first_day, one.last_day))
             earlier = [one for one in in_order if one.first_day < begins.get(one.bank_account, date.min)]
@@ -98,7 +101,10 @@ class Reconciliation:
         return joined(account, known, moved_minor, statement)
 
     def _check_is_another(self, db: sqlite3.Connection, accounts: list[BankAccount], statement: Statement) -> None:
-        """One account under two names, such as its number and its IBAN, would cover the e-money twice."""
+        """Raise TableError if a new bank account duplicates a known one.
+
+        One account under two names, such as its number and its IBAN, would be counted twice.
+        """
         if len(accounts) >= BANK_ACCOUNTS_MAX:
             raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} accounts at banks")
         for account in accounts:
@@ -113,7 +119,7 @@ class Reconciliation:
                 )
 
     def remove(self, name: str) -> None:
-        """An account with all its statements, as after a wrong file. What was settled with its lines is open again."""
+        """Remove a bank account and its statements, such as after a wrong import. Its matches are undone."""
         own, of_it = (self._currency, name), "WHERE currency = ? AND bank_account = ?"
         with self._records.open() as db:
             settled = f"SELECT DISTINCT settlement FROM bank_lines {of_it} AND settlement IS NOT NULL"
@@ -132,7 +138,10 @@ class Reconciliation:
             ]
 
     def balance_minor(self, account: BankAccount, day: date) -> int:
-        """At the end of that day. Reckoned back from the last, since recent days are asked for."""
+        """Return the balance at the end of a day.
+
+        It is computed back from the closing balance, because most queries are for recent days.
+        """
         asked = "SELECT sum(amount_minor) FROM bank_lines WHERE currency = ? AND bank_account = ? AND day > ?"
         with self._records.open() as db:
             (later_minor,) = db.execute(asked, (self._currency, account.name, str(day))).fetchone()
@@ -144,8 +153,10 @@ class Reconciliation:
             return [_line(row) for row in db.execute(asked, (self._currency,))]
 
     def open_issues(self) -> list[Item]:
-        """From a few days before the first statement on. A day's interest is one issue, which may grow after it was
-        settled: then the rest is open."""
+        """Return the unmatched issues, starting a few days before the first statement.
+
+        A day's interest is one issue. If it grows after it was matched, the remainder is unmatched.
+        """
         first_day = min((one.first_day for one in self.accounts()), default=None)
         if first_day is None:
             return []
@@ -159,7 +170,7 @@ class Reconciliation:
             return [Item(key, EPOCH + timedelta(days=day), *rest) for key, day, *rest in db.execute(asked, wanted)]
 
     def match(self) -> int:
-        """What is beyond doubt, unless a person has doubted it; returns how many pairs."""
+        """Match the unambiguous pairs, except lines that a user has unmatched, and return the number of pairs."""
         with self._records.open() as db:
             asked = "SELECT number FROM bank_lines WHERE currency = ? AND settlement IS NULL AND was_reopened"
             reopened = {str(number) for (number,) in db.execute(asked, (self._currency,))}
@@ -206,7 +217,7 @@ class Reconciliation:
                 db.execute("DELETE FROM settled_issues WHERE settlement = ?", (number,))
 
     def settlements(self, count: int) -> tuple[list[sqlite3.Row], int]:
-        """The newest, each with the sum of the bank's side; and the sum of all differences."""
+        """Return the newest matches, each with the sum of its bank lines, and the sum of all matches' differences."""
         newest = """SELECT *, (SELECT coalesce(sum(amount_minor), 0) FROM bank_lines
             WHERE currency = s.currency AND settlement = s.number) AS bank_minor
             FROM settlements s WHERE currency = ? ORDER BY number DESC LIMIT ?"""
@@ -226,8 +237,11 @@ def _difference_minor(lines: Sequence[Item], issues: Sequence[Item]) -> int:
 
 
 def matches(lines: Sequence[Item], issues: Sequence[Item]) -> list[tuple[Item, Item]]:
-    """Pairs of the same amount: first where the bank's words have the issue's reference, then where the issue has no
-    reference and the days are near. Only where neither has another candidate."""
+    """Return unambiguous pairs of equal amount.
+
+    A line matches an issue whose reference it contains, or else an issue without a reference on a nearby day. Neither
+    may have another candidate.
+    """
     by_reference = defaultdict(list)
     for issue in issues:
         by_reference[issue.amount_minor, "".join(_words_of(issue.reference))].append(issue)
@@ -249,14 +263,17 @@ def matches(lines: Sequence[Item], issues: Sequence[Item]) -> list[tuple[Item, I
 
 
 def _keys_of(line: Item) -> set[str]:
-    """Every row of its words that is long enough for a reference: FT 2635-9 may be written FT26359."""
+    """Return every run of the line's words that is long enough for a reference, joined: FT 2635-9 may mean FT26359."""
     words = _words_of(f"{line.reference} {line.text}")
     rows = (row for first in range(len(words)) for row in accumulate(words[first : first + _REFERENCE_WORDS_MAX]))
     return {row for row in rows if len(row) >= _REFERENCE_LETTERS_MIN}
 
 
 def _words_of(text: str) -> list[str]:
-    """Banks put any sign between words, as in REF:FT26359|ACME, and drop accents."""
+    """Return the normalised words.
+
+    Banks put any punctuation between words, as in REF:FT26359|ACME, and drop accents.
+    """
     return _WORD.findall(_ACCENT.sub("", unicodedata.normalize("NFKD", text)).casefold())
 
 

@@ -1,5 +1,8 @@
-"""How a statement joins what is known of its account. A bank words the same line otherwise in each of its formats, so
-a line is known by its day and amount alone, and the balances prove that none is lost or counted twice. Pure."""
+"""This module merges a statement with the stored lines of its bank account.
+
+A bank describes the same line differently in each format, so a line is identified by its date and amount alone. The
+balances prove that no line is lost or counted twice.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,12 @@ from console.finance.bank.statement import BankLine, Statement
 from kibubu_admin.money import money
 from kibubu_tables.problems import TableError
 
-Movements = Counter[tuple[date, int]]  # how many lines there are of each day and amount
+Movements = Counter[tuple[date, int]]  # the number of lines for each date and amount
 
 
 @dataclass(frozen=True, slots=True)
 class BankAccount:
-    """All its statements as one. The first and the last day may be incomplete."""
+    """The merged statements of a bank account. The first and the last day may be incomplete."""
 
     name: str
     first_day: date
@@ -30,8 +33,11 @@ class BankAccount:
 def joined(
     account: BankAccount, known: Movements, moved_minor: int, statement: Statement
 ) -> tuple[BankAccount, list[BankLine]]:
-    """The account with the statement, and the lines that are new. `known`: the account's lines in the statement's days;
-    `moved_minor`: the sum of its lines up to the end of the statement's first day. Raises TableError."""
+    """Return the account merged with the statement, and the new lines.
+
+    `known` holds the account's lines within the statement's dates, and `moved_minor` is the sum of its lines up to the
+    end of the statement's first day. Raises TableError.
+    """
     own: Movements = Counter(line[:2] for line in statement.lines)
     days = min(account.first_day, statement.first_day), max(account.last_day, statement.last_day)
     if _follows(account, known, statement, own):
@@ -50,7 +56,7 @@ def joined(
     for first, last in product(both, both):
         if (first.first_day, last.last_day) != days or last.closing_minor - first.opening_minor != total_minor:
             continue
-        # Each must agree on the balance at the end of its first day, unless it has only a piece of that day.
+        # Each must agree on the balance at the end of its first day, unless it covers only part of that day.
         is_own_piece = statement.first_day == statement.last_day and bool(lacking)
         is_known_piece = account.first_day == account.last_day and any(one.day == account.first_day for one in new)
         reached_minor = first.opening_minor + moved_minor + _sum_minor(new, statement.first_day)
@@ -62,7 +68,7 @@ def joined(
 
 
 def _follows(account: BankAccount, known: Movements, statement: Statement, own: Movements) -> bool:
-    """Maybe in the middle of a day, or with a line that the bank has dated back."""
+    """Return whether the statement continues the account, possibly in the middle of a day or with a backdated line."""
     if statement.opening_minor != account.closing_minor or statement.last_day < account.last_day:
         return False
     if statement.first_day < account.last_day:
@@ -71,7 +77,10 @@ def _follows(account: BankAccount, known: Movements, statement: Statement, own: 
 
 
 def _is_dated_back(account: BankAccount, statement: Statement) -> bool:
-    """Else it is a longer statement that happens to open with the same balance."""
+    """Return whether the statement starts early because of a backdated line.
+
+    Otherwise it is a longer statement that happens to have the same opening balance.
+    """
     return statement.lines != [] and account.first_day < statement.first_day == min(statement.lines).day
 
 
@@ -82,8 +91,11 @@ def _precedes(account: BankAccount, known: Movements, statement: Statement, own:
 
 
 def _may_be_the_same(known: Movements, own: Movements, day: date) -> bool:
-    """Where a day's lines cancel each other out, the balance cannot tell a repeat from more of the same. It is taken
-    for a repeat: lines that are left out show when the next statement comes, and lines counted twice stay for ever."""
+    """Return whether a day's lines may be a repeat of the stored ones.
+
+    If they cancel each other out, the balance cannot tell. A repeat is assumed, because missing lines are noticed with
+    the next statement, but duplicates never are.
+    """
     one, other = (Counter({key: count for key, count in side.items() if key[0] == day}) for side in (known, own))
     sums_minor = [sum(amount_minor * count for (_, amount_minor), count in side.items()) for side in (one, other)]
     return bool(one and other) and (one <= other or other <= one) and 0 in sums_minor

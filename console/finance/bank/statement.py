@@ -1,4 +1,4 @@
-"""A bank's statement, whatever form it came in."""
+"""This module defines a bank statement, independent of its file format."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _YEAR_MIN, _YEAR_MAX = 2000, 2200
 
 class BankLine(NamedTuple):
     day: date
-    amount_minor: int  # below zero: it has left the account
+    amount_minor: int  # negative for a debit
     reference: str
     text: str
 
@@ -34,7 +34,7 @@ class Statement:
     lines: list[BankLine]
 
     def check(self) -> None:
-        """Raises TableError."""
+        """Raise TableError unless the size and dates are valid and the lines add up to the closing balance."""
         check_line_count(len(self.lines))
         if not _YEAR_MIN <= self.first_day.year <= self.last_day.year <= _YEAR_MAX:
             raise TableError(f"its days must lie in the years {_YEAR_MIN} to {_YEAR_MAX}")
@@ -44,7 +44,10 @@ class Statement:
             raise TableError(f"its lines lead to {reached}, but it closes with {closing}: is a line missing?")
 
     def digest(self) -> bytes:
-        """Without the lines' words, which differ from format to format."""
+        """Return a hash that identifies the statement.
+
+        It omits the lines' descriptions, which differ between formats.
+        """
         lines = sorted((line.day.toordinal(), line.amount_minor) for line in self.lines)
         content = (self.currency, self.bank_account, self.first_day, self.last_day, self.opening_minor, lines)
         return hashlib.blake2b(repr(content).encode(), digest_size=16).digest()
@@ -56,5 +59,5 @@ def check_line_count(count: int) -> None:
 
 
 def account_form(typed: str) -> str:
-    """01-234 567 and 01234567 are one account."""
+    """Normalise a bank account number, so that 01-234 567 equals 01234567."""
     return folded(typed).upper()

@@ -1,5 +1,7 @@
-"""A statement as the bank's own CSV or workbook. The running balance proves how each line was read: its sign, its
-decimal mark, its place, and that none is missing."""
+"""This module reads a bank statement from a CSV file or a workbook.
+
+The running balance verifies each line's sign, decimal mark and order, and that no line is missing.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,7 @@ _SIGNED = (
     (-1, re.compile(r"(.+?) ?dr\.?|dr\.? ?(.+)", re.IGNORECASE)),
     (1, re.compile(r"(.+?) ?cr\.?|cr\.? ?(.+)|([^0-9]*)\+ ?(.+)", re.IGNORECASE)),
 )
-_CELL_CHARACTERS_MAX = 60  # of a day or an amount; the patterns see no more
+_CELL_CHARACTERS_MAX = 60  # the patterns see at most this much of a date or an amount
 _TIME = re.compile(
     r"[T ]+[0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]+)?)? ?(?:[ap]m|Z|[+-][0-9:]{4,5})?\Z", re.IGNORECASE
 )
@@ -55,8 +57,11 @@ _NOTHING = ("", "-", "–")
 
 
 def read_bank_table(path: Path, bank_account: str, currency: str, saved: Saved, order: str = "") -> Statement:
-    """`order`: "day" or "month", whichever stands first in 03/04/2027; empty = the file must show it. Raises
-    TableError."""
+    """Return the statement in a table.
+
+    `order` is "day" or "month", whichever comes first in 03/04/2027, or "" to detect it from the file. Raises
+    TableError.
+    """
     table = read_table(path, (DAY, BALANCE, AMOUNT, CREDIT, DEBIT, REFERENCE, TEXT, CURRENCY), saved)
     if AMOUNT not in table.places and not (CREDIT in table.places and DEBIT in table.places):
         raise TableError(f"line {table.header.line}: must have a column amount, or the two columns credit and debit")
@@ -69,7 +74,7 @@ def read_bank_table(path: Path, bank_account: str, currency: str, saved: Saved, 
     if not (broken or broken_backwards) and read[0][1].day == read[-1][1].day and _ends(read) != _ends(read[::-1]):
         raise TableError("its balances fit whether the newest line is the first or the last: save more days in it")
     if (broken and not broken_backwards) or (not broken_backwards and read[0][1].day > read[-1][1].day):
-        read.reverse()  # the newest stood first
+        read.reverse()  # the file has the newest line first
     elif broken:
         number = broken_backwards if read[0][1].day > read[-1][1].day else broken
         raise TableError(f"line {number}, balance: is not the one before with this line's amount: is a line missing?")
@@ -78,12 +83,12 @@ def read_bank_table(path: Path, bank_account: str, currency: str, saved: Saved, 
 
 
 def _ends(read: list[tuple[int, BankLine, int]]) -> tuple[int, int]:
-    """The opening and the closing balance."""
+    """Return the opening and the closing balance."""
     return read[0][2] - read[0][1].amount_minor, read[-1][2]
 
 
 def _first_break(read: list[tuple[int, BankLine, int]]) -> int:
-    """The line's number, 0 = none."""
+    """Return the number of the first line whose balance does not add up, or 0."""
     breaks = (number for (_, _, before), (number, line, after) in pairwise(read) if before + line.amount_minor != after)
     return next(breaks, 0)
 
@@ -95,7 +100,7 @@ class _Reader:
         for title in (table.header.titles[table.places[column]] for column in columns):
             if (unit := name_and_unit(title)[1]) and currency not in currencies_named(unit):
                 raise TableError(f"line {table.header.line}: must be in {currency}, and a title is {quoted(title)}")
-        # Footers and the second lines of long descriptions have no figures.
+        # Footers and continuation lines of long descriptions have no figures.
         self.lines = [line for line in table.lines if any(table.text(line, one) not in _NOTHING for one in columns)]
         check_line_count(sum(self._is_movement(line) and self._is_dated(line) for line in self.lines))
         cells = {table.text(line, column) for line in self.lines for column in columns}
@@ -109,7 +114,10 @@ class _Reader:
         self._day = cache(lambda text: _day(text, first))
 
     def read(self, line: Line) -> tuple[int, BankLine, int] | None:
-        """With its number and the balance after it. None: a problem, a total, or a balance without a day."""
+        """Return a line's number, its content and the balance after it.
+
+        Returns None for an invalid line, a total, or a balance without a date.
+        """
         table = self._table
         if not self._is_dated(line):
             is_row = self._is_movement(line) and table.text(line, BALANCE) and not table.text(line, DAY)
@@ -133,13 +141,19 @@ class _Reader:
         return any(map(str.isdigit, text)) and not (text[0].isalpha() and says_total(text))
 
     def _is_movement(self, line: Line) -> bool:
-        """Some banks write the balance that is brought forward among the credits, too."""
+        """Return whether the line moves money.
+
+        Some banks also write the balance brought forward in the credit column.
+        """
         text = self._table.text(line, TEXT)
         has_amount = any(self._table.text(line, column) not in _NOTHING for column in (AMOUNT, CREDIT, DEBIT))
         return has_amount and folded(text) not in _CARRIED
 
     def _has_lost_its_amount(self, line: Line) -> bool:
-        """No balance before the oldest line would show it. What is only brought forward has no reference."""
+        """Return whether a transaction's amount is missing, which the balances cannot reveal for the oldest line.
+
+        A balance brought forward has no amount either, but also no reference.
+        """
         if any(self._table.text(line, column) for column in (AMOUNT, CREDIT, DEBIT)):
             return False
         return (
@@ -148,7 +162,10 @@ class _Reader:
         )
 
     def _place_of_side(self) -> int | None:
-        """Of the column that says CR or DR beside an amount without a sign. Banks give it all kinds of titles."""
+        """Return the index of the column that says CR or DR beside an unsigned amount.
+
+        It is found by content, because its title varies.
+        """
         movements = [line for line in self.lines if self._is_movement(line) and self._is_dated(line)]
         for at in self._table.unread():
             if all(at < len(line.cells) and folded(line.cells[at]) in _SIDES for line in movements):
@@ -166,7 +183,7 @@ class _Reader:
         return 0 if is_empty else self._table.value(line, column, self._signed_minor) or 0
 
     def _signed_minor(self, text: str) -> int:
-        """-500, 500-, (500) and 500 DR are the same; 500/- is five hundred shillings."""
+        """Parse a signed amount. -500, 500-, (500) and 500 DR are the same, and 500/- is five hundred shillings."""
         sign = 1
         if not (text[:1].isdigit() and text[-1].isdigit()) and len(text) <= _CELL_CHARACTERS_MAX:
             for its_sign, form in _SIGNED:
@@ -184,7 +201,9 @@ def _without_time(text: str) -> str:
 
 
 def _check_years(slashed: list[re.Match[str]]) -> None:
-    """26-12-01 and 26-12-02 are two days of December rather than the 26th of two years."""
+    """Raise TableError if the year may come first: 26-12-01 and 26-12-02 are more likely two days of December than the
+    26th in two years.
+    """
     short = [found for found in slashed if len(found[3]) == 2]
     if len({found[3] for found in short}) > 1 and len({found[1] for found in short}) == 1:
         raise TableError(

@@ -1,1 +1,1 @@
-"""The SMS gateways, one file each."""
+"""This package implements the SMS gateways, one module for each."""

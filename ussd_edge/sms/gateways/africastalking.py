@@ -1,7 +1,8 @@
-"""Africa's Talking bulk SMS: a form to /version1/messaging, an answer for each recipient.
+"""This module sends SMS through the Africa's Talking bulk API, which takes a form and returns a status for each
+recipient.
 
-Two sets of codes look alike. HTTP's status is about the account or the service and never ends a text: its 401 is a
-wrong key. The recipient's statusCode, in an answer of 200 to 299, is about this text: its 401 is a hold for risk.
+Two sets of codes look alike. The HTTP status concerns the account or the service, and never discards a message: its 401
+is a wrong key. The recipient's statusCode, in a 2xx response, concerns this message: its 401 is a risk hold.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ from ussd_edge.sms.limits import GATEWAY_TIMEOUT_S, REFUSED_IN_A_ROW_MAX, SENDER
 from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError, ignore
 
 _TAKEN = frozenset({100, 101, 102})
-_NEVER = frozenset({403, 404, 406, 409})  # invalid, unsupported, on the blacklist, does not want to be disturbed
-_GIVEN_UP = frozenset({401, 500, 501, 502})  # held for risk, internal error, gateway's error, rejected by the gateway
+_NEVER = frozenset({403, 404, 406, 409})  # invalid number, unsupported number, blacklisted, do not disturb
+_GIVEN_UP = frozenset({401, 500, 501, 502})  # risk hold, internal error, gateway error, rejected by the gateway
 _INVALID_SENDER, _NO_CREDIT = 402, 405
-_HTTP_OUTAGES = frozenset({401, 502, 503, 504})  # any other status may be one text's doing, and holds up no other
+_HTTP_OUTAGES = frozenset({401, 502, 503, 504})  # any other status may be caused by one message, and delays no other
 _FORM = "application/x-www-form-urlencoded"
-_IDLE_S = 5.0  # then a connection is closed, before the provider does so under a text
+_IDLE_S = 5.0  # close an idle connection before the provider closes it during a request
 _log = logging.getLogger("kibubu.sms")
 
 
@@ -42,13 +43,14 @@ class AfricasTalkingSms:
     ) -> None:
         self._url = URL(url)
         self._form = urlencode({"username": username, "bulkSMSMode": "1"} | ({"from": sender} if sender else {}))
-        self._given_up_on: set[str] = set()  # phones, since a text was last taken
-        self._is_sender_known = False  # whether the provider has taken any text under this sender
+        self._given_up_on: set[str] = set()  # the phones that failed since the last accepted message
+        self._is_sender_known = False  # whether the provider has accepted any message with this sender ID
         self._logs_message_ids = logs_message_ids
         self._http = aiohttp.ClientSession(
             headers={"apiKey": api_key, "Accept": "application/json", "Content-Type": _FORM},
             timeout=aiohttp.ClientTimeout(sock_connect=GATEWAY_TIMEOUT_S, sock_read=GATEWAY_TIMEOUT_S),
-            # The authorities that httpx trusts: those of SSL_CERT_FILE or SSL_CERT_DIR, else Mozilla's.
+            # Trust the same certificate authorities as httpx: those of SSL_CERT_FILE or SSL_CERT_DIR, otherwise
+            # Mozilla's.
             connector=aiohttp.TCPConnector(
                 limit=connections, keepalive_timeout=_IDLE_S, ssl=httpx.create_ssl_context()
             ),
@@ -84,7 +86,10 @@ class AfricasTalkingSms:
         await self._http.close()
 
     def _is_one_of_few(self, msisdn: str) -> bool:
-        """A provider that gives up on phone after phone is out of order, and the receipts must outlast that."""
+        """Return whether only a few phones have failed in a row.
+
+        If many fail, the provider is at fault, and the messages must be retried.
+        """
         if len(self._given_up_on) >= REFUSED_IN_A_ROW_MAX:
             return False
         self._given_up_on.add(msisdn)
@@ -92,7 +97,10 @@ class AfricasTalkingSms:
 
 
 def _proxy_for(url: URL) -> str | None:
-    """The environment's, looked up once: aiohttp would do so for each text, in another thread."""
+    """Return the environment's proxy.
+
+    It is looked up once, because aiohttp would do so in a thread for each message.
+    """
     proxies = {} if proxy_bypass(url.host or "") else getproxies()
     proxy = proxies.get(url.scheme) or proxies.get("all")
     return f"http://{proxy}" if proxy and "://" not in proxy else proxy
@@ -107,8 +115,10 @@ def _http_error(answer: aiohttp.ClientResponse) -> SmsFailedError:
 
 
 def _result_in(content: bytes) -> tuple[int, str]:
-    """The status code and message ID of the only recipient. An answer without a recipient has code 0, unless its
-    message names a wrong sender."""
+    """Return the status code and message ID of the only recipient.
+
+    A response without a recipient has code 0, unless it reports an invalid sender ID.
+    """
     try:
         data = json.loads(content)["SMSMessageData"]
         if recipients := data["Recipients"]:

@@ -1,5 +1,8 @@
-"""A file instead of a network, for development: a line of JSON for each text. Since the file remembers the ids, a text
-that is sent again after a crash is in it once. Several shards may write to one file."""
+"""This module is an SMS gateway for development, which writes each message to a file as a line of JSON. It skips IDs
+that are already in the file, so a message that is sent again after a crash appears once.
+
+Several shards may write to one file.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ class FileSink:
 
     def _open(self) -> Any:
         file = os.fdopen(os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab")
-        os.fchmod(file.fileno(), 0o600)  # of a file that was there before
+        os.fchmod(file.fileno(), 0o600)  # in case the file already existed
         fcntl.flock(file, fcntl.LOCK_EX)
         kept = self._path.read_bytes()
         file.truncate(kept.rfind(b"\n") + 1)  # a line that a crash cut short was never acknowledged
@@ -57,7 +60,7 @@ class FileSink:
         self._remember(sms.id)
 
     def _set_aside(self) -> None:
-        """Unless another shard has done so."""
+        """Rotate the full file, unless another shard has already done so."""
         with self._file as full:
             fcntl.flock(full, fcntl.LOCK_EX)
             if self._path.exists() and os.path.samestat(os.fstat(full.fileno()), self._path.stat()):
@@ -69,7 +72,7 @@ class FileSink:
 
 
 def newest_for(path: Path, msisdn: str) -> list[dict[str, Any]]:
-    """The last texts to a phone, the newest first, as far as the end of the file goes."""
+    """Return the last messages to a phone, newest first. Only the end of the file is searched."""
     found = [line for line in _whole_lines(path, FILE_TAIL_BYTES) if line.get("msisdn") == msisdn]
     return found[: -SHOWN_MAX - 1 : -1]
 
@@ -86,5 +89,5 @@ def _whole_lines(path: Path, bytes_max: int = 2 * FILE_BYTES_MAX) -> list[dict[s
             lines = file.read().split(b"\n")
     except FileNotFoundError:
         return []
-    whole = lines[1 if size > bytes_max else 0 : -1]  # the first may have begun earlier, the last is empty or torn
+    whole = lines[1 if size > bytes_max else 0 : -1]  # the first line may be partial, and the last is empty or torn
     return [json.loads(line) for line in whole]

@@ -1,4 +1,4 @@
-"""A text as the parts that a phone joins again (3GPP TS 23.040, 9.2.3.24.1)."""
+"""This module splits a long SMS into concatenated parts (3GPP TS 23.040, 9.2.3.24.1)."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ _SEPTET_OF_ASCII = bytes(
 
 
 def parts_of(sms: Sms, alphabet: str = alphabets.GSM) -> tuple[list[bytes], int]:
-    """The parts and their data_coding. The reference follows from the text's id, so that every try has the same one,
-    also after a restart."""
+    """Return the parts and their data_coding.
+
+    The concatenation reference is derived from the message's ID, so every attempt uses the same one, even after a
+    restart.
+    """
     if alphabet == alphabets.GSM and len(sms.text) <= consts.SEVENBIT_LENGTH and sms.text.isascii():
         octets = sms.text.encode().translate(_SEPTET_OF_ASCII)
         if octets.isascii():
@@ -28,7 +31,7 @@ def parts_of(sms: Sms, alphabet: str = alphabets.GSM) -> tuple[list[bytes], int]
     if sum(size for _, size in characters) <= whole_octets_max:
         return [b"".join(octets for octets, _ in characters)], coding
     bodies, filled = [b""], 0
-    for octets, size in characters:  # one of several octets must not be cut in two
+    for octets, size in characters:  # a character of several octets must not be split
         if filled + size > part_octets_max:
             bodies.append(b"")
             filled = 0
@@ -39,8 +42,10 @@ def parts_of(sms: Sms, alphabet: str = alphabets.GSM) -> tuple[list[bytes], int]
 
 
 def _encoded(text: str, alphabet: str) -> tuple[list[tuple[bytes, int]], int]:
-    """Each character's octets and its size over the air, and the data_coding. The centre converts its default alphabet
-    to GSM, so the size is that in GSM."""
+    """Return each character's octets and size over the air, and the data_coding.
+
+    The centre converts its default alphabet to GSM, so the size is the GSM size.
+    """
     try:
         sized = [(alphabets.encode(one, alphabet), len(alphabets.GSM_OCTETS[one])) for one in text]
     except (UnicodeError, KeyError):

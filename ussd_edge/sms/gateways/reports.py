@@ -1,6 +1,6 @@
-"""Delivery reports of a message centre: counted by state, and logged where a text did not arrive.
+"""This module counts a message centre's delivery reports by state, and logs the messages that did not arrive.
 
-Such a text is not sent again: the centre has tried for as long as it was valid.
+Such a message is not sent again, because the centre has retried it until it expired.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _log = logging.getLogger("kibubu.sms")
 class Reports:
     def __init__(self, count: Callable[[str], None]) -> None:
         self._count = count
-        self._awaited: OrderedDict[str, str] = OrderedDict()  # the centre's id of a part -> our id of its text
+        self._awaited: OrderedDict[str, str] = OrderedDict()  # maps the centre's ID of a part to the SMS ID
 
     def expect(self, message_id: str, sms_id: str) -> None:
         self._awaited[message_id] = sms_id
@@ -34,7 +34,7 @@ class Reports:
             self._awaited.popitem(last=False)
 
     def take(self, pdu: DeliverSm) -> None:
-        """Any deliver_sm. What a customer writes back is no report, whatever it says."""
+        """Handle a deliver_sm. A customer's reply is ignored, even if it looks like a report."""
         if pdu.esm_class & _MESSAGE_TYPE != _DELIVERY_RECEIPT:
             return
         text = pdu.message

@@ -1,6 +1,6 @@
-"""SMPP 3.4 to an operator's message centre: some links, on each a window of texts that wait for their answer.
+"""This module sends SMS over SMPP 3.4, on a pool of links that each have a window of unacknowledged messages.
 
-A part whose answer was lost is sent again: twice is better than not at all.
+A part whose response was lost is sent again, because a duplicate is better than a lost message.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class SmppSettings:
     window: int = WINDOW_DEFAULT
     delivery_reports: bool = False
     alphabet: str = GSM
-    source_ton: int | None = None  # None = by the form of the sender
+    source_ton: int | None = None  # None derives it from the form of the sender ID
     source_npi: int = consts.SMPP_NPI_UNK
 
 
@@ -46,11 +46,11 @@ class SmppSettings:
 class _Bind:
     link: SmppLink
     window: asyncio.Semaphore
-    texts: int = 0  # in the window or waiting for room in it
+    texts: int = 0  # messages in the window or waiting for it
 
 
 class SmppPool:
-    """A link is bound when the windows of those before it are full, and stays up from then on."""
+    """A pool of SMPP links. A link is bound when the windows of the earlier links are full, and then stays bound."""
 
     def __init__(self, settings: SmppSettings, count_report: Callable[[str], None] = ignore) -> None:
         self._settings = settings
@@ -60,7 +60,7 @@ class SmppPool:
             ton=settings.source_ton,
             npi=settings.source_npi,
         )
-        self._reports = Reports(count_report)  # of all links: a report may come on another one than its text went
+        self._reports = Reports(count_report)  # shared, because a report may arrive on any link
         self._binds = [
             _Bind(SmppLink(settings.login, self._reports.take), asyncio.Semaphore(settings.window))
             for _ in range(settings.binds)
