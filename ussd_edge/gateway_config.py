@@ -51,7 +51,7 @@ class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
     screen_septets_max: Annotated[
         _ScreenSize | None,
         Meta(title=f"{SCREEN_SEPTETS_MIN} to {SCREEN_SEPTETS_MAX}"),
-        "characters on a screen; without it, [the provider's own](../concepts/ussd.md#gateways)",
+        "characters on a screen; without it, [the provider's own](../operate/ussd.md#gateways)",
     ] = None
 
 

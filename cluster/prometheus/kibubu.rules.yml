@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Payments no longer look like those that the fraud model was trained on: {{ $labels.feature }}"
-          runbook: "Nothing at night. Ask the analysts whether a pay day or a campaign explains it; if it lasts, train again (docs/concepts/fraud.md)"
+          runbook: "Nothing at night. Ask the analysts whether a pay day or a campaign explains it; if it lasts, train again (docs/staff/fraud-review.md)"
       - alert: KibubuFraudHoldsTooMany
         expr: |
           sum(rate(kibubu_fraud_scores_total{decision!="allow"}[5m])) / sum(rate(kibubu_fraud_scores_total[5m]))
@@ -144,7 +144,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The fraud model stops far more payments than its card expects"
-          runbook: "Have an analyst read `kibubu fraud queue`. If the payments are honest, take back the last change of model or thresholds (docs/concepts/fraud.md)"
+          runbook: "Have an analyst read `kibubu fraud queue`. If the payments are honest, take back the last change of model or thresholds (docs/staff/fraud-review.md)"
       - alert: KibubuFraudMiscalibrated
         expr: >
           (kibubu_fraud_matured_rows >= 100)
@@ -153,7 +153,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Of decided payments the model expected far more or far less fraud than there was: train it again"
-          runbook: "Nothing at night. Train on the recent verdicts and compare the two models (docs/concepts/fraud.md)"
+          runbook: "Nothing at night. Train on the recent verdicts and compare the two models (docs/staff/fraud-review.md)"
       - alert: KibubuReviewPageDown
         expr: up{job="review"} == 0
         for: 30s

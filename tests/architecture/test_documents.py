@@ -59,7 +59,11 @@ def wrong_in(text: str, folder: Path = ROOT) -> list[str]:
         name for name in _MODULE.findall(text) if not any(_is_there(name.replace(".", "/") + end) for end in ENDS)
     ]
     wrong += [option for option in _OPTION.findall(text) if option not in _sources() and option not in _FOREIGN]
-    wrong += [f"{link}#{part}" for link, part in _LINK.findall(text) if not _leads_somewhere(folder / link, part)]
+    wrong += [
+        f"{link}#{part}"
+        for link, part in _LINK.findall(text)
+        if not (_leads_somewhere(folder / link, part) if link else part in _anchors(text))
+    ]
     return wrong + [problem for command in _COMMAND.findall(text) for problem in _wrong_in_command(command)]
 
 
@@ -76,10 +80,12 @@ def _is_there(path: str) -> bool:
 
 
 def _leads_somewhere(target: Path, part: str) -> bool:
-    if not target.exists():
-        return False
-    headings = re.findall(r"^#+ (.*)$", target.read_text(encoding="utf-8"), re.MULTILINE) if part else []
-    return not part or part in {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return target.exists() and (not part or part in _anchors(target.read_text(encoding="utf-8")))
+
+
+def _anchors(text: str) -> set[str]:
+    headings = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def _wrong_in_command(line: str) -> Iterator[str]:
@@ -140,6 +146,7 @@ def test_every_page_can_be_found_from_the_readme() -> None:
     [
         "`node/ledger/gone.py`", "`it_is_gone.py`", "python -m cluster.gone", "--gone-for-good", "[gone](gone.md)",
         "[gone](README.md#gone)", "`kibubu gone`", "kibubu status --seconds 3", "kibubu pay send", "kibubu tariff gone",
+        "[gone](#gone)",
     ],
 )  # fmt: skip
 def test_what_is_not_there_is_found(planted: str) -> None:

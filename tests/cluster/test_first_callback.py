@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 def test_from_nothing_to_a_verified_callback(cluster: Layout, operator: Caller, tmp_path: Path) -> None:
     page = (PROJECT_ROOT / "docs" / "integrate" / "README.md").read_text(encoding="utf-8")
     page = re.sub(r":71(\d\d)", lambda port: f":{cluster.port_base + int(port[1])}", page)
-    _make_up, listen, curl, program = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
+    _make_up, listen, curl, program = re.findall(r"```(?:sh|python)\n(.*?)```", page, re.DOTALL)
     prepare(cluster, tmp_path)
     with pasted(listen, cluster, tmp_path) as listener:
         url = listener.stdout.readline().split()[-1]

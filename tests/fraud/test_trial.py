@@ -15,7 +15,7 @@ from fraud.trial import TARGETS, Figures, Trial, headline
 from node.ledger.fraud_costs import Costs
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried, pytest.mark.timeout(300)]
-# Where a target is missed (docs/concepts/fraud.md says why), the bound keeps what is reached from getting worse.
+# Where a target is missed (docs/staff/fraud-review.md says why), the bound keeps what is reached from getting worse.
 BOUNDS = TARGETS | {"usual_agent": 0.36, "honest_met": 0.017}
 CARD_BOUNDS = TARGETS | {"usual_agent": 0.312}
 

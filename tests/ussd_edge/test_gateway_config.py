@@ -73,7 +73,7 @@ def test_a_screens_size_can_be_set(tmp_path: Path, size: int) -> None:
 
 
 def test_the_manual_says_what_each_provider_offers() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "concepts" / "ussd.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[2] / "docs" / "operate" / "ussd.md").read_text(encoding="utf-8")
     for name, gateway in GATEWAYS.items():
         certificate = "by agreement" if gateway.shows_certificate else "no"
         assert f"| `{name}` | {gateway.screen_septets_max} | {certificate} |" in page

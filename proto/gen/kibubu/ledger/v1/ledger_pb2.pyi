@@ -582,7 +582,7 @@ class CreateTransfersResponse(_message.Message):
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransferResult]: ...
     @_builtins.property
     def receipts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """One for each transfer, if any has the code 1001. Only a manual debit that moved money has a receipt (docs/concepts/payments.md)."""
+        """One for each transfer, if any has the code 1001. Only a manual debit that moved money has a receipt (docs/concepts/accounts.md)."""
 
     def __init__(
         self,
