@@ -15,7 +15,7 @@ PYTEST ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup up down test test-long lint check bench chaos pictures proto lock wheels packages kernels clean
+.PHONY: help setup up down test test-long lint check bench chaos docs pictures proto lock wheels packages kernels clean
 
 help:  ## show the commands
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
@@ -74,6 +74,9 @@ bench: setup  ## transfers and payments a second (BENCH="" for every setting)
 
 chaos: setup  ## kill -9 the leader under load, then prove that nothing was lost (CHAOS="" for every fault)
 	$(KIBUBU) chaos $(CHAOS)
+
+docs: setup  ## the manual as a searchable site, in build/manual
+	$(PY) -m mkdocs build
 
 pictures: setup packages kernels  ## every page of the console at two widths, in build/pictures
 	KIBUBU_PICTURES=$(CURDIR)/build/pictures $(PY) -m pytest -q tests/console/days
