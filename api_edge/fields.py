@@ -114,10 +114,6 @@ class Fields:
     def object(self, name: str, *, is_optional: bool = False) -> Fields:
         return Fields(self.value(name, {} if is_optional else None), self._prefix + name)
 
-    def objects(self, name: str, *, count_max: int = LIST_ITEMS_MAX, is_optional: bool = False) -> list[Fields]:
-        value = self.value(name, [] if is_optional else None)
-        return [] if is_optional and value == [] else objects_in(value, self._prefix + name, count_max)
-
 
 def objects_in(value: Any, path: str = "body", count_max: int = LIST_ITEMS_MAX) -> list[Fields]:
     """Of a list that is not empty. Raises RefusedError."""

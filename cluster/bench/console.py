@@ -39,6 +39,7 @@ from kibubu_admin.layout import REVIEW, Layout
 from kibubu_admin.nodes import processes
 from kibubu_client import Client
 from kibubu_client.leader import LeaderCaller
+from kibubu_process.country_clock import HOME
 
 _DAYS, _DAY_NS, _REPEATS = 100, 86_400 * 10**9, 9
 _FOLLOWED, _PAYERS = 100_000, 2_000
@@ -81,7 +82,7 @@ def make_index(path: Path, accounts: int, payments: int) -> None:
                 iif(n % 10, {anybody}, {_BUSY}), iif(n % 7, (abs(random()) % 5000 + 1) * 100, 50000), 1, 0,
                 'U' || substr(hex(randomblob(5)), 2), '', NULL, NULL, NULL, NULL FROM counted;
             {up_to(_DAYS * 12)} INSERT INTO revenue
-                SELECT 404, {now_ns // _DAY_NS} - n / 12, 1 + n % 12, 40000, 9e9, 9e7, 1e7, 2e6 FROM counted;
+                SELECT 404, {HOME.day_number(now_ns)} - n / 12, 1 + n % 12, 40000, 9e9, 9e7, 1e7, 2e6 FROM counted;
             {INDEXES} PRAGMA user_version = {FORMAT};
         """)
     partial.replace(path)

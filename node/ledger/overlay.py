@@ -42,7 +42,10 @@ class Overlay:
 
 
 def lay_over(columns: Any, in_flight: Payments, payments: Payments) -> Overlay:
-    """The rows are copied at one moment."""
+    """Copies the rows at one moment, to score each of `payments` that has a kind after `in_flight` and those before it.
+
+    Both arrays are int64 (n, FIELDS). `in_flight` holds what is proposed and not yet applied. Between a payment's apply
+    and its answer it may be counted twice, which can only make the account look busier."""
     every = np.concatenate([in_flight, payments])
     size = TABLE_MIN
     while size < 4 * len(payments):
@@ -53,15 +56,6 @@ def lay_over(columns: Any, in_flight: Payments, payments: Payments) -> Overlay:
     rows = columns[accounts[: _list_accounts(every, len(in_flight), table, accounts, places)]]
     rows[_NOBODY] = 0
     return Overlay(rows, every, places, len(in_flight), int(np.count_nonzero(payments[:, KIND])))
-
-
-def extract_in_order(columns: Any, in_flight: Payments, payments: Payments, now_ns: int) -> npt.NDArray[np.float32]:
-    """float32 (n, FEATURE_COUNT) for those of `payments`, int64 (m, FIELDS), that have a kind, each after `in_flight`
-    and those before it.
-
-    `in_flight`, int64 (l, FIELDS): proposed and not yet applied. For the moment between a payment's apply and its
-    answer it may be seen twice, which can only make it look busier."""
-    return lay_over(columns, in_flight, payments).extract(now_ns)
 
 
 @inlined

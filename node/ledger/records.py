@@ -142,13 +142,6 @@ class OutcomeFlag(IntFlag):
     HELD = 2  # the fraud check held it: the money is reserved, status OK here and HELD_FOR_REVIEW in replies
 
 
-def transfers_from_bytes(packed: bytes | memoryview) -> Records:
-    """View packed transfers without copying. Raises ValueError when the length is no multiple of 128."""
-    if len(packed) % TRANSFER.itemsize:
-        raise ValueError(f"packed transfers: {len(packed)} bytes is not a multiple of {TRANSFER.itemsize}")
-    return np.frombuffer(packed, dtype=TRANSFER)
-
-
 def id_keys(records: Records) -> bytes:
     """The ids of `records` as 16-byte big-endian keys, one after the other."""
     keys = np.empty((len(records), 2), dtype=">u8")

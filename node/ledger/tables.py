@@ -196,8 +196,3 @@ class IdTable:
 
 def _signed(word: int) -> int:
     return word - (1 << 64) if word >> 63 else word
-
-
-def signed_words(number: int) -> tuple[np.int64, np.int64]:
-    """(low, high) word of a 128-bit id as the kernel sees them."""
-    return np.int64(_signed(number & 0xFFFF_FFFF_FFFF_FFFF)), np.int64(_signed(number >> 64))

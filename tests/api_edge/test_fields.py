@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from api_edge.amounts import amount_number, amount_text
-from api_edge.fields import Fields, time_text
+from api_edge.fields import Fields, objects_in, time_text
 from api_edge.json_body import read_json
 from api_edge.limits import AMOUNT_MINOR_MAX, LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
 from api_edge.refusals import RefusedError
@@ -18,7 +18,7 @@ KES, UGX = ("amount_minor", "KES"), ("amount_minor", "UGX")
 
 def read(value: str, reader: str, *arguments: object) -> Any:
     fields = Fields(read_json(b'{"rows": [{}, {"payer": {"it": %b}}]}' % value.encode()))
-    return getattr(fields.objects("rows")[1].object("payer"), reader)("it", *arguments)
+    return getattr(objects_in(fields.value("rows"), "rows")[1].object("payer"), reader)("it", *arguments)
 
 
 @pytest.mark.parametrize(
@@ -53,13 +53,13 @@ def test_what_is_refused(value: str, reader: tuple[Any, ...], rule: str) -> None
     assert caught.value.refusal.field == "rows[1].payer.it"
 
 
-@pytest.mark.parametrize(
-    ("reader", "one", "most"), [("text", "é", TEXT_CHARACTERS_MAX), ("objects", [{}], LIST_ITEMS_MAX)]
-)
-def test_texts_and_lists_end_at_their_limits(reader: str, one: Any, most: int) -> None:
-    assert len(getattr(Fields({"it": one * most}), reader)("it")) == most
-    with pytest.raises(RefusedError, match=f"^it: .* {most} "):
-        getattr(Fields({"it": one * (most + 1)}), reader)("it")
+def test_texts_and_lists_end_at_their_limits() -> None:
+    assert len(Fields({"it": "é" * TEXT_CHARACTERS_MAX}).text("it")) == TEXT_CHARACTERS_MAX
+    with pytest.raises(RefusedError, match=f"^it: .* {TEXT_CHARACTERS_MAX} "):
+        Fields({"it": "é" * (TEXT_CHARACTERS_MAX + 1)}).text("it")
+    assert len(objects_in([{}] * LIST_ITEMS_MAX, "it")) == LIST_ITEMS_MAX
+    with pytest.raises(RefusedError, match=f"^it: .* {LIST_ITEMS_MAX} "):
+        objects_in([{}] * (LIST_ITEMS_MAX + 1), "it")
 
 
 def test_amounts_and_times_are_written_exactly() -> None:

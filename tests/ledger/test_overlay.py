@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag
-from node.ledger.overlay import FIELDS, KIND, extract_in_order
+from node.ledger.overlay import FIELDS, KIND, lay_over
 from node.ledger.statuses import PaymentKind, TransferCode
 
 NOW = 1_795_500_000_000_000_000
@@ -46,7 +46,7 @@ def test_five_drains_in_one_batch_do_not_look_like_one() -> None:
     columns = town()
     before = columns.copy()
     drains = rows_of([(1, 7 + k % 2, 190_000, SEND) for k in range(5)])
-    rows = extract_in_order(columns, NONE, drains, NOW)
+    rows = lay_over(columns, NONE, drains).extract(NOW)
     name = {name: rows[:, k] for k, name in enumerate(f.FEATURE_NAMES)}
     assert name["out_count_1h"].tolist() == [0, 1, 2, 3, 4]
     assert name["payee_is_new"].tolist() == [1, 1, 0, 0, 0]
@@ -57,8 +57,8 @@ def test_five_drains_in_one_batch_do_not_look_like_one() -> None:
 
 def test_payments_in_flight_are_seen() -> None:
     victims = rows_of([(k, 9, 500_000, SEND) for k in range(1, 4)])
-    alone = extract_in_order(town(), NONE, victims[2:], NOW)
-    behind = extract_in_order(town(), victims[:2], victims[2:], NOW)
+    alone = lay_over(town(), NONE, victims[2:]).extract(NOW)
+    behind = lay_over(town(), victims[:2], victims[2:]).extract(NOW)
     fan_in = f.FEATURE_NAMES.index("payee_new_payers_1d")
     assert (alone[0, fan_in], behind[0, fan_in]) == (0, 2)
 
@@ -80,7 +80,7 @@ def test_payments_in_flight_are_seen() -> None:
 def test_a_batch_is_seen_as_the_ledger_would_see_it(payments: list[tuple[int, int, int, int]], flying: int) -> None:
     matrix = rows_of(payments)
     flying = min(flying, len(matrix) - 1)
-    rows = extract_in_order(town(), matrix[:flying], matrix[flying:], NOW)
+    rows = lay_over(town(), matrix[:flying], matrix[flying:]).extract(NOW)
     wanted = matrix[flying:, KIND] != SEEN_ONLY
     assert np.array_equal(rows, one_by_one(town(), matrix)[flying:][wanted])
 
@@ -89,5 +89,5 @@ def test_what_the_ledger_will_not_note_is_passed_over() -> None:
     """PAYER 0, as a refused or malformed transfer has it, whatever else stands there."""
     drains = rows_of([(1, 7, 190_000, SEND), (0, 7, 190_000, SEND), (1, 7, 190_000, SEND)])
     drains[1, KIND] = SEEN_ONLY
-    rows = extract_in_order(town(), drains[1:2], drains, NOW)
+    rows = lay_over(town(), drains[1:2], drains).extract(NOW)
     assert rows[:, f.FEATURE_NAMES.index("out_count_1h")].tolist() == [0, 1]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import numpy as np
-import pytest
 
 from node.ledger.records import (
     OUTCOME,
@@ -17,7 +16,6 @@ from node.ledger.records import (
     id_keys,
     leg_id,
     split_id,
-    transfers_from_bytes,
 )
 from tests.ledger.building import joined, transfer
 
@@ -33,13 +31,6 @@ def test_the_layout_is_fixed() -> None:
     sizes = ((TRANSFER, TRANSFER_WORDS), (OUTCOME, OUTCOME_WORDS), (REPLY, REPLY_WORDS), (PAYMENT, PAYMENT_WORDS))
     assert [(dtype.itemsize, words * 8) for dtype, words in sizes] == [(128, 128), (64, 64), (64, 64), (128, 128)]
     assert transfer(1, 2, 3, -2).tobytes()[32:40] == (-2).to_bytes(8, "little", signed=True)
-
-
-@pytest.mark.parametrize("length", [1, 127, 129, 255])
-def test_packed_transfers_must_be_whole(length: int) -> None:
-    with pytest.raises(ValueError, match="multiple of 128"):
-        transfers_from_bytes(bytes(length))
-    assert len(transfers_from_bytes(bytes(256))) == 2
 
 
 def test_id_keys_sort_like_the_ids() -> None:

@@ -15,13 +15,18 @@ from node.ledger.tables import (
     copy_pending,
     find_pending,
     insert_pending,
-    signed_words,
 )
 
 # Few words, so that ids collide in one of the two; high bits, so that signs matter.
 words = st.sampled_from([0, 1, 2, 3, 1 << 31, (1 << 63) - 1, 1 << 63, (1 << 64) - 1])
 ids = st.tuples(words, words).map(lambda pair: pair[1] << 64 | pair[0])
 NO_IDS = (0, (1 << 128) - 1)
+
+
+def signed_words(number: int) -> tuple[np.int64, np.int64]:
+    """The low and the high word of a 128-bit ID, as the kernel sees them."""
+    low, high = np.frombuffer(number.to_bytes(16, "little"), dtype="<i8")
+    return low, high
 
 
 def as_words(numbers: list[int]) -> np.ndarray:

@@ -17,7 +17,7 @@ from numba.extending import is_jitted
 from kibubu_process.config import ConfigError
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
-from node.ledger.overlay import FIELDS, extract_in_order
+from node.ledger.overlay import FIELDS, lay_over
 from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
@@ -62,7 +62,7 @@ def work(folder: Path) -> None:
     for _ in range(2):
         node.write(encode_entry(START_NS, transfers=records.tobytes()))
     payment = np.array([[people["wanjiku"], people["otieno"], 100, 1, 2]], dtype=np.int64)
-    extract_in_order(node.store.columns, np.zeros((0, FIELDS), dtype=np.int64), payment, START_NS)
+    lay_over(node.store.columns, np.zeros((0, FIELDS), dtype=np.int64), payment).extract(START_NS)
     packed = bytearray(records.tobytes())
     payments, scored = payments_of(node.store.columns, words_of(bytes(packed)), np.array([1_001], dtype=np.int64))
     decisions, scores_ppm = np.ones(scored, dtype=np.uint8), np.zeros(scored, dtype=np.int64)

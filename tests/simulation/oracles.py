@@ -66,7 +66,7 @@ class Oracles:
 
     def _compare_state(self, node: str, position: int, store: LedgerStore) -> None:
         """At the positions at which running nodes can be compared; also of a node that applies them again."""
-        at, state = store.state_hash_kept(position)
+        at, state = store._kept_hash(position)
         if at == position and self._states.setdefault(position, state) != state:
             self.violation(f"{node} has another state at {position}, by the same entries")
 

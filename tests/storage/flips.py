@@ -21,6 +21,7 @@ from node.storage.books.scrub import Scrubber
 from node.storage.damage import STORAGE_FAILURES
 from node.storage.journal.identity import IDENTITY, NOTE
 from node.storage.journal.raft_log import RaftLog, RaftLogError
+from tests.storage.scrubbing import run_pass
 
 MAP_BYTES = 1 << 28
 FOUND, SAME, SILENT = 10, 11, 12
@@ -48,7 +49,7 @@ def judge(folder: Path, expected: bytes) -> int:
         report = store.verify()
         if not report.ok:
             return FOUND
-        Scrubber(store.database, log).run_pass()
+        run_pass(Scrubber(store.database, log))
         return SAME if read_all(store, log) == expected else SILENT
     except (*STORAGE_FAILURES, RaftLogError, ForeignDataError, Exception):
         return FOUND

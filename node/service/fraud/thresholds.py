@@ -5,12 +5,10 @@ model's card has the costs.
 
 from __future__ import annotations
 
-import json
 import tomllib
 from collections.abc import Callable
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Any
 
 from node.ledger.doubts import REMEMBERED_S
 from node.ledger.fraud_costs import FIRST_COSTS, Costs, costs_from
@@ -58,11 +56,6 @@ class Thresholds:
 
     def analysts_needed(self, amount_minor: int) -> int:
         return 2 if amount_minor > self.two_person_above_minor else 1
-
-    def to_toml(self) -> str:
-        words = {name: getattr(self, name) for name in (*WORDS, SPARES)}
-        rows: dict[str, Any] = {**asdict(self.costs), TWO_PERSON: self.two_person_above_minor, **words}
-        return "".join(f"{name} = {json.dumps(value)}\n" for name, value in rows.items())
 
 
 def thresholds_from(body: bytes, version: int = 0) -> Thresholds:

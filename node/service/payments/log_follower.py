@@ -41,11 +41,6 @@ class LogFollower:
         self._older: list[int] = []  # positions before that of which something waits
         self._waiting: Collection[int] = ()  # references of what waited there
 
-    @property
-    def has_older(self) -> bool:
-        """Whether something waits that was not told yet."""
-        return self._read_to < 0 or bool(self._older)
-
     def forget(self) -> None:
         """This node does not lead."""
         self._read_to, self._older, self._waiting = -1, [], ()

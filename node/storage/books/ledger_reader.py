@@ -486,11 +486,6 @@ class LedgerReader:
                 return position, self._state.state_hash()
             return self._kept_hash(position)
 
-    def state_hash_kept(self, position: int) -> tuple[int, bytes]:
-        """Like state_hash_at, but only among the hashes that were kept while applying."""
-        with self._applying:
-            return self._kept_hash(position)
-
     def ledger_hash_kept(self, position: int) -> tuple[int, bytes]:
         """A position and the hash of the whole ledger there: its state and, through the chain hash, every outcome
         including refusals. Call it from the engine's thread."""

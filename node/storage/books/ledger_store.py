@@ -177,11 +177,6 @@ class LedgerStore(LedgerReader):
         """Changes whenever a handle leaves its account; cached handles are valid until then."""
         return self._handles_version
 
-    @property
-    def documents_version(self) -> int:
-        """Changes whenever a document may have changed; whatever was parsed from documents is valid until then."""
-        return self._documents_version
-
     def kind_version(self, kind: str) -> int:
         """Changes whenever a document of this kind has: businesses write thousands of others a second."""
         return self._kind_versions.get(kind, 0)

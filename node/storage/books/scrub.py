@@ -57,10 +57,6 @@ class Scrubber:
             self._steps = self._pass()
         return size
 
-    def run_pass(self) -> None:
-        while self.step():
-            pass
-
     def _pass(self) -> Iterator[int]:
         self._chain = None
         with self._database.read() as (_, databases):

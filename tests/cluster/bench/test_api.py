@@ -7,10 +7,8 @@ import socket
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 from kibubu.business.v1.callbacks_pb2 import Registration
 
-from cluster.bench import http_frameworks
 from cluster.bench.api.journeys import checked_journeys
 from cluster.bench.api.receivers import receiving, url_of
 from cluster.bench.api.senders import HttpLoad
@@ -61,8 +59,3 @@ async def test_a_journey_ends_with_its_callback_and_the_balances_must_agree(tmp_
             with pytest.raises(RuntimeError, match="its callbacks reported 0"):
                 async with checked_journeys(address, client, shops, [listener], payers, 4):
                     assert await pay_shops(client, shops, payers, 1) == 1
-
-
-def test_the_frameworks_that_are_installed_are_compared() -> None:
-    lines = CliRunner().invoke(http_frameworks.main, ["--rounds", "1", "--repeats", "1"]).output.splitlines()
-    assert [line.split()[0] for line in lines if "us CPU a request" in line][:2] == ["falcon", "starlette"]

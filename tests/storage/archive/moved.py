@@ -11,6 +11,7 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.scrub import Scrubber
 from tests.ledger.building import START_NS, transfer, transfers_entry
 from tests.service.one_node import OneNode
+from tests.storage.scrubbing import run_pass
 
 ALL = Cutoff(1 << 62, 1 << 62)
 
@@ -55,4 +56,4 @@ def flipped(content: bytes, at: int) -> bytes:
 
 def assert_proven(store: LedgerStore) -> None:
     assert store.verify().problems == []
-    Scrubber(store.database).run_pass()
+    run_pass(Scrubber(store.database))

@@ -23,6 +23,7 @@ from node.storage.disk.folder import SystemFile, SystemFolder
 from tests.ledger.building import START_NS, transfer, transfers_entry
 from tests.service.one_node import OneNode
 from tests.storage.archive.moved import ALL, assert_proven, files_of, flipped, history, in_lmdb, move, oldest_file
+from tests.storage.scrubbing import run_pass
 from tests.storage.stores import open_store
 
 FIRST_DAY = Cutoff(START_NS + DAY_NS, ALL.position)
@@ -148,5 +149,5 @@ def test_payments_and_the_scrubber_go_on_between_small_steps(node: OneNode, monk
 
     move(store, pause=pay)
     assert max(before - after for before, after in pairwise(sizes)) == mover.DELETED_AT_ONCE_MAX
-    scrubber.run_pass()
+    run_pass(scrubber)
     assert_proven(store)

@@ -72,15 +72,15 @@ def test_documents_are_found_at_every_stage(tmp_path: Path) -> None:
 
 def test_the_version_counter_moves_with_documents_alone(tmp_path: Path) -> None:
     store = open_store(tmp_path)
-    at_first = store.documents_version
+    at_first = store.kind_version("tariff")
     write(store, commands_entry([create()]))
-    assert store.documents_version == at_first
+    assert store.kind_version("tariff") == at_first
     put(store, "a")
-    after = store.documents_version
+    after = store.kind_version("tariff")
     assert after != at_first
     store.checkpoint(wait=True)
     put(store, "a")
-    assert store.documents_version not in (at_first, after)
+    assert store.kind_version("tariff") not in (at_first, after)
     store.close()
 
 

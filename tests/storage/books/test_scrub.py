@@ -25,6 +25,7 @@ from node.storage.journal.groups import MAGIC
 from node.storage.journal.identity import IDENTITY, NOTE
 from node.storage.journal.raft_log import RaftLog, RaftLogCorruptError
 from tests.service.one_node import OneNode
+from tests.storage.scrubbing import run_pass
 
 ROOT = Path(__file__).parents[3]
 MAP_BYTES = 1 << 28
@@ -83,7 +84,7 @@ def test_pass_over_sound_data_ends_and_counts(node: OneNode, tmp_path: Path) -> 
     log = journal_in(tmp_path)
     scrubber = Scrubber(node.store.database, log)
     for passes in (1, 2):
-        scrubber.run_pass()
+        run_pass(scrubber)
         assert scrubber.passes == passes
         node.fund(3, 7, 1)  # and so while the node goes on
         node.store.checkpoint(wait=True)
@@ -114,7 +115,7 @@ def test_flipped_bit_in_any_database_is_found(node: OneNode, tmp_path: Path, nam
             key, value = cursor.item()
             txn.put(key, value[:-1] + bytes([value[-1] ^ 4]))
     with pytest.raises(DamagedDataError):
-        Scrubber(open_ledger(tmp_path)).run_pass()
+        run_pass(Scrubber(open_ledger(tmp_path)))
 
 
 def open_ledger(tmp_path: Path) -> LedgerDb:
@@ -128,7 +129,7 @@ def test_missing_batch_is_found(node: OneNode, tmp_path: Path) -> None:
         with env.begin(write=True, db=database) as txn:
             assert txn.delete((5).to_bytes(8, "big"))
     with pytest.raises(DamagedDataError, match="batch 6 is stored as 6, behind 4"):
-        Scrubber(open_ledger(tmp_path)).run_pass()
+        run_pass(Scrubber(open_ledger(tmp_path)))
 
 
 def test_damaged_entry_of_the_journal_is_found(node: OneNode, tmp_path: Path) -> None:
@@ -136,7 +137,7 @@ def test_damaged_entry_of_the_journal_is_found(node: OneNode, tmp_path: Path) ->
     log = journal_in(tmp_path)
     flip_in_journal(tmp_path, b"76" * 27)  # the data of entry 77
     with pytest.raises(RaftLogCorruptError, match="entry 77"):
-        Scrubber(node.store.database, log).run_pass()
+        run_pass(Scrubber(node.store.database, log))
     log.close()
 
 
@@ -156,7 +157,7 @@ def test_every_flipped_bit_of_the_journals_small_files_is_found(node: OneNode, t
     log.check(1, 1)
     (tmp_path / "raft" / IDENTITY).unlink()
     with pytest.raises(RaftLogCorruptError, match="identity is gone"):
-        Scrubber(node.store.database, log).run_pass()
+        run_pass(Scrubber(node.store.database, log))
     log.close()
 
 

@@ -98,7 +98,7 @@ def test_another_reason_for_a_refusal_is_another_ledger_from_then_on(
     for store in (one, other):
         for _ in range(4):
             write(store, transfers_entry([transfer(store.applied_position + 9, 1, 2, 1)], START_NS))
-    assert one.state_hash_kept(8) == other.state_hash_kept(8)  # all accounts are the same
+    assert one._kept_hash(8) == other._kept_hash(8)  # all accounts are the same
     assert one.ledger_hash_kept(4) != other.ledger_hash_kept(4)
     assert one.ledger_hash_kept(8) != other.ledger_hash_kept(8)
     one.close()
