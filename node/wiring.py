@@ -39,7 +39,7 @@ from node.consensus.seams import FatalRaftError
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import UnknownRulesError
 from node.ledger.statuses import TransferCode
-from node.payments.tariffs import TariffError, load_tariffs
+from node.payments.tariffs import TariffError
 from node.replica import build_engine, die
 from node.service import background
 from node.service.business_wiring import Business
@@ -103,6 +103,7 @@ from node.storage.data_folder import keep_first_release_out, open_data_folder
 from node.storage.disk.room import RoomWatch, map_bytes_for
 from node.storage.journal.raft_log import RaftLogError
 from node.storage.snapshot_files import SnapshotError
+from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 
 _log = logging.getLogger("kibubu.node")

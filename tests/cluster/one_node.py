@@ -16,7 +16,6 @@ from prometheus_client import CollectorRegistry
 
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_admin.layout import Layout, free_port_base
-from node.payments.tariffs import load_tariffs
 from node.service.outputs.audit.servicer import AuditServicer
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks, server_options
@@ -29,6 +28,7 @@ from node.service.servicers.config import ConfigServicer
 from node.service.servicers.ledger import LedgerServicer
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.storage.tariff_files import load_tariffs
 from tests.service.one_node import PIN_KEY, START_NS, OneNode
 
 

@@ -23,7 +23,7 @@ from kibubu_admin.layout import EDGE, NODE_IDS, Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.nodes.services import start_service
-from node.payments.tariffs import SAMPLE_FOLDER
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
 from tests.cluster.test_questions import AS_SHIPPED, ASKS_ALL
 from tests.cluster.test_sms import texts_to

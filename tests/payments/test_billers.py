@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.ledger.statuses import PaymentKind
 from node.payments.billers import check_document, key_of, parse_biller
-from node.payments.tariffs import load_tariffs
+from node.storage.tariff_files import load_tariffs
 
 KENYA = load_tariffs().dated[0]
 # What the customer pays under the package in which the customer bears it all, as published, by a band's last shilling.

@@ -9,7 +9,7 @@ import pytest
 from node.ledger.statuses import PaymentKind
 from node.payments.circles import best_circle, best_ring
 from node.payments.kinds import KINDS
-from node.payments.tariffs import load_tariffs
+from node.storage.tariff_files import load_tariffs
 
 K = PaymentKind
 (SAMPLE,) = load_tariffs().dated

@@ -11,7 +11,8 @@ from node.ledger.records import TRANSFER, Records, TransferFlag, leg_id
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KINDS
 from node.payments.plan import HOLD_TIMEOUT_S, Parties, content_hash, pack_legs
-from node.payments.tariffs import Fee, load_tariffs
+from node.payments.tariffs import Fee
+from node.storage.tariff_files import load_tariffs
 
 PARTIES = Parties(payer=11, payee=12, fees=13, excise=14, ledger=404)
 KENYA = load_tariffs().dated[0]

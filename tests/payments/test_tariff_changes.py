@@ -7,7 +7,8 @@ import re
 import pytest
 
 from node.payments.tariff_changes import tariff_changes
-from node.payments.tariffs import SAMPLE_FOLDER, tariff_of
+from node.payments.tariffs import tariff_of
+from node.storage.tariff_files import SAMPLE_FOLDER
 
 SAMPLE = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_text(encoding="utf-8")
 NOW = tariff_of(SAMPLE.encode(), "now")

@@ -12,16 +12,8 @@ from hypothesis import strategies as st
 
 from node.ledger.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
-from node.payments.tariffs import (
-    SAMPLE_FOLDER,
-    STOP_S_MAX,
-    Tariff,
-    TariffError,
-    excise_within,
-    load_tariffs,
-    parse_tariff,
-    tariff_of,
-)
+from node.payments.tariffs import STOP_S_MAX, Tariff, TariffError, excise_within, parse_tariff, tariff_of
+from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 
 KES = 404
 # As published, whole shillings: from-to:fee.

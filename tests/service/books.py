@@ -18,7 +18,6 @@ from prometheus_client import CollectorRegistry
 from kibubu_client import Client, TlsFiles
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
-from node.payments.tariffs import load_tariffs
 from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.outbox_lease import OutboxServicer
 from node.service.outputs.feed.servicer import FeedServicer
@@ -41,6 +40,7 @@ from node.service.servicers.payments import PaymentsServicer
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.storage.books.ledger_store import EntryResult
+from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.consensus.certs import Authority
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from node.ledger.columns import Column
 from node.ledger.statuses import FraudDecision, PaymentStatus
-from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, Tariffs, tariff_of
+from node.payments.tariffs import DatedTariffs, Tariffs, tariff_of
 from node.service.fraud.client import Scores
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import quote_of
@@ -20,6 +20,7 @@ from node.service.payments.stages.who import order_of
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.metrics import NodeMetrics
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
 
 SENT = {

@@ -13,11 +13,11 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.payments.receipts import place_of
-from node.payments.tariffs import SAMPLE_FOLDER, load_tariffs
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.service.settings.tariffs import TariffsInForce
+from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN_KEY, OneNode
 

@@ -19,7 +19,8 @@ from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments import pin as pin_rules
 from node.payments.plan import Leg, pack_chain
-from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, tariff_of
+from node.payments.tariffs import DatedTariffs, tariff_of
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Check, Leader
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
 

@@ -14,7 +14,6 @@ from prometheus_client import CollectorRegistry
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.seams import InstallSnapshotNow
-from node.payments.tariffs import load_tariffs
 from node.service.fraud.in_flight import InFlight
 from node.service.jobs.expiry import Expiry
 from node.service.jobs.rules import RulesRunner
@@ -36,6 +35,7 @@ from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.scrub import Scrubber
 from node.storage.damage import DAMAGE
 from node.storage.disk.host import Host
+from node.storage.tariff_files import load_tariffs
 from tests.simulation import requests
 from tests.simulation.calls import AbortedError, CallError, Exchange
 from tests.simulation.clock import Timer

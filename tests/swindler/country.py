@@ -20,9 +20,9 @@ import numpy as np
 from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import FraudDecision
-from node.payments.tariffs import SAMPLE_FOLDER
 from node.service.outputs.feed.events import FeedReader
 from node.storage.books.ledger_store import EntryResult
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.every_kind.by_key import KeyHolders
 from tests.service.one_node import PIN, START_NS
 from tests.service.town import MINOR, UGX, Party, Town

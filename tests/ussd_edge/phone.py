@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind
-from node.payments.tariffs import load_tariffs
+from node.storage.tariff_files import load_tariffs
 from ussd_edge.catalogues import load_words
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.menu import texts

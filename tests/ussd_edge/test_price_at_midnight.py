@@ -6,7 +6,8 @@ from datetime import date
 
 import pytest
 
-from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, tariff_of
+from node.payments.tariffs import DatedTariffs, tariff_of
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Leader
 from tests.service.one_node import PIN
 from tests.ussd_edge.streets import Streets

@@ -11,15 +11,12 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime
-from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
-from kibubu_process.saved_text import text_of
 from node.ledger.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
 
-SAMPLE_FOLDER = Path(__file__).parent
 _KINDS = {
     "send_money": PaymentKind.SEND_MONEY,
     "pay_till": PaymentKind.PAY_TILL,
@@ -171,22 +168,6 @@ class DatedTariffs:
     def currency_of(self, ledger: int) -> str:
         """ "" = the operator has no tariff in that ledger."""
         return next((tariff.currency for tariff in self.dated if tariff.ledger == ledger), "")
-
-
-def load_tariffs(path: Path | None = None) -> DatedTariffs:
-    """One file, or every *.toml of a folder; None = the sample. Raises TariffError."""
-    folder = path or SAMPLE_FOLDER
-    files = sorted(folder.glob("*.toml")) if folder.is_dir() else [folder]
-    if not files:
-        raise TariffError(f"{folder}: holds no tariff (*.toml)")
-    return DatedTariffs.of(_load(file) for file in files)
-
-
-def _load(path: Path) -> Tariff:
-    try:
-        return tariff_of(text_of(path.read_bytes()).encode(), path.name)
-    except (OSError, UnicodeDecodeError) as error:
-        raise TariffError(f"{path.name}: {error}") from error
 
 
 def tariff_of(body: bytes, name: str) -> Tariff:

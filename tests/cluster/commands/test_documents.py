@@ -15,7 +15,7 @@ from kibubu_admin.layout import Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.nodes.services import start_service
-from node.payments.tariffs import SAMPLE_FOLDER
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.phone import dial, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

@@ -16,13 +16,13 @@ from cluster.commands import shared_options
 from kibubu_admin.access.certificates import TlsPaths
 from kibubu_admin.bulk import submission
 from kibubu_admin.calls import Caller
-from node.payments.tariffs import load_tariffs
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.config import ConfigServicer
 from node.service.settings.tariffs import TariffsInForce
+from node.storage.tariff_files import load_tariffs
 from tests.kibubu_admin.tables.test_documents import TARIFF, TIERS
 from tests.kibubu_tables.savings import saved
 from tests.service.books import Books, open_books

@@ -13,7 +13,7 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.cli import main
 from cluster.operations import document_preview
-from node.payments.tariffs import SAMPLE_FOLDER
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster import command
 from tests.cluster.one_node import served
 

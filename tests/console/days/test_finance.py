@@ -16,7 +16,7 @@ from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import answers_http
 from kibubu_admin.nodes.services import start_service
 from kibubu_process.country_clock import HOME
-from node.payments.tariffs import SAMPLE_FOLDER
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -10,7 +10,8 @@ from kibubu_admin.tables.documents import read_document
 from kibubu_process import config
 from kibubu_tables.problems import TableError
 from node.ledger.tiers import parse_tiers
-from node.payments.tariffs import load_tariffs, tariff_of
+from node.payments.tariffs import tariff_of
+from node.storage.tariff_files import load_tariffs
 from tests.kibubu_tables.savings import SAVINGS, saved
 
 TARIFF = """kind,from,to,fee,business fee,currency,date,excise,name

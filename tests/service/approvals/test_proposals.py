@@ -16,7 +16,6 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import CommandStatus, Status
-from node.payments.tariffs import load_tariffs
 from node.service.approvals.maker_checker_rules import two_persons_from
 from node.service.approvals.proposals import LAPSES_DAYS
 from node.service.rpc.admission import Admission
@@ -27,6 +26,7 @@ from node.service.servicers.ledger import LedgerServicer
 from node.service.settings.kinds import KINDS
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.service.one_node import PIN_KEY, START_NS, raw
 from tests.service.served import ServedNode, running

@@ -18,7 +18,6 @@ from node.ledger.features import FEATURE_NAMES
 from node.ledger.records import answered_id
 from node.ledger.statuses import Answer, FraudDecision, PaymentStatus, Question
 from node.payments.questions import ANSWER_S, question_for, worth
-from node.payments.tariffs import load_tariffs
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
@@ -36,6 +35,7 @@ from node.service.products.fraud_review.verdicts import Verdicts
 from node.service.products.reversals.orders import propose_reversal
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment
+from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.service.leader import SENT, Leader, available_minor
 from tests.service.one_node import PIN, OneNode

@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import PinVerdict, TransferCode
-from node.payments.tariffs import DatedTariffs, load_tariffs
+from node.payments.tariffs import DatedTariffs
 from node.service.payments.health import PaymentsLook
 from node.service.rpc.metrics import EngineCollector, StorageCollector
 from node.storage.backup import take
@@ -24,6 +24,7 @@ from node.storage.books.ledger_store import StoreConfig
 from node.storage.disk.host import SYSTEM_HOST
 from node.storage.disk.room import Free, Room
 from node.storage.ledger_end import LAST_BACKUP, read_mark
+from node.storage.tariff_files import load_tariffs
 from tests.service.books import Books, open_books
 from tests.service.leader import SENT, Leader
 from tests.service.one_node import PIN, START_NS, OneNode, raw

@@ -8,11 +8,11 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.payments.tariff_changes import Changes
-from node.payments.tariffs import SAMPLE_FOLDER, load_tariffs
 from node.service.fraud.rules import FraudRules, rules_of
 from node.service.settings.changes import DESCRIBERS, DocumentChanges
 from node.service.settings.kinds import KINDS
 from node.service.settings.tariffs import TariffsInForce
+from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 from tests.service.one_node import START_NS, OneNode
 
 REFUSED = b'[[lists]]\nmsisdn = "254712000009"\nverdict = "refuse"\nuntil = 2027-01-31\n'

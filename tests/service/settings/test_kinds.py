@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.payments.tariffs import SAMPLE_FOLDER
 from node.service.settings.kinds import KINDS
+from node.storage.tariff_files import SAMPLE_FOLDER
 
 
 def test_a_tariff_by_which_agents_earn_in_a_circle_is_taken_and_named(caplog: pytest.LogCaptureFixture) -> None:

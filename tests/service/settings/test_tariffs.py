@@ -7,8 +7,9 @@ from datetime import UTC, datetime
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, tariff_of
+from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.settings.tariffs import TariffsInForce
+from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Leader
 from tests.service.one_node import OneNode
 

@@ -20,7 +20,6 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, PaymentKind, Status, TransferCode
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
-from node.payments.tariffs import load_tariffs
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
@@ -32,6 +31,7 @@ from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutc
 from node.service.rpc.metrics import NodeMetrics
 from node.service.transfers import pipeline as transfer_desk
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.ledger.building import decided, joined, transfer
 from tests.service.one_node import START_NS, OneNode

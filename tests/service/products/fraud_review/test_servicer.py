@@ -22,7 +22,6 @@ from node.ledger.records import leg_id
 from node.ledger.statuses import CommandStatus, FraudDecision, PaymentStatus
 from node.payments.kinds import KindTerms
 from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
-from node.payments.tariffs import load_tariffs
 from node.service.fraud.client import FraudClient
 from node.service.fraud.rules import KIND as RULES
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule, rules_in_force
@@ -41,6 +40,7 @@ from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.review import ReviewServicer
 from node.service.settings.kinds import KINDS
+from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.ledger.building import transfer
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
