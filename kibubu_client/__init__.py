@@ -3,7 +3,6 @@
 import importlib.util
 from typing import TYPE_CHECKING
 
-from kibubu_client.channels import TlsFiles
 from kibubu_client.errors import (
     AheadOfLogError,
     InvalidRequestError,
@@ -14,13 +13,14 @@ from kibubu_client.errors import (
 from kibubu_client.ids import id_bytes, new_id
 from kibubu_client.reasons import reason
 
-# These bring numpy and every service's messages, so they are imported at their first use.
+# These bring gRPC, numpy and every service's messages, so they are imported at their first use.
 if TYPE_CHECKING:
+    from kibubu_client.channels import TlsFiles
     from kibubu_client.client import Client
     from kibubu_client.feed import Feed
     from kibubu_client.records import pack_transfer
 else:
-    _MODULES = {"Client": "client", "Feed": "feed", "pack_transfer": "records"}
+    _MODULES = {"Client": "client", "TlsFiles": "channels", "Feed": "feed", "pack_transfer": "records"}
 
     def __getattr__(name: str) -> object:
         if name not in _MODULES:

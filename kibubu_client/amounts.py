@@ -33,22 +33,24 @@ def _number(decimal_mark: str, group_mark: str) -> re.Pattern[str]:
 _NUMBERS = {".": _number(".", ","), ",": _number(",", ".")}
 
 
-def typed_minor(text: str, currency: Currency) -> int:
-    """What was typed on a phone, in minor units; 0 = not an amount of this currency.
+def read_minor(text: str, currency: Currency) -> int | None:
+    """Reads a typed amount into minor units. Returns None if the text is not an amount of this currency.
 
     A comma before three digits groups them, as on our own screens. A point before three digits may be meant either
     way, so that is no amount.
     """
-    if _PLAIN.fullmatch(text):
-        return int(text) * int(10**currency.exponent)
-    number = without_currency(text, currency.letters)
-    if _SPACED_OUT.fullmatch(number):
-        number = number.replace(" ", "")
-    found = readings(number)
+    found = readings(without_currency(text, currency.letters))
     units = found.get(".", found.get(","))
-    if units is None or units >= TYPED_UNITS_MAX + 1 or int(units.as_tuple().exponent) < -2:
-        return 0
-    return whole_minor(units, currency.exponent) or 0
+    return None if units is None or int(units.as_tuple().exponent) < -2 else whole_minor(units, currency.exponent)
+
+
+def typed_minor(text: str, currency: Currency) -> int:
+    """Reads an amount that was typed on a phone. Returns 0 if it is invalid or above TYPED_UNITS_MAX."""
+    if _PLAIN.fullmatch(text):
+        return int(text) * currency.minor_per_unit
+    number = without_currency(text, currency.letters)
+    minor = read_minor(number.replace(" ", "") if _SPACED_OUT.fullmatch(number) else text, currency) or 0
+    return minor if minor // currency.minor_per_unit <= TYPED_UNITS_MAX else 0
 
 
 def without_currency(text: str, letters: str) -> str:

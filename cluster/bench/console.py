@@ -38,8 +38,8 @@ from kibubu_admin.ids import new_id
 from kibubu_admin.layout import REVIEW, Layout
 from kibubu_admin.nodes import processes
 from kibubu_client import Client
+from kibubu_client.country_clock import HOME
 from kibubu_client.leader import LeaderCaller
-from kibubu_process.country_clock import HOME
 
 _DAYS, _DAY_NS, _REPEATS = 100, 86_400 * 10**9, 9
 _FOLLOWED, _PAYERS = 100_000, 2_000

@@ -16,8 +16,9 @@ from cluster.confirmation import YES, confirm, confirm_at_terminal, will_ask
 from cluster.errors import refused
 from cluster.json_fields import fields_of, name_in
 from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import currency_of, money
+from kibubu_admin.money import money
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
+from kibubu_client.currencies import currency_of_ledger
 
 if TYPE_CHECKING:
     from kibubu.ledger.v1 import ledger_pb2
@@ -115,7 +116,7 @@ def show(account: str) -> None:
 
     with caller_as(OPERATOR) as caller:
         found = find_account(caller, account)
-    currency = currency_of(found.ledger)
+    currency = currency_of_ledger(found.ledger)
     flags = [flag.name.lower().replace("_", " ") for flag in AccountFlag if flag & found.flags and flag.name]
     output.result(**fields_of(found, "ledger", "kind", "flags"))
     output.result(currency=currency.letters, kind=name_in(AccountKind, found.kind), flags=flags)
@@ -129,7 +130,7 @@ def show(account: str) -> None:
         output.result("  tier        0, without limits")
         return
     used = found.usage
-    amounts = [currency.text(minor) for minor in _used(used)]
+    amounts = [currency.plain(minor) for minor in _used(used)]
     output.result(f"  tier        {used.tier}, {used.tier_name}{', dormant' if used.is_dormant else ''}")
     output.result(f"  used        day {amounts[0]}, week {amounts[1]}, month {amounts[2]}")
     output.result(f"  left today  {'no limit' if used.left_today_minor < 0 else amounts[3]}")
@@ -189,7 +190,7 @@ def free_number(account: str, *, yes: bool) -> None:
 
     with caller_as(OPERATOR) as caller:
         found = find_account(caller, account)
-        named = "" if account.startswith("#") else handle_of(account, currency_of(found.ledger).letters).value
+        named = "" if account.startswith("#") else handle_of(account, currency_of_ledger(found.ledger).letters).value
         numbers = [handle for handle in found.handles if handle.key == "msisdn" and named in ("", handle.value)]
         if len(numbers) != 1:
             raise AccountNameError(f"{account}: name it by the one phone number that is to be free")
@@ -250,7 +251,9 @@ def _confirmed(account: str, plan: str, person: str = OPERATOR, *, yes: bool) ->
 def _described(found: ledger_pb2.Account) -> str:
     from kibubu_admin.reports.display_names import party_text
 
-    return f"the account of {party_text(found)} ({money(currency_of(found.ledger).letters, found.balance_minor)})"
+    return (
+        f"the account of {party_text(found)} ({money(currency_of_ledger(found.ledger).letters, found.balance_minor)})"
+    )
 
 
 def _update_flags(account: str, done: str, *, add: AccountFlag | int = 0, remove: AccountFlag | int = 0) -> None:
@@ -309,7 +312,7 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **cha
 
 
 def _why_not_closed(found: ledger_pb2.Account, name: str) -> str:
-    letters = currency_of(found.ledger).letters
+    letters = currency_of_ledger(found.ledger).letters
     if pending_minor := found.debits_pending_minor + found.credits_pending_minor:
         reason = (
             f"it holds {money(letters, found.balance_minor)} and has pending payments of "

@@ -14,7 +14,7 @@ from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.money import money
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 
 if TYPE_CHECKING:
     from kibubu.business.v1 import operations_pb2 as operations

@@ -15,7 +15,7 @@ from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
 from kibubu_admin.vocabulary import DELIVERY_STATES
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 
 if TYPE_CHECKING:
     from kibubu.business.v1 import callbacks_pb2 as pb

@@ -15,7 +15,7 @@ from cluster.json_fields import fields_of
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.money import AmountError, parse_amount_minor
 from kibubu_admin.vocabulary import RIGHT_NAMES
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 
 if TYPE_CHECKING:
     from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutKeyResponse

@@ -9,7 +9,7 @@ import click
 from cluster import output
 from cluster.commands.days import DAY, day_of
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 
 
 @click.command(short_help="List the changes that staff have made.")

@@ -13,9 +13,10 @@ from cluster import output
 from cluster.commands.days import DAY, day_of, moment_of
 from cluster.commands.shared_options import usual_caller
 from cluster.json_fields import fields_of, name_in
-from kibubu_admin.money import currency_named, currency_of, money
+from kibubu_admin.money import money
 from kibubu_admin.vocabulary import AccountKind
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import currency_of, currency_of_ledger
 
 if TYPE_CHECKING:
     from kibubu_admin.reports import books
@@ -70,19 +71,19 @@ def balance(account: str, moment: str | None) -> None:
     at = moment_of("--at", moment) if moment else None
     with usual_caller() as caller:
         found = find_account(caller, account)
-        at_ns = currency_of(found.ledger).clock.timestamp_ns(at) if at else 0
+        at_ns = currency_of_ledger(found.ledger).clock.timestamp_ns(at) if at else 0
         had_minor = books.balance_at(caller, found.account_number, at_ns) if at else 0
-    currency = currency_of(found.ledger)
+    currency = currency_of_ledger(found.ledger)
     who = f"{found.name} (#{found.account_number})"
     output.result(**display_names.party_fields(found))
     if at:
         output.result(
-            f"{who} at {moment}: {currency.letters} {currency.text(had_minor)}", balance_minor=had_minor, time_ns=at_ns
+            f"{who} at {moment}: {currency.letters} {currency.plain(had_minor)}", balance_minor=had_minor, time_ns=at_ns
         )
     else:
-        free = currency.text(found.available_minor)
+        free = currency.plain(found.available_minor)
         output.result(
-            f"{who}: {currency.letters} {currency.text(found.balance_minor)}, available {free}",
+            f"{who}: {currency.letters} {currency.plain(found.balance_minor)}, available {free}",
             balance_minor=found.balance_minor,
             available_minor=found.available_minor,
         )
@@ -104,12 +105,12 @@ def trial_balance(day: datetime | None) -> None:
         output.result("nothing was posted yet")
     for ledger, of_ledger in groupby(rows, key=lambda row: row.ledger):
         if not _print_ledger(ledger, list(of_ledger), chosen):
-            raise click.ClickException(f"{currency_of(ledger).letters}: debits and credits differ")
+            raise click.ClickException(f"{currency_of_ledger(ledger).letters}: debits and credits differ")
 
 
 def _row_fields(row: books.TrialRow) -> dict[str, Any]:
     amounts = {name.replace("span", "day"): getattr(row, name) for name in _COLUMNS}
-    return {"currency": currency_of(row.ledger).letters, "kind": name_in(AccountKind, row.kind), **amounts}
+    return {"currency": currency_of_ledger(row.ledger).letters, "kind": name_in(AccountKind, row.kind), **amounts}
 
 
 def _print_ledger(ledger: int, rows: list[books.TrialRow], day: date | None) -> bool:
@@ -117,15 +118,15 @@ def _print_ledger(ledger: int, rows: list[books.TrialRow], day: date | None) -> 
     from rich.table import Table
 
     when = f"end of {day:%d/%m/%Y}" if day else "now"
-    currency = currency_of(ledger)
+    currency = currency_of_ledger(ledger)
     table = Table(title=f"{currency.letters}, {when}", show_footer=True)
     columns = [[getattr(row, name) for row in rows] for name in _COLUMNS]
     totals = [sum(column) for column in columns]
     table.add_column("kind of account", footer="total")
     for title, total in zip(("debits", "credits", "balance", "day's debits", "day's credits"), totals, strict=True):
-        table.add_column(title, justify="right", footer=currency.text(total))
+        table.add_column(title, justify="right", footer=currency.plain(total))
     for row in rows:
-        table.add_row(name_in(AccountKind, row.kind), *(currency.text(getattr(row, name)) for name in _COLUMNS))
+        table.add_row(name_in(AccountKind, row.kind), *(currency.plain(getattr(row, name)) for name in _COLUMNS))
     output.result(table)
     return bool(totals[0] == totals[1] and totals[3] == totals[4])
 
@@ -153,7 +154,7 @@ def receipt(code: str) -> None:
     kind = payments_pb2.PaymentKind.Name(payment.kind).removeprefix("PAYMENT_KIND_").lower()
     kind = kind if payment.kind else "manual_debit"
     payee = " ".join(part for part in (payment.payee, outcome.payee_name) if part)
-    fee = currency_named(payment.currency).text(outcome.fee_minor)
+    fee = currency_of(payment.currency).plain(outcome.fee_minor)
     output.result(
         f"{outcome.receipt} {kind} of {money(payment.currency, outcome.amount_minor)} from"
         f" {payment.payer_msisdn or payment.payer} to {payee}{f' for {payment.reference}' if payment.reference else ''}"

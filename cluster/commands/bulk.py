@@ -19,7 +19,7 @@ from kibubu_admin.command_name import command_name
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.money import money
 from kibubu_admin.vocabulary import BATCH_ROWS_MAX
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 from kibubu_process.small_calls import collect_seldom
 
 if TYPE_CHECKING:

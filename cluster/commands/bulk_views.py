@@ -19,8 +19,9 @@ from kibubu_admin.atomic_file import whole_file
 from kibubu_admin.bulk import batches
 from kibubu_admin.bulk.preview import BatchPreview
 from kibubu_admin.command_name import command_name
-from kibubu_admin.money import currency_named, money, plain
-from kibubu_process.country_clock import clock_of
+from kibubu_admin.money import money, plain
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import currency_of
 from kibubu_tables.table import for_spreadsheet
 from kibubu_tables.values import as_text
 
@@ -53,7 +54,7 @@ def print_batch(batch: bulk_pb2.Batch) -> None:
 def print_tally(batch: bulk_pb2.Batch, tally: batches.BatchProgress) -> None:
     output.result(
         f"{tally.paid:,} of {batch.rows:,} rows paid: {money(batch.currency, tally.paid_minor)} and fees of"
-        f" {currency_named(batch.currency).text(tally.fees_minor)}",
+        f" {currency_of(batch.currency).plain(tally.fees_minor)}",
         tally=tally,
     )
     for status, count in sorted(tally.statuses.items()):
@@ -89,7 +90,7 @@ def review_fields(review: BatchPreview) -> dict[str, Any]:
 
 
 def print_rows(batch: bulk_pb2.Batch, rows: Iterable[bulk_pb2.RowOutcome]) -> None:
-    text = currency_named(batch.currency).text
+    text = currency_of(batch.currency).plain
     lines = (
         (str(one.row.row), one.row.payee, batches.name_of(one), text(one.row.amount_minor), one.row.reference,
          _outlook(one), one.outcome.receipt)
@@ -133,7 +134,7 @@ def _print_differences(review: BatchPreview, shown: int) -> None:
         f" {', '.join(one.batch_id for one in review.compared)}:"
         f" {', '.join(f'{count:,} {change}' for change, count in sorted(counts.items()))}"
     )
-    text = currency_named(letters).text
+    text = currency_of(letters).plain
     for change in sorted(counts.keys() - {"the same"}):
         people = [one for one in review.people if one.change == change]
         click.echo(f"{change}{_cut(len(people), shown)}")
@@ -154,7 +155,7 @@ def repeat_lines(batch: bulk_pb2.Batch, repeats: Iterable[bulk_pb2.Repeat]) -> s
 
 
 def write_people(path: Path, review: BatchPreview) -> None:
-    currency = currency_named(review.batch.currency)
+    currency = currency_of(review.batch.currency)
     lines = (
         (for_spreadsheet(one.phone), one.name, plain(one.before_minor, currency), plain(one.amount_minor, currency),
          one.change)
@@ -164,13 +165,13 @@ def write_people(path: Path, review: BatchPreview) -> None:
 
 
 def write_unpaid(path: Path, batch: bulk_pb2.Batch, refused: Iterable[bulk_pb2.RowOutcome]) -> None:
-    currency = currency_named(batch.currency)
+    currency = currency_of(batch.currency)
     lines = ((one.row.payee, plain(one.row.amount_minor, currency), one.row.reference) for one in refused)
     _write(path, ("phone", "amount", "reference"), lines, "utf-8")
 
 
 def write_errors(path: Path, batch: bulk_pb2.Batch, refused: Iterable[bulk_pb2.RowOutcome]) -> None:
-    currency = currency_named(batch.currency)
+    currency = currency_of(batch.currency)
     lines = (
         (one.outcome.status_name, one.row.corrects or f"{batch.batch_id}/row-{one.row.row}",
          for_spreadsheet(one.row.payee), plain(one.row.amount_minor, currency), one.row.reference)

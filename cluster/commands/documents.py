@@ -15,8 +15,9 @@ from cluster.commands.table_options import as_saved
 from cluster.errors import refused
 from cluster.json_fields import fields_of
 from kibubu_admin.layout import OPERATOR
+from kibubu_admin.money import AmountError, parse_amount_minor
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
-from node.ledger.currencies import CURRENCIES, Currency
+from kibubu_client.currencies import CURRENCIES, Currency
 
 if TYPE_CHECKING:
     from kibubu.config.v1 import config_pb2
@@ -123,10 +124,10 @@ def _priced(priced: config_pb2.TariffTable, currency: Currency) -> Table:
     table = Table(title=f"{priced.kind}, {currency.letters}{stop}", title_justify="left")
     for title in ("above", "up to", what, *([] if priced.is_commission else ["payee's fee"])):
         table.add_column(title, justify="right")
-    above = f"from {currency.text(priced.minimum_minor)}"
+    above = f"from {currency.plain(priced.minimum_minor)}"
     for band in priced.bands:
         amounts = [band.upto_minor, band.payer_fee_minor, band.payee_fee_minor]
-        cells = [currency.text(minor) for minor in amounts[: 2 if priced.is_commission else 3]]
+        cells = [currency.plain(minor) for minor in amounts[: 2 if priced.is_commission else 3]]
         table.add_row(above, *cells)
         above = cells[0]
     return table
@@ -145,8 +146,8 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
 
     money = CURRENCIES[currency]
     try:
-        amount_minor = money.minor(amount)
-    except ValueError as error:
+        amount_minor = parse_amount_minor(amount, money)
+    except AmountError as error:
         raise click.ClickException(f"AMOUNT: {error}") from error
     request = config_pb2.QuoteTariffRequest(
         kind=kind, currency=currency, amount_minor=amount_minor, time_ns=_time_ns(at)
@@ -155,17 +156,17 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
         found = _ask(caller, "QuoteTariff", request)
     if not found.found:
         raise click.ClickException(f"{kind} of {currency} {amount}: the tariff has no price for it then")
-    payer, payee = money.text(found.payer_fee_minor), money.text(found.payee_fee_minor)
+    payer, payee = money.plain(found.payer_fee_minor), money.plain(found.payee_fee_minor)
     output.result(
-        f"{kind} of {currency} {money.text(amount_minor)} by tariff {found.tariff_version}:",
+        f"{kind} of {currency} {money.plain(amount_minor)} by tariff {found.tariff_version}:",
         kind=kind,
         currency=currency,
         amount_minor=amount_minor,
         **fields_of(found, "found"),
     )
-    output.result(f"  payer's fee {payer}, of it excise {money.text(found.payer_excise_minor)}")
-    output.result(f"  payee's fee {payee}, of it excise {money.text(found.payee_excise_minor)}")
-    output.result(f"  commission  {money.text(found.commission_minor)}")
+    output.result(f"  payer's fee {payer}, of it excise {money.plain(found.payer_excise_minor)}")
+    output.result(f"  payee's fee {payee}, of it excise {money.plain(found.payee_excise_minor)}")
+    output.result(f"  commission  {money.plain(found.commission_minor)}")
 
 
 @click.group()

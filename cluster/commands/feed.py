@@ -16,7 +16,7 @@ from cluster.commands.shared_options import usual_caller
 from cluster.environment import existing_layout
 from cluster.json_fields import fields_of
 from kibubu_admin import progress
-from kibubu_admin.money import currency_of
+from kibubu_client.currencies import currency_of_ledger
 
 if TYPE_CHECKING:
     from kibubu.feed.v1.feed_pb2 import Event
@@ -79,5 +79,5 @@ def _names(event: Event, name_of: _NameOf) -> dict[str, str]:
         "kind": display_names.kind_of(transfer.code),
         "from": name_of(transfer.debit_account),
         "to": name_of(transfer.credit_account),
-        "currency": currency_of(transfer.ledger).letters,
+        "currency": currency_of_ledger(transfer.ledger).letters,
     }

@@ -14,7 +14,7 @@ from cluster.environment import existing_layout, home_currency
 from cluster.errors import expected
 from kibubu_admin.layout import CURRENCY, OPERATOR, LayoutError
 from kibubu_admin.money import AmountError, parse_amount_minor
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 
 if TYPE_CHECKING:
     from kibubu_admin.calls import Caller

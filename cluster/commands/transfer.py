@@ -9,8 +9,9 @@ from cluster.commands.shared_options import AS, ID, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.errors import refused, repeatable_with
 from cluster.json_fields import fields_of
-from kibubu_admin.money import currency_of, money, parse_amount_minor
+from kibubu_admin.money import money, parse_amount_minor
 from kibubu_admin.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
+from kibubu_client.currencies import currency_of_ledger
 
 
 @click.command(short_help="Move money directly between two accounts.")
@@ -35,7 +36,7 @@ def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | No
     raw_id = transfer_id or new_id()
     with caller_as(person) as caller:
         debit_account, credit_account = find_account(caller, debit), find_account(caller, credit)
-        currency = currency_of(debit_account.ledger)
+        currency = currency_of_ledger(debit_account.ledger)
         moved_minor = parse_amount_minor(amount_minor, currency)
         request = ledger_pb2.Transfer(
             id=raw_id,
@@ -61,8 +62,8 @@ def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | No
         raise refused(result.status_name)
     receipt = next(iter(answer.receipts), "")
     output.result(
-        f"{currency.letters} {currency.text(moved_minor)} moved at position {result.position}; {debit} has "
-        f"{currency.text(result.debit_balance_minor)}, {credit} has {currency.text(result.credit_balance_minor)}"
+        f"{currency.letters} {currency.plain(moved_minor)} moved at position {result.position}; {debit} has "
+        f"{currency.plain(result.debit_balance_minor)}, {credit} has {currency.plain(result.credit_balance_minor)}"
         + (f"; receipt {receipt}" if receipt else ""),
         receipt=receipt or None,
         **fields_of(result),

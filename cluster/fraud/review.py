@@ -13,9 +13,10 @@ from cluster.json_fields import fields_of
 from cluster.output import Report
 from fraud.words import ANSWERS, WORDS, words_of_question
 from kibubu_admin.calls import Caller, CallError
-from kibubu_admin.money import currency_named, money
+from kibubu_admin.money import money
 from kibubu_admin.vocabulary import STATUS_OK
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import currency_of
 
 _BARS = " ▁▂▃▄▅▆▇█"
 VERDICTS = {review_pb2.VERDICT_RELEASE: "release", review_pb2.VERDICT_REFUSE: "refuse"}
@@ -65,7 +66,7 @@ def show(caller: Caller, payment_id: bytes) -> Report:
     state = STATES.get(held.state, "?") + (f" by {held.analyst}" if held.analyst else "")
     lines = [
         f"{held.payment_id.hex()}  {state}",
-        f"{money(held.currency, held.amount_minor)} and a fee of {currency_named(held.currency).text(held.fee_minor)}, "
+        f"{money(held.currency, held.amount_minor)} and a fee of {currency_of(held.currency).plain(held.fee_minor)}, "
         f"held {_time(held.held_time_ns, held.currency)}, ends by itself {_time(held.expire_time_ns, held.currency)}",
         f"score {_score(held)}, model {held.model_version or 'none'}",
         *(f"  - {WORDS.get(reason, reason)}" for reason in held.reasons),
@@ -105,7 +106,7 @@ def _account(
 ) -> RenderableType:
     """`currency`: where an older node does not say the account's own."""
     letters = party.currency or currency
-    text = currency_named(letters).text
+    text = currency_of(letters).plain
     table = Table("when", "amount", "with", "balance after", title_justify="left")
     table.title = (
         f"{role} {party.name} {party.handle}, account {party.account_number}, "

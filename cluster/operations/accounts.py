@@ -10,7 +10,7 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.environment import home_currency
 from kibubu_admin.calls import Caller
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 
 HOME_CURRENCY = "KES"
 HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")

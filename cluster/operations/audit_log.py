@@ -11,7 +11,7 @@ from cluster.output import Report
 from kibubu_admin.calls import Caller
 from kibubu_admin.money import money
 from kibubu_admin.reports import display_names
-from kibubu_process.country_clock import Clock
+from kibubu_client.country_clock import Clock
 
 _RECORDS_IN_CALL_MAX = _ACCOUNTS_IN_CALL_MAX = 1_000
 _Accounts = Mapping[int, ledger_pb2.Account]

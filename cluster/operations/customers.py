@@ -13,8 +13,8 @@ from cluster.output import Report
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id, new_id
 from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
-from kibubu_process.country_clock import clock_of
-from node.ledger.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.statuses import CommandStatus
 
 

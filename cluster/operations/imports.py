@@ -20,10 +20,10 @@ from kibubu_admin.tables.accounts import TIER, Customer
 from kibubu_admin.tables.columns import PHONE, refuse_doubles
 from kibubu_admin.tables.labels import PAYMENT, Label
 from kibubu_admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_client.currencies import CURRENCIES
 from kibubu_tables.header import folded
 from kibubu_tables.problems import quoted
 from kibubu_tables.table import Line, Table
-from node.ledger.currencies import CURRENCIES
 
 PAGE_ACCOUNTS = 500
 Customers = Sequence[tuple[Line, Customer]]

@@ -14,9 +14,10 @@ from cluster.operations.accounts import handle_of
 from cluster.output import Report
 from kibubu_admin.calls import Caller, CallError
 from kibubu_admin.ids import id_of
-from kibubu_admin.money import currency_named, money, parse_amount_minor
+from kibubu_admin.money import money, parse_amount_minor
 from kibubu_admin.vocabulary import PAYMENT_KINDS
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import currency_of
 
 _P = payments_pb2
 QUESTIONS = {
@@ -83,7 +84,7 @@ def quote_for_retry(caller: Caller, payment: payments_pb2.Payment) -> payments_p
 
 def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.Payment) -> str:
     amount_minor = answer.amount_minor or payment.amount_minor
-    text = currency_named(payment.currency).text
+    text = currency_of(payment.currency).plain
     parts = [f"{money(payment.currency, amount_minor)} to {answer.payee_name or payment.payee}"]
     if reference := answer.request_reference or payment.reference:
         parts[0] += f" for {reference}"
@@ -123,7 +124,7 @@ def pay(
         if outcome.HasField("earlier"):
             why = f" ({_earlier_text(outcome.earlier, payment.currency)}; --again, without --id, pays once more)"
         raise RefusedError(outcome.status_name, why)
-    text = currency_named(payment.currency).text
+    text = currency_of(payment.currency).plain
     line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {text(outcome.fee_minor)}"
     line += f"; available {text(outcome.payer_available_minor)}; receipt {outcome.receipt or '-'}"
     if outcome.stop_until_ns:
@@ -159,7 +160,7 @@ def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
     before = " before" if answer.duplicate else ""
     amount = f"{money(currency, answer.payment.amount_minor)} to {answer.payment.payee_name}"
     return Report(
-        f"stopped{before}: {amount}; available {currency_named(currency).text(answer.payer_available_minor)}",
+        f"stopped{before}: {amount}; available {currency_of(currency).plain(answer.payer_available_minor)}",
         currency=currency,
         **fields_of(answer),
     )
@@ -254,7 +255,7 @@ def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, re
     """`amount`: in the currency that the receiver got; empty = all that is left of it."""
     payment = _named(caller, original)
     currency = payment.payee_currency or payment.currency
-    amount_minor = parse_amount_minor(amount, currency_named(currency)) if amount else 0
+    amount_minor = parse_amount_minor(amount, currency_of(currency)) if amount else 0
     request = review_pb2.ProposeReversalRequest(
         payment_id=payment_id, original_payment_id=payment.payment_id, amount_minor=amount_minor, return_fee=return_fee
     )

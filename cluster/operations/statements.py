@@ -19,14 +19,13 @@ from cluster.json_fields import enum_name, fields_of
 from cluster.operations.accounts import find_account
 from kibubu_admin import progress
 from kibubu_admin.calls import Caller
-from kibubu_admin.money import currency_of
 from kibubu_admin.reports import books
 from kibubu_admin.reports.customer_statement import spreadsheet, terminal
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_admin.reports.display_names import party_fields, party_text
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, write_csv
-from kibubu_process.country_clock import Clock
-from node.ledger.currencies import Currency
+from kibubu_client.country_clock import Clock
+from kibubu_client.currencies import Currency, currency_of_ledger
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +53,7 @@ class StatementOptions:
 def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> int:
     """Returns the number of lines."""
     found = find_account(caller, wanted.account)
-    number, currency = found.account_number, currency_of(found.ledger)
+    number, currency = found.account_number, currency_of_ledger(found.ledger)
     from_ns, to_ns = wanted.span_ns(currency.clock)
     lines = books.statement(caller, number, currency.clock, from_ns, to_ns, wanted.lines_max)
     lines = progress.counted("lines read", lines)
@@ -81,7 +80,7 @@ def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> 
 def for_customer(caller: Caller, wanted: StatementOptions, console: Console) -> int:
     """Returns the number of lines."""
     found = find_account(caller, wanted.account)
-    clock, now_ns = currency_of(found.ledger).clock, time.time_ns()
+    clock, now_ns = currency_of_ledger(found.ledger).clock, time.time_ns()
     from_ns, to_ns = wanted.span_ns(clock)
     statement = CustomerStatement(caller, found, from_ns, to_ns, wanted.lines_max)
     statement.lines = progress.counted("lines read", statement.lines)
@@ -118,7 +117,7 @@ def _table_of_legs(title: str, lines: Iterable[books.Line], currency: Currency) 
     for line in lines:
         table.add_row(
             f"{line.time:%d/%m %H:%M:%S}", line.receipt, line.kind,
-            currency.text(line.amount_minor), Text(line.other_party),
-            currency.text(line.balance_minor), Text(line.note),
+            currency.plain(line.amount_minor), Text(line.other_party),
+            currency.plain(line.balance_minor), Text(line.note),
         )  # fmt: skip
     return table

@@ -12,7 +12,7 @@ from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.layout import CURRENCY
 from kibubu_admin.vocabulary import AccountKind
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 
 TIERS_FILE = Path(__file__).resolve().parents[1] / "samples" / "tiers.toml"
 SYSTEM_ACCOUNTS = (

@@ -14,7 +14,7 @@ from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import CARE, FINANCE, OPERATIONS
-from kibubu_admin.money import currency_named
+from kibubu_client.currencies import currency_of
 from node.ledger.statuses import Status
 
 pages = Pages()
@@ -35,7 +35,7 @@ def _reversal(ctx: RequestContext) -> Response:
     original = ctx.ask(PaymentsServiceStub, "LookupPayment", wanted)
     reasons = ctx.parts.audit_log.newest(subject=here, action="proposed", count=1)
     is_own = reversal.maker == ctx.login.name
-    alone_minor = allowances_minor(ctx, currency_named(reversal.currency))["reversal"] if is_own else 0
+    alone_minor = allowances_minor(ctx, currency_of(reversal.currency))["reversal"] if is_own else 0
     if original.payment.payee_currency:  # the reversal of a remittance always needs a second approver
         alone_minor = 0
     back_minor = reversal.amount_minor + reversal.fee_minor

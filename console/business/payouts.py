@@ -17,7 +17,8 @@ from console.limits import ROWS_SHOWN_MAX
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import BUSINESS
-from kibubu_admin.money import currency_named, money
+from kibubu_admin.money import money
+from kibubu_client.currencies import currency_of
 
 pages = Pages()
 _ROLES, _DIALECT, _REFERENCE_BYTES_MAX = (BUSINESS,), "console", 140
@@ -67,7 +68,7 @@ def _pay_out(ctx: RequestContext) -> Response:
     letters, here = account.currency, f"/business/pay?account={account.account_number}"
     payee = Party(kind="msisdn", number=ctx.phone(letters))
     amount_minor, reference = (
-        ctx.amount_minor("amount", currency_named(letters)),
+        ctx.amount_minor("amount", currency_of(letters)),
         ctx.short("reference", _REFERENCE_BYTES_MAX),
     )
     wanted = accounts_pb2.GetAccountRequest(credential=credential_of(ctx), account=payee, currency=letters)
@@ -107,7 +108,7 @@ def _refund_form(ctx: RequestContext) -> Response:
 @pages.post("/business/refund", _ROLES, back=_refund_form)
 def _refund(ctx: RequestContext) -> Response:
     original = _original(ctx)
-    amount_minor = ctx.amount_minor("amount", currency_named(original.currency))
+    amount_minor = ctx.amount_minor("amount", currency_of(original.currency))
     reverse = pb.Reverse(
         receipt=original.receipt, amount_minor=amount_minor, currency=original.currency, is_refund=True
     )

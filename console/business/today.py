@@ -21,7 +21,7 @@ from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_admin.access.console_users import BUSINESS
-from kibubu_admin.money import currency_named
+from kibubu_client.currencies import currency_of
 from node.ledger.statuses import PaymentKind
 
 pages = Pages()
@@ -52,7 +52,7 @@ def balance_of(ctx: RequestContext, account: KeyAccount) -> accounts_pb2.Account
 def today(ctx: RequestContext) -> Response:
     key = own_key(ctx)
     account, ending = account_in_form(ctx, key), ctx.text("as")
-    currency, number = currency_named(account.currency), account.account_number
+    currency, number = currency_of(account.currency), account.account_number
     clock, now = currency.clock, currency.clock.date_of(ctx.parts.time_ns())
     day = ctx.day("day", now)
     span, count = queries.Span(clock.start_ns(day), clock.end_ns(day)), SHEET_ROWS_MAX + 1 if ending else ROWS_SHOWN_MAX
@@ -77,7 +77,7 @@ def _sheet(ctx: RequestContext, account: KeyAccount, day: str, lines: list[Line]
         [
             time_text(one.row["time_ns"], account.currency), one.row["receipt"], ctx.say(labels.kind(one.row["kind"])),
             one.name, one.number, one.row["reference"], ctx.say(labels.STATES[one.row["state"]][0]),
-            Amount(one.amount_minor, currency_named(account.currency)),
+            Amount(one.amount_minor, currency_of(account.currency)),
         ]
         for one in reversed(lines)
     ]  # fmt: skip

@@ -22,8 +22,8 @@ from console.navigation import STAFF
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import ANALYST, CARE, secret_of
-from kibubu_admin.money import currency_of
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, TIER_MAX
+from kibubu_client.currencies import currency_of_ledger
 from node.ledger.columns import AccountFlag
 
 pages = Pages()
@@ -50,7 +50,11 @@ def _in_path(ctx: RequestContext) -> ledger_pb2.Account:
 @pages.get("/accounts/{number}", STAFF)
 def _account(ctx: RequestContext) -> Response:
     account = _in_path(ctx)
-    number, letters, is_holder = account.account_number, currency_of(account.ledger).letters, account.kind in HOLDERS
+    number, letters, is_holder = (
+        account.account_number,
+        currency_of_ledger(account.ledger).letters,
+        account.kind in HOLDERS,
+    )
     request = ledger_pb2.GetCustomerStatementRequest(
         account_number=number, page_size=_STATEMENT_LINES, page_token=ctx.text("older")
     )
@@ -129,6 +133,6 @@ def _reset_pin(ctx: RequestContext) -> Response:
 @pages.post("/accounts/{number}/tier", (CARE,), back=_account)
 def _propose_tier(ctx: RequestContext) -> Response:
     tier = ctx.number("tier", high=TIER_MAX)
-    if tier not in _tiers(ctx, currency_of(_in_path(ctx).ledger).letters):
+    if tier not in _tiers(ctx, currency_of_ledger(_in_path(ctx).ledger).letters):
         raise RefusedError(N_("Choose an option from the list."), field="tier")
     return _change(ctx, "changed", N_("The change has been applied."), set_tier=tier)

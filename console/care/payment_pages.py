@@ -33,7 +33,7 @@ from console.navigation import STAFF
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import CARE
-from kibubu_admin.money import currency_named, money
+from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
 from node.ledger.statuses import FraudDecision, PaymentStatus
 from ussd_edge.menu.answers import Answer
@@ -162,7 +162,7 @@ def _propose_reversal(ctx: RequestContext) -> Response:
     facts, reason = _facts(ctx), ctx.needed("reason")
     payment, here = facts.found.payment, f"/stories/{ctx.id_in_path().hex()}"
     letters = payment.payee_currency or payment.currency  # a remittance is reversed in the recipient's currency
-    amount_minor = ctx.amount_minor("amount", currency_named(letters), may_be_zero=True)
+    amount_minor = ctx.amount_minor("amount", currency_of(letters), may_be_zero=True)
     received = money(letters, facts.found.outcome.payee_amount_minor or payment.amount_minor)
     whole = ctx.say(N_("The remainder of {amount}"), amount=received)
     ctx.confirm(

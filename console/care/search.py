@@ -26,9 +26,8 @@ from console.navigation import STAFF
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.calls import CallError
-from kibubu_admin.money import currency_named
+from kibubu_client.currencies import BY_NUMBER, Currency, currency_of
 from kibubu_tables import values
-from node.ledger.currencies import BY_NUMBER, Currency
 
 pages = Pages()
 _NAMESAKES_MAX = 200  # how many matching accounts are searched for an amount or a date
@@ -58,7 +57,7 @@ def _search(ctx: RequestContext) -> Response:
     query = read_query(text, currencies_in_use(ctx), ctx.today)
     if payment_id := _payment_named(ctx, query):
         return ctx.done(f"/stories/{payment_id.hex()}")
-    currency = currency_named(query.currency or ctx.currency.letters)
+    currency = currency_of(query.currency or ctx.currency.letters)
     accounts = _accounts_by_number(ctx, query)
     with ctx.parts.index.reading() as db:
         found = _found(db, query, accounts, currency)
@@ -97,11 +96,11 @@ def _accounts_by_number(ctx: RequestContext, query: Query) -> list[dict[str, Any
     A short number that finds an account no longer counts as an amount, unless it is the only number.
     """
     handles = [
-        ledger_pb2.Handle(key="msisdn", value=phone, ledger=currency_named(letters).number)
+        ledger_pb2.Handle(key="msisdn", value=phone, ledger=currency_of(letters).number)
         for letters, phone in query.phones.items()
     ]
     if not (query.phones or query.words or query.account_number or (query.currency and len(query.numbers) == 1)):
-        ledgers = [currency_named(letters).number for letters in currencies_in_use(ctx)]
+        ledgers = [currency_of(letters).number for letters in currencies_in_use(ctx)]
         handles += [
             ledger_pb2.Handle(key=key, value=code, ledger=ledger)
             for code in query.short_codes[:2] for key in ("till", "paybill", "agent") for ledger in ledgers

@@ -20,7 +20,7 @@ from console.errors import RefusedError
 from console.finance.bank.matching import EPOCH
 from console.languages import N_
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
-from node.ledger.currencies import Currency
+from kibubu_client.currencies import Currency
 
 _BALANCE_DAYS = """
 SELECT account, sum(balance_minor * (min(coalesce(until, :end), :end) - max(day, :first))) AS weight FROM (

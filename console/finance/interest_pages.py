@@ -31,7 +31,7 @@ from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_admin.access.console_users import FINANCE
 from kibubu_admin.calls import Caller
-from kibubu_admin.money import currency_named
+from kibubu_client.currencies import currency_of
 
 pages = Pages()
 KIND, _ROLES = "interest", (FINANCE,)
@@ -77,7 +77,7 @@ def _terms_in(key: str, body: str) -> Terms:
     table, (letters, _, first_day) = tomllib.loads(body), key.partition("/")
     last_day = date.fromisoformat(str(table["last_day"]))
     return Terms(
-        currency_named(letters),
+        currency_of(letters),
         date.fromisoformat(first_day),
         last_day,
         table["earned_minor"],
@@ -155,7 +155,7 @@ def _period(ctx: RequestContext) -> Response:
     refused = list(paying.result.refused)[:ROWS_SHOWN_MAX] if paying is not None and paying.result else []
     with ctx.parts.index.reading() as db:
         names = queries.accounts_numbered(db, refused)
-        paid_minor = queries.issued_minor(db, currency_named(ctx.in_path("currency")).number, _narrative(agreed))
+        paid_minor = queries.issued_minor(db, currency_of(ctx.in_path("currency")).number, _narrative(agreed))
     check = check_of(ctx, agreed.key, agreed.body.decode())
     return ctx.page(
         "finance/shares.html", check=check, agreed=agreed, paying=paying, names=names, paid_minor=paid_minor

@@ -16,9 +16,8 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from console.index.file import place_of
 from console.index.names import words_of
-from kibubu_admin.money import currency_named
 from kibubu_admin.vocabulary import CODE_INTEREST, AccountKind
-from node.ledger.currencies import clock_of_ledger
+from kibubu_client.currencies import clock_of_ledger, currency_of
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind
 
@@ -122,7 +121,7 @@ class _Rows:
     def add_payment(self, event: feed.Event) -> None:
         details, place = event.payment, place_of(event.position, event.offset)
         payment, outcome, state = details.payment, details.outcome, details.state
-        ledger = currency_named(payment.currency).number
+        ledger = currency_of(payment.currency).number
         if state in _ENDS:
             first, last = place_of(outcome.position, 0), place_of(outcome.position + 1, 0)
             self._ends.append((state, place, event.timestamp_ns, first, last, payment.payment_id))
@@ -146,7 +145,7 @@ class _Rows:
                 self._takings[details.payer_account, day][2] += payment.amount_minor
         elif self._accounts[details.payee_account].kind in _MERCHANTS:
             is_abroad = payment.kind == _ABROAD
-            own_day = currency_named(details.payee_currency).clock.day_number(event.timestamp_ns) if is_abroad else day
+            own_day = currency_of(details.payee_currency).clock.day_number(event.timestamp_ns) if is_abroad else day
             sums = self._takings[details.payee_account, own_day]
             sums[0] += 1
             sums[1] += details.payee_amount_minor if is_abroad else payment.amount_minor

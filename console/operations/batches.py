@@ -22,7 +22,7 @@ from kibubu_admin.access.console_users import FINANCE, OPERATIONS
 from kibubu_admin.bulk import batches
 from kibubu_admin.bulk.preview import BatchPreview, Payee, payer_of, review_of
 from kibubu_admin.calls import Caller
-from kibubu_admin.money import currency_named
+from kibubu_client.currencies import currency_of
 
 pages = Pages()
 _ROLES = (FINANCE, OPERATIONS)
@@ -78,7 +78,7 @@ def _look_through(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> BatchOverv
 @pages.get("/bulk/{batch}", _ROLES)
 def _review(ctx: RequestContext) -> Response:
     batch = _batch(ctx)
-    paying, currency = ctx.parts.jobs.find(f"pay {batch.batch_id}"), currency_named(batch.currency)
+    paying, currency = ctx.parts.jobs.find(f"pay {batch.batch_id}"), currency_of(batch.currency)
     job = paying
     if paying is None or not paying.is_running:  # review again after each payment run and after the decision
         key = f"review {batch.batch_id} {batch.state} {paying.began_s if paying else 0}"
@@ -99,7 +99,7 @@ def _review(ctx: RequestContext) -> Response:
 
 def _download(ctx: RequestContext, seen: BatchOverview) -> Response:
     batch = seen.review.batch
-    currency = currency_named(batch.currency)
+    currency = currency_of(batch.currency)
     rows: list[list[Cell]] = [
         [
             one.row.row,

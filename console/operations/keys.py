@@ -23,7 +23,7 @@ from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import BUSINESS, OPERATIONS, secret_of
 from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 
 pages = Pages()
 _OVERLAP_S = 86_400

@@ -28,9 +28,9 @@ from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE, OPERATIONS
 from kibubu_admin.bulk.submission import Submission
 from kibubu_admin.calls import Caller
-from kibubu_admin.money import currency_named
 from kibubu_admin.tables.columns import PHONE
 from kibubu_admin.tables.salaries import AMOUNT, CORRECTS, read_salaries
+from kibubu_client.currencies import currency_of
 from kibubu_tables.table import Line, Saved
 
 pages = Pages()
@@ -96,7 +96,7 @@ def _bands(caller: Caller, letters: str) -> Sequence[config_pb2.TariffBand]:
 
 
 def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: Job) -> list[ledger_pb2.Account]:
-    found, ledger = [], currency_named(letters).number
+    found, ledger = [], currency_of(letters).number
     for at in range(0, len(rows), _LOOKUPS_MAX):
         handles = [
             ledger_pb2.Handle(key="msisdn", value=row.payee, ledger=ledger) for row in rows[at : at + _LOOKUPS_MAX]

@@ -12,7 +12,7 @@ from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
 
 from console.languages import N_
 from console.web.context import RequestContext
-from node.ledger.currencies import Currency
+from kibubu_client.currencies import Currency
 
 KIND = "allowances"
 NAMES = {"float": N_("Float"), "reversal": N_("Reversals"), "bulk": N_("Bulk payments")}

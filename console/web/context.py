@@ -26,10 +26,9 @@ from console.web import templates
 from console.web.guards import Upload
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import new_id
-from kibubu_admin.money import currency_named
+from kibubu_client.currencies import CURRENCIES, Currency, currency_of
 from kibubu_client.phones import normalised
 from kibubu_tables import values
-from node.ledger.currencies import CURRENCIES, Currency
 
 LANGUAGE_COOKIE = "kibubu_language"
 _CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")
@@ -109,7 +108,7 @@ class RequestContext:
     @property
     def currency(self) -> Currency:
         letters = self.text("currency")
-        return currency_named(letters if letters in CURRENCIES else self.parts.config.file.currency)
+        return currency_of(letters if letters in CURRENCIES else self.parts.config.file.currency)
 
     @property
     def today(self) -> date:

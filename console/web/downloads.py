@@ -17,8 +17,8 @@ from console.languages import N_
 from console.limits import PDF_ROWS_MAX, SHEET_ROWS_MAX
 from kibubu_admin import extras
 from kibubu_admin.money import plain
+from kibubu_client.currencies import Currency
 from kibubu_tables.table import for_spreadsheet
-from node.ledger.currencies import Currency
 
 PDF_CELL_CHARACTERS_MAX = 240  # this many fit on a page in the narrowest column, and a row cannot span pages
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
@@ -73,7 +73,7 @@ def _for_programs(cell: Cell) -> str:
 
 def _for_people(cell: Cell) -> str:
     if isinstance(cell, Amount):
-        return cell.currency.text(cell.minor)
+        return cell.currency.plain(cell.minor)
     return _one_line(cell) if isinstance(cell, str) else f"{cell:,}"
 
 

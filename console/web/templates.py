@@ -13,9 +13,10 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from console import labels, languages, limits, navigation
-from kibubu_admin.money import currency_named, currency_of, money
+from kibubu_admin.money import money
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import currency_of, currency_of_ledger
 from kibubu_client.phones import national
-from kibubu_process.country_clock import clock_of
 
 STATIC = {path.name: path.read_bytes() for path in (Path(__file__).parents[1] / "static").iterdir()}
 _VERSION = hashlib.sha256(b"".join(STATIC[name] for name in sorted(STATIC))).hexdigest()[:12]
@@ -37,8 +38,8 @@ def _environment(language: str) -> Environment:
     )  # fmt: skip
     environment.filters.update(
         money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", "\N{NO-BREAK SPACE}"),
-        amount=lambda amount_minor, letters: currency_named(letters).text(amount_minor),
-        letters=lambda ledger: currency_of(ledger).letters,
+        amount=lambda amount_minor, letters: currency_of(letters).plain(amount_minor),
+        letters=lambda ledger: currency_of_ledger(ledger).letters,
         count=lambda number: f"{number:,.0f}",
         phone=national,
         time=time_text,

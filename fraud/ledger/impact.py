@@ -11,8 +11,8 @@ import numpy as np
 
 from fraud.ledger.learning import ids_of
 from fraud.ledger.store import DAY_NS, HistoryFolder
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.columns import AccountKind
-from node.ledger.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.records import Records
 from node.ledger.sight import Watched
 from node.ledger.statuses import FraudDecision
@@ -83,5 +83,5 @@ def _payments(paid: Records, labels: Mapping[bytes, bool]) -> Iterator[dict[str,
 
 
 def _line(payment: Mapping[str, Any]) -> list[str]:
-    amount = f"{payment['currency']} {CURRENCIES[payment['currency']].text(payment['amount_minor'])}"
+    amount = f"{payment['currency']} {CURRENCIES[payment['currency']].plain(payment['amount_minor'])}"
     return [payment["payment_id"], amount, f"{payment['score_ppm'] / 1e6:.3f}", payment["decision"], payment["label"]]

@@ -16,7 +16,7 @@ from fraud.compiled import njit
 from fraud.paysim import features as extra
 from fraud.paysim.memory import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, WAYS, find, peek
 from fraud.paysim.reading import CASH_IN, TRANSFER, Block
-from kibubu_process.country_clock import HOME
+from kibubu_client.country_clock import HOME
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind, Column
 from node.ledger.statuses import TransferCode

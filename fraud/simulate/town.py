@@ -13,8 +13,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from kibubu_client.currencies import CURRENCIES
 from node.ledger import features as f
-from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind
 
 CURRENCY = CURRENCIES["KES"]

@@ -12,8 +12,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from kibubu_admin.bulk import batches
 from kibubu_admin.calls import Caller, CallError
-from kibubu_admin.money import currency_named
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import currency_of
 
 
 class Payee(NamedTuple):
@@ -72,7 +72,7 @@ def review_of(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str] = ()
 
 def payer_of(caller: Caller, batch: bulk_pb2.Batch) -> ledger_pb2.Account:
     key, _, value = batch.payer.partition(":")
-    handle = ledger_pb2.Handle(key=key, value=value, ledger=currency_named(batch.currency).number)
+    handle = ledger_pb2.Handle(key=key, value=value, ledger=currency_of(batch.currency).number)
     request = ledger_pb2.LookupAccountsRequest(handles=[handle])
     (payer,) = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
     return payer

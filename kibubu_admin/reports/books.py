@@ -11,8 +11,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from kibubu_admin.calls import Caller
 from kibubu_admin.reports import display_names
-from kibubu_process.country_clock import Clock
-from node.ledger.currencies import clock_of_ledger
+from kibubu_client.country_clock import Clock
+from kibubu_client.currencies import clock_of_ledger
 
 PAGE_SIZE = 500
 _PENDING, _POST, _VOID = 2, 4, 8

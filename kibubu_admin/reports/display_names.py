@@ -9,8 +9,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1.payments_pb2 import Payment
 
 from kibubu_admin.calls import Caller
-from kibubu_admin.money import currency_named, currency_of
 from kibubu_admin.vocabulary import CODE_BENCH, CODE_CHAOS, CODE_INTEREST, CODE_OPERATOR
+from kibubu_client.currencies import currency_of, currency_of_ledger
 from node.ledger.statuses import PaymentKind, TransferCode
 
 _KINDS: dict[int, str] = {
@@ -55,7 +55,7 @@ def party_fields(account: ledger_pb2.Account) -> dict[str, Any]:
     return {
         "account_number": account.account_number,
         "name": account.name,
-        "currency": currency_of(account.ledger).letters,
+        "currency": currency_of_ledger(account.ledger).letters,
     }
 
 
@@ -71,7 +71,7 @@ def accounts_numbered(caller: Caller, numbers: Collection[int]) -> dict[int, led
 
 def payer_name(caller: Caller, payment: Payment) -> str:
     """Of a payment that was looked up, which has the handles that its payer has today. Empty where they do not tell."""
-    value, ledger = payment.payer_msisdn or payment.payer, currency_named(payment.currency).number
+    value, ledger = payment.payer_msisdn or payment.payer, currency_of(payment.currency).number
     if not value:
         return ""
     keys = ("msisdn",) if payment.payer_msisdn else ("till", "paybill", "agent")

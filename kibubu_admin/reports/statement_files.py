@@ -9,7 +9,7 @@ from pathlib import Path
 from kibubu_admin.atomic_file import whole_file
 from kibubu_admin.money import plain
 from kibubu_admin.reports.books import Line
-from node.ledger.currencies import Currency
+from kibubu_client.currencies import Currency
 
 PDF_LINES_MAX = 5_000
 _CSV_TITLES = (

@@ -14,7 +14,7 @@ from fpdf.fonts import FontFace
 from kibubu_admin.atomic_file import whole_file
 from kibubu_admin.reports.books import Line
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
-from node.ledger.currencies import Currency
+from kibubu_client.currencies import Currency
 
 FONT = "DejaVu"
 _FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # letters of every language of the menu
@@ -47,7 +47,7 @@ def add_fonts(pdf: FPDF) -> None:
 def write_pdf(path: Path, heading: Heading, lines: Sequence[Line]) -> None:
     if len(lines) > PDF_LINES_MAX:
         raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
-    text_of = heading.currency.text
+    text_of = heading.currency.plain
     pdf = _Page(format="A4")
     pdf.set_creator("Kibubu")
     pdf.set_title(f"Statement of {heading.name}")

@@ -6,14 +6,14 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from kibubu_admin.money import currency_named, plain
+from kibubu_admin.money import plain
 from kibubu_admin.tables.columns import CURRENCY, NAME_TITLES
-from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, clock_of
+from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, clock_of
+from kibubu_client.currencies import Currency, currency_of
 from kibubu_tables import values
 from kibubu_tables.header import Column, folded, spellings
 from kibubu_tables.problems import quoted
 from kibubu_tables.table import Line, Table
-from node.ledger.currencies import Currency
 
 _KIND = Column("kind", "type, transaction, service, aina, huduma, opération, iri, irú, tipo", is_needed=True)
 _FROM = Column("from", "min, minimum, kuanzia, kutoka, de, daga, láti, mínimo", is_needed=True)
@@ -54,7 +54,7 @@ def content_of(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
         if not any(table.text(line, column) for line in table.lines):
             table.refuse(table.lines[0], column, "missing: add this column, with its value on one line")
     table.check()
-    currency = currency_named(content["currency"])
+    currency = currency_of(content["currency"])
     content = {"ledger": currency.number, "utc_offset_minutes": clock_of(currency.letters).offset_minutes} | content
     for kind, lines in _by_kind(table).items():
         is_shared = any(table.text(line, _BUSINESS_FEE) for line in lines)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from kibubu_admin.money import currency_named, plain
+from kibubu_admin.money import plain
 from kibubu_admin.tables.columns import CURRENCY, NAME_TITLES, TIER_TITLES
 from kibubu_admin.vocabulary import TIER_MAX
-from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, clock_of
+from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, clock_of
+from kibubu_client.currencies import currency_of
 from kibubu_tables import values
 from kibubu_tables.header import Column, folded, spellings
 from kibubu_tables.table import Line, Table
@@ -49,5 +50,5 @@ def _tier(table: Table, line: Line) -> dict[str, Any]:
     for column in _LIMITS:
         minor = None if folded(table.text(line, column)) in _NO_LIMIT else table.amount_minor(line, column, letters)
         if minor is not None:
-            tier[column.name] = plain(minor, currency_named(letters))
+            tier[column.name] = plain(minor, currency_of(letters))
     return tier

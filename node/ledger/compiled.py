@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kibubu_process import country_clock
+from kibubu_client import country_clock, currencies
 from kibubu_process.kernel_cache import KernelCache, importers
 
 _LEDGER = Path(__file__).parent
-SOURCES = [*sorted({*_LEDGER.glob("*.py"), *importers(_LEDGER.parent, __name__)}), Path(country_clock.__file__)]
+_SHARED = [Path(country_clock.__file__), Path(currencies.__file__)]
+SOURCES = [*sorted({*_LEDGER.glob("*.py"), *importers(_LEDGER.parent, __name__)}), *_SHARED]
 """Every file that has a kernel, or something that is compiled into one."""
 
 cache = KernelCache(SOURCES)

@@ -14,10 +14,10 @@ from typing import Any
 
 import numpy as np
 
+from kibubu_client.currencies import BY_NUMBER, clock_of_ledger
 from node.ledger import doubts, relations
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.compiled import inlined, merged, njit
-from node.ledger.currencies import BY_NUMBER, clock_of_ledger
 from node.ledger.statuses import PaymentKind, TransferCode
 
 FEATURE_NAMES: tuple[str, ...] = (

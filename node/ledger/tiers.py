@@ -14,9 +14,9 @@ from typing import Any
 
 import numpy as np
 
-from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
+from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
+from kibubu_client.currencies import CURRENCIES
 from node.ledger import usage
-from node.ledger.currencies import CURRENCIES
 from node.ledger.history import Int64s
 from node.ledger.ruleset import FIRST
 

@@ -22,7 +22,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from node.ledger.currencies import clock_of_ledger
+from kibubu_client.currencies import clock_of_ledger
 from node.ledger.entry import PAYMENT_TICK_NS
 from node.ledger.generation import Generation
 from node.ledger.history import Document, Int64s

@@ -6,7 +6,7 @@ from __future__ import annotations
 import tomllib
 from enum import StrEnum
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from kibubu_process.country_clock import COUNTRY_CLOCKS, Clock
-from node.ledger.currencies import CURRENCIES, Currency
+from kibubu_client.country_clock import COUNTRY_CLOCKS, Clock
+from kibubu_client.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
 from node.payments.circles import RING_ACCOUNTS, best_circle, best_ring
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
@@ -116,7 +116,7 @@ class _Reader:
     def text(self, amounts: Amounts | None) -> str:
         if amounts is None:
             return "no price"
-        payer, payee = self.currency.text(amounts[0]), self.currency.text(amounts[-1])
+        payer, payee = self.currency.plain(amounts[0]), self.currency.plain(amounts[-1])
         return f"{payer} and {payee} by the payee" if len(amounts) > 1 and amounts[1] else payer
 
 

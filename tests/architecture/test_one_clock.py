@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from kibubu_client.country_clock import COUNTRY_CLOCKS
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import REGION_OF
-from kibubu_process.country_clock import COUNTRY_CLOCKS
-from node.ledger.currencies import CURRENCIES
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("cluster", "fraud", "kibubu_admin", "kibubu_client", "kibubu_process", "node", "ussd_edge")
 # A receipt's letters keep the offsets that they were given by, or they would no longer lead back.
-DEFINITIONS = {"kibubu_process/country_clock.py", "node/payments/receipts.py"}
+DEFINITIONS = {"kibubu_client/country_clock.py", "node/payments/receipts.py"}
 SECOND_CLOCKS = {  # what gives one away, and an example
     r"\btimezone\(": "LOCAL_TIME = timezone(offset)",
     r"timedelta\((hours=3|minutes=(120|180))\)": "utc_offset: timedelta = timedelta(hours=3)",
@@ -39,7 +39,7 @@ def test_there_is_no_second_definition_of_local_time() -> None:
         for path in (ROOT / package).rglob("*.py")
         if (signs := second_clocks(path.read_text(encoding="utf-8")))
     }
-    assert set(found) == DEFINITIONS, f"use kibubu_process.country_clock.clock_of(currency): {found}"
+    assert set(found) == DEFINITIONS, f"use kibubu_client.country_clock.clock_of(currency): {found}"
 
 
 @pytest.mark.parametrize("line", SECOND_CLOCKS.values())

@@ -50,7 +50,7 @@ print(*set(sys.modules) - before)
 def test_help_usage_errors_and_completion_import_no_library_but_click(tmp_path: Path) -> None:
     imported = imported_by(_EVERY_HELP, tmp_path)
     packages = {name.partition(".")[0] for name in imported} - sys.stdlib_module_names
-    assert packages == {"click", "cluster", "kibubu_admin", "kibubu_process", "node"}
+    assert packages == {"click", "cluster", "kibubu_admin", "kibubu_client", "kibubu_process"}
     assert not imported & {"asyncio", "ssl", "cluster.operations", "cluster.setup"}
 
 

@@ -6,16 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kibubu_admin.money import (
-    AMOUNT_MINOR_MAX,
-    AmountError,
-    currency_named,
-    currency_of,
-    money,
-    parse_amount_minor,
-    plain,
-)
-from node.ledger.currencies import CURRENCIES
+from kibubu_admin.money import AMOUNT_MINOR_MAX, AmountError, money, parse_amount_minor, plain
+from kibubu_client.amounts import typed_minor
+from kibubu_client.currencies import CURRENCIES
+from kibubu_tables import values
 
 KES, UGX = CURRENCIES["KES"], CURRENCIES["UGX"]
 
@@ -38,8 +32,8 @@ def test_amounts(text: str, minor: int) -> None:
     ("text", "complaint"),
     [
         ("", "is no amount"), ("-5", "is no amount"), ("1.234", "is no amount"), ("1e3", "is no amount"),
-        ("1,000", "is no amount"), (".5", "is no amount"), ("5.", "is no amount"), ("NaN", "is no amount"),
-        ("٥", "is no amount"), ("1" * 20, "is no amount"), ("0", "more than zero"), ("0.00", "more than zero"),
+        ("1,00,0", "is no amount"), (".5", "is no amount"), ("USD 5", "is no amount"), ("NaN", "is no amount"),
+        ("٥", "is no amount"), ("1" * 41, "is no amount"), ("0", "more than zero"), ("0.00", "more than zero"),
         ("92233720368547758.08", "more than the ledger can hold"),
     ],
 )  # fmt: skip
@@ -52,8 +46,13 @@ def test_five_thousand_shillings_of_uganda_are_five_thousand() -> None:
     assert parse_amount_minor("5000", UGX) == 5_000
     assert (money("UGX", 5_000), money("RWF", -5), money("KES", 5_000)) == ("UGX 5,000", "RWF -5", "KES 50.00")
     with pytest.raises(AmountError, match="write UGX without decimals"):
-        parse_amount_minor("5000.00", UGX)
+        parse_amount_minor("5000.50", UGX)
 
 
-def test_a_currency_that_only_newer_nodes_know_has_cents() -> None:
-    assert (currency_named("XYZ").text(5_000), currency_of(1).text(5_000), currency_of(800)) == ("50.00", "50.00", UGX)
+@pytest.mark.parametrize(
+    ("text", "minor"),
+    [("1,000.50", 100_050), ("1 000,50", 100_050), ("1.000,50", 100_050), ("Ksh 1,000", 100_000), ("500/=", 50_000)],
+)
+def test_commands_phones_tables_and_the_console_read_an_amount_alike(text: str, minor: int) -> None:
+    in_table_or_console = values.amount_minor(text, "KES", ".")
+    assert parse_amount_minor(text, KES) == typed_minor(text, KES) == in_table_or_console == minor

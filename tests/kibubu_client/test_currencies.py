@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kibubu_client.currencies import CURRENCIES, Currency, currency_of
-from node.ledger import currencies as ledger
+from kibubu_client.currencies import CURRENCIES, Currency, currency_of, currency_of_ledger
 
 KES, UGX = CURRENCIES["KES"], CURRENCIES["UGX"]
 
@@ -37,7 +36,6 @@ def test_money_is_written_with_its_own_decimals() -> None:
     assert (KES.plain(-5), UGX.plain(-1_500)) == ("-0.05", "-1,500")
 
 
-def test_they_are_those_of_the_ledger() -> None:
-    of_ledger = {letters: Currency(letters, one.exponent) for letters, one in ledger.CURRENCIES.items()}
-    assert of_ledger == CURRENCIES
-    assert currency_of("XOF") == Currency("XOF", 2)
+def test_an_unknown_currency_has_two_decimals() -> None:
+    assert (currency_of("XOF"), currency_of_ledger(952)) == (Currency("XOF", 2), Currency("952", 2, 952))
+    assert (currency_of("UGX"), currency_of_ledger(800)) == (UGX, UGX)

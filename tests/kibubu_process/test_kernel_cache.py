@@ -45,7 +45,8 @@ def installation(tmp_path: Path) -> Iterator[Path]:
     root = tmp_path / "installation"
     ledger = root / "node" / "ledger"
     ledger.mkdir(parents=True)
-    shutil.copytree(ROOT / "kibubu_process", root / "kibubu_process", ignore=shutil.ignore_patterns("__pycache__"))
+    for package in ("kibubu_client", "kibubu_process"):
+        shutil.copytree(ROOT / package, root / package, ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(ROOT / "node" / "ledger" / "compiled.py", ledger)
     for path, text in ((ledger / "kernel.py", KERNEL), (ledger / "rule.py", RULE.format(least=10))):
         path.write_text(text, encoding="utf-8")

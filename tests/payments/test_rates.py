@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.payments.rates import Quote, Rate, RateError, check_pair, converted_minor, opened, parse_rate
 
 KEY = b"k" * 32

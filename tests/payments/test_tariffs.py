@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.ledger.currencies import CURRENCIES, Currency
+from kibubu_client.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
 from node.payments.tariffs import STOP_S_MAX, Tariff, TariffError, excise_within, parse_tariff, tariff_of
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs

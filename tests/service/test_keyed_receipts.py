@@ -11,9 +11,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from kibubu_client.currencies import CURRENCIES
 from node.consensus.contract import LogEntry
 from node.ledger import ruleset
-from node.ledger.currencies import CURRENCIES
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS, encode_entry, timestamp_of
 from node.ledger.generation import Generation, entry_of
 from node.ledger.history import Document

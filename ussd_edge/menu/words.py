@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 from kibubu_client import phones
+from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import Currency
-from kibubu_process.country_clock import clock_of
 from ussd_edge.menu import texts
 from ussd_edge.menu.texts import N_, Sentences
 from ussd_edge.septets import shortened, to_gsm

@@ -13,8 +13,8 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from kibubu_client import TlsFiles
+from kibubu_client.country_clock import HOME, OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.country_clock import HOME, OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from kibubu_process.settings import (
     Address,
     CustomerCare,

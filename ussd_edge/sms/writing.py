@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from kibubu_client import phones
+from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import currency_of
-from kibubu_process.country_clock import Clock, clock_of
 from ussd_edge.menu.texts import N_, Sentences
 from ussd_edge.septets import BASIC, shortened, to_gsm
 from ussd_edge.sms.limits import NAME_SEPTETS_MAX

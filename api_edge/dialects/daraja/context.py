@@ -17,7 +17,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from api_edge.fields import Fields
 from api_edge.refusals import refused
 from api_edge.request import Request
-from kibubu_process.country_clock import HOME, clock_of
+from kibubu_client.country_clock import HOME, clock_of
 
 Kind = Literal["stk", "b2c", "b2b", "reversal", "enquiry"]
 _ID = re.compile(r"(?:ws_CO|AG_[0-9]{8})_([0-9a-f]{32})")

@@ -12,7 +12,7 @@ from api_edge.amounts import amount_number, amount_text
 from api_edge.dialects.daraja.codes import result_of
 from api_edge.dialects.daraja.context import DarajaContext, context_of, conversation_id, public_name, timestamp
 from api_edge.seam import Rendered, json_bytes
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 
 _STATUSES = {STATE_PENDING: "Pending", STATE_COMPLETED: "Completed", STATE_FAILED: "Failed"}
 

@@ -22,7 +22,8 @@ from console.index.file import IndexFile
 from console.languages import N_
 from console.limits import MATCH_DAYS_MAX
 from console.records import Records
-from kibubu_admin.money import currency_named, money
+from kibubu_admin.money import money
+from kibubu_client.currencies import currency_of
 from kibubu_tables.problems import TableError
 
 EPOCH = date(1970, 1, 1)
@@ -53,7 +54,7 @@ class Reconciliation:
 
     def take_in(self, statements: Sequence[Statement], person: str) -> int:
         """Import all of the statements or none, and return how many lines were new. Raises TableError."""
-        today = currency_named(self._currency).clock.date_of(self._time_ns())
+        today = currency_of(self._currency).clock.date_of(self._time_ns())
         for statement in statements:
             statement.check()
             if statement.currency != self._currency:
@@ -165,7 +166,7 @@ class Reconciliation:
             ) AS open_minor, text, coalesce(name || ' ' || handle, '')
             FROM issues LEFT JOIN accounts ON number = account
             WHERE issues.ledger = ? AND day >= ? AND open_minor ORDER BY day, issues.rowid"""
-        wanted = (currency_named(self._currency).number, (first_day - EPOCH).days - MATCH_DAYS_MAX)
+        wanted = (currency_of(self._currency).number, (first_day - EPOCH).days - MATCH_DAYS_MAX)
         with self._index.reading(_READ_S_MAX, beside=self._records.path) as db:
             return [Item(key, EPOCH + timedelta(days=day), *rest) for key, day, *rest in db.execute(asked, wanted)]
 

@@ -10,8 +10,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 
 from kibubu_admin.calls import Caller, CallError
-from kibubu_admin.money import currency_of
 from kibubu_admin.reports import books
+from kibubu_client.currencies import currency_of_ledger
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class CustomerStatement:
         )  # fmt: skip
         page = self._page("")
         self.issuer, self.owner_name, self.owner_number = page.issuer, account.name, page.owner_number
-        self.currency = currency_of(account.ledger)
+        self.currency = currency_of_ledger(account.ledger)
         self.totals = Totals()
         self.lines = self._summed(islice(_one_a_payment(self._lines_from(page)), lines_max))
 

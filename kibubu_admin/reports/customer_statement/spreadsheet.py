@@ -13,7 +13,7 @@ from kibubu_admin.money import plain
 from kibubu_admin.reports.customer_statement import wording
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_admin.reports.statement_files import no_formula
-from node.ledger.currencies import Currency
+from kibubu_client.currencies import Currency
 
 _TITLES = (
     "time", "receipt", "kind", "name", "number", "reference", "in", "out", "fee", "commission", "balance", "currency",

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
 
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
-from node.ledger.currencies import Currency
+from kibubu_client.currencies import Currency
 
 STATES = {LINE_STATE_PAID: "Completed", LINE_STATE_RESERVED: "Reserved", LINE_STATE_CANCELLED: "Cancelled"}
 OPENING, CLOSING = "Opening balance", "Closing balance"
@@ -40,7 +40,7 @@ def summary(statement: CustomerStatement) -> dict[str, str]:
     if totals.commission_minor:
         sums["Commission"] = totals.commission_minor
     sums[CLOSING] = totals.closing_minor
-    return {title: statement.currency.text(minor) for title, minor in sums.items()}
+    return {title: statement.currency.plain(minor) for title, minor in sums.items()}
 
 
 def table(lines: Sequence[StatementLine], currency: Currency) -> tuple[list[str], list[list[str]]]:
@@ -56,15 +56,15 @@ def other_number(line: StatementLine) -> str:
 
 
 def _cells(line: StatementLine, currency: Currency) -> dict[str, str]:
-    not_paid = _NOT_PAID.get(line.state, "").format(currency.text(line.reserved_minor))
+    not_paid = _NOT_PAID.get(line.state, "").format(currency.plain(line.reserved_minor))
     amounts = {"In": line.in_minor, "Out": line.out_minor, "Fee": line.fee_minor, "Commission": line.commission_minor}
     return {
         "Time": f"{currency.clock.local(line.timestamp_ns):%d/%m/%Y %H:%M:%S}",
         "Receipt": line.receipt,
         "Kind": _stacked(line.description, line.reference and f"Ref. {line.reference}", not_paid),
         "To or from": _stacked(line.other_name, other_number(line)),
-        **{title: currency.text(minor) if minor else "" for title, minor in amounts.items()},
-        "Balance": currency.text(line.balance_minor),
+        **{title: currency.plain(minor) if minor else "" for title, minor in amounts.items()},
+        "Balance": currency.plain(line.balance_minor),
     }
 
 

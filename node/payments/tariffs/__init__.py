@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from datetime import date, datetime
 from typing import Any, NamedTuple, Protocol
 
-from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
-from node.ledger.currencies import CURRENCIES, Currency
+from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
+from kibubu_client.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
 
 _KINDS = {

@@ -9,9 +9,9 @@ from typing import Annotated
 
 import msgspec
 
+from kibubu_client.currencies import CURRENCIES
 from kibubu_process.config import ConfigError, Table, table_of
 from kibubu_process.settings import between, one_of
-from node.ledger.currencies import CURRENCIES
 from node.ledger.tiers import Tiers
 from node.ledger.usage import TIERS_MAX
 from node.service.accounts.identity import ID_KINDS, skeleton

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER
 from node.service.accounts.customer_records import ANSWER, Answer, Notice
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountRequest, PutKeyRequest, Repeats, Right
 from msgspec.structs import replace
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys import limits
 from node.service.api_keys.records import BoundAccount, BusinessAccount, StoredKey, hash_of

@@ -15,7 +15,7 @@ import msgspec
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Key, Repeats, Right
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.service.api_keys.limits import CREDENTIALS_REMEMBERED_MAX, KEY_ID_FORM, TOKEN_LIFETIME_S
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT, SECRET_OWNER, BusinessAccount, StoredKey, hash_of
 from node.service.records.record_type import RecordVersion

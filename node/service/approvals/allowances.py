@@ -12,7 +12,7 @@ import hashlib
 import tomllib
 from collections.abc import Callable
 
-from node.ledger.currencies import BY_NUMBER, CURRENCIES, Currency
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.statuses import CommandStatus
 from node.service.limits import ALLOWANCE_USES_MAX
 from node.service.records.puts import Puts

@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.ruleset import RELATIONS
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.approvals.maker_checker_rules import TwoPersonRules

@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger import usage
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import TRANSFER, Records, TransferFlag
 from node.storage.books.ledger_store import LedgerStore
 
@@ -86,7 +86,7 @@ def _account(store: LedgerStore, number: int) -> str:
 
 def _money(ledger: int, minor: int) -> str:
     currency = BY_NUMBER.get(ledger)
-    return f"{currency.letters} {currency.text(minor)}" if currency is not None else f"{minor} minor units of {ledger}"
+    return f"{currency.letters} {currency.plain(minor)}" if currency is not None else f"{minor} minor units of {ledger}"
 
 
 def _tier(store: LedgerStore, number: int) -> str:

@@ -12,8 +12,8 @@ from datetime import date, datetime
 from enum import IntEnum
 from typing import Any
 
+from kibubu_client.country_clock import HOME, Clock, clock_of
 from kibubu_client.phones import REGION_OF, country_of
-from kibubu_process.country_clock import HOME, Clock, clock_of
 from node.ledger.features import FIRST_PIN_NS
 from node.ledger.statuses import FraudDecision
 from node.service.records.in_force import InForce

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NO_CONSENT, REASON_NOT_FOUND, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.columns import Column
-from node.ledger.currencies import BY_NUMBER, CURRENCIES
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView

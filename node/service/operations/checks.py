@@ -8,8 +8,8 @@ from datetime import date
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_INVALID
 
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import Column
-from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import PaymentStatus
 from node.service.operations.payment_orders import terms_of_transaction
 from node.service.operations.refusals import RefusedError, refused_by

@@ -7,8 +7,8 @@ from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_UNAUTHENTICAT
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Key, KeyAccount, Right
 from kibubu.business.v1.operations_pb2 import Operation
 
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
-from node.ledger.currencies import CURRENCIES
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys.keys import Keys
 from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX

@@ -9,7 +9,7 @@ from kibubu.business.v1.common_pb2 import REASON_RATE_LIMITED
 from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import Operation
 
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 from node.ledger.tiers import NS
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from node.ledger.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.statuses import TransferCode
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN

@@ -17,8 +17,8 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountKind, Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode

@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_client.country_clock import HOME
 from kibubu_client.phones import normalised
-from kibubu_process.country_clock import HOME
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_OUT

@@ -5,8 +5,8 @@ from __future__ import annotations
 from kibubu.payments.v1 import payments_pb2
 from phonenumbers import country_code_for_region
 
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import REGION_OF, normalised
-from node.ledger.currencies import CURRENCIES
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.payments.view import LedgerView
 

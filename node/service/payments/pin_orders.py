@@ -8,9 +8,9 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from kibubu_client.currencies import clock_of_ledger
 from kibubu_client.phones import normalised
 from node.ledger.commands import content_of
-from node.ledger.currencies import clock_of_ledger
 from node.ledger.statuses import PaymentStatus
 from node.payments import pin as pin_rules
 from node.payments.kinds import CHECK_BALANCE, OF_OWN_ACCOUNT, PIN_ALONE

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger import layout
 from node.ledger.columns import Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import Records, TransferFlag, asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.payments.tariffs import Tariffs
 from node.service.accounts.customer_settings import KIND, NOTHING_OFFERED, settings_from
 from node.service.payments.cap_probes import CapProbes

@@ -10,8 +10,8 @@ from typing import Any
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.commands import content_of
-from node.ledger.currencies import CURRENCIES
 from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX, KEY_FORM
 from node.ledger.history import Document
 from node.ledger.statuses import CommandStatus, PaymentKind

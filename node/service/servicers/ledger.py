@@ -12,9 +12,9 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import normalised
 from node.ledger.columns import HANDLE_KEYS, Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status

@@ -11,8 +11,8 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2 as pb
 from kibubu.staff.v1 import staff_pb2_grpc
 
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.columns import AccountKind, Column
-from node.ledger.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service.approvals import staff_rules

@@ -12,8 +12,8 @@ from typing import Any
 
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger import tiers, usage
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.ruleset import RELATIONS, RETURNS_AND_NUMBERS
 from node.ledger.tiers import parse_tiers
 from node.payments.tariff_changes import Changes, compare_clocks, jumps, tariff_changes
@@ -186,4 +186,4 @@ def _time(timestamp_s: float) -> str:
 
 
 def _limit(ledger: int, minor: int) -> str:
-    return "no limit" if minor == usage.NO_LIMIT else BY_NUMBER[ledger].text(minor)
+    return "no limit" if minor == usage.NO_LIMIT else BY_NUMBER[ledger].plain(minor)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import national
 from node.ledger.columns import AccountKind, Column
 from node.ledger.commands import FORMER, PHONE
-from node.ledger.currencies import BY_NUMBER
 from node.service.statements.style import StatementStyle
 from node.storage.books.ledger_store import LedgerStore
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 
-from node.ledger.currencies import clock_of_ledger
+from kibubu_client.currencies import clock_of_ledger
 from node.ledger.history import Int64s
 from node.storage.books.closings import is_of
 from node.storage.books.ledger_store import LedgerStore

@@ -20,8 +20,8 @@ from typing import Any
 
 import numpy as np
 
-from kibubu_process.country_clock import HOME, Clock
-from node.ledger.currencies import CURRENCIES, clock_of_ledger
+from kibubu_client.country_clock import HOME, Clock
+from kibubu_client.currencies import CURRENCIES, clock_of_ledger
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.records import reference_of
 from node.ledger.rows import Rows

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 
 import numpy as np
 
+from kibubu_client.currencies import clock_of_ledger
 from node.ledger.columns import Column
-from node.ledger.currencies import clock_of_ledger
 from node.ledger.history import AppliedBatch, Int64s
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.closings import OFFSETS_S, Closing, day_of, is_of, items

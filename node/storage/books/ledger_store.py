@@ -16,10 +16,10 @@ from typing import Protocol
 
 import numpy as np
 
+from kibubu_client.currencies import clock_of_ledger
 from node.ledger import generation, ruleset
 from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
-from node.ledger.currencies import clock_of_ledger
 from node.ledger.entry import HEADER, timestamp_of
 from node.ledger.history import CommandOutcome
 from node.ledger.records import Records, reference_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from kibubu_client.currencies import clock_of_ledger
 from node.ledger.columns import Column
-from node.ledger.currencies import clock_of_ledger
 from node.ledger.records import OFFSET_BITS
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import moves_of

@@ -15,7 +15,7 @@ from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
 from kibubu_admin.reports import books
 from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
-from kibubu_process.country_clock import HOME
+from kibubu_client.country_clock import HOME
 from tests.cluster.command import kibubu
 from tests.cluster.phone import Customer, pay, wait_for
 

@@ -45,7 +45,7 @@ def test_a_tariff_is_loaded_shown_and_quoted(kibubu: Callable[..., str], operato
     quote = ("tariff", "quote", "send_money", "500", "--currency", "UGX")
     assert "payer's fee 7, of it excise 1" in kibubu(*quote)  # shillings of Uganda have no cents
     assert "payer's fee 8, of it excise 1" in kibubu(*quote, "--at", "2027-01-01")
-    assert "UGX has 0 decimals" in kibubu("tariff", "quote", "send_money", "0.5", "--currency", "UGX", fails=True)
+    assert "UGX without decimals" in kibubu("tariff", "quote", "send_money", "0.5", "--currency", "UGX", fails=True)
     assert "no price" in kibubu("tariff", "quote", "send_money", "250001", "--currency", "UGX", fails=True)
     shown = kibubu("tariff", "show", "--currency", "UGX")
     assert "document UGX/2023-07-29, version 1 by amina" in shown

@@ -15,7 +15,7 @@ from kibubu_admin.layout import NODE_IDS, REVIEW, Launch
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import answers_http
 from kibubu_admin.nodes.services import start_service
-from kibubu_process.country_clock import HOME
+from kibubu_client.country_clock import HOME
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.phone import wait_for
 

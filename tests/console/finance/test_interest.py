@@ -15,7 +15,7 @@ from console.finance.bank.matching import EPOCH
 from console.finance.interest import Shares, Terms, shared, shares_of
 from console.index.file import TABLES
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import BATCH_TRANSFERS_MAX
 from node.service.products.treasury import interest as node

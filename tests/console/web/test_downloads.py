@@ -10,7 +10,7 @@ from console.errors import RefusedError
 from console.limits import PDF_ROWS_MAX, SHEET_ROWS_MAX
 from console.web import downloads
 from console.web.downloads import Amount, Sheet, download
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 
 FIGURES = [1_234, Amount(-123_450, CURRENCIES["KES"]), Amount(5_000, CURRENCIES["UGX"])]
 

@@ -14,7 +14,7 @@ from pypdf import PdfReader
 from kibubu_admin.reports.books import Line
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError, write_csv
 from kibubu_admin.reports.statement_pdf import Heading, write_pdf
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 
 KES = CURRENCIES["KES"]
 HEADING = Heading("Ọláyínká Ngũgĩ", "254712000001", KES, "from 01/11/2026 to 24/11/2026", 1_000_000, -123_456)

@@ -10,8 +10,8 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Right
 from msgspec.structs import replace
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import Column
-from node.ledger.currencies import BY_NUMBER
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys.limits import REQUESTS_PER_S_MAX
 from node.service.api_keys.records import (

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind
-from node.ledger.currencies import CURRENCIES
 from node.service.approvals.allowances import check_document
 from node.service.limits import ALLOWANCE_USES_MAX
 from tests.service.staff.desk import FINANCE, SECOND, WAITS, Desk

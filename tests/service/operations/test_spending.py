@@ -6,7 +6,7 @@ import asyncio
 
 from kibubu.business.v1 import operations_pb2 as pb
 
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 from tests.service.operations.shop import Shop, ending, pay
 
 

@@ -10,7 +10,7 @@ import grpc
 import pytest
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.service.rpc.admission import Admission
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.config import ConfigServicer

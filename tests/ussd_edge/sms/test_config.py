@@ -12,8 +12,8 @@ import pytest
 
 from cluster.setup.config_files import sms_config
 from kibubu_admin.layout import Layout
+from kibubu_client.country_clock import Clock
 from kibubu_process.config import ConfigError
-from kibubu_process.country_clock import Clock
 from ussd_edge.sms.config import load_config
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink

@@ -7,7 +7,7 @@ import re
 import pytest
 from kibubu.feed.v1 import feed_pb2
 
-from kibubu_process.country_clock import Clock
+from kibubu_client.country_clock import Clock
 from tests.ussd_edge.phone import KES
 from tests.ussd_edge.sms.events import DAY_NS, MADE_NS, STYLE, WITH_NUMBERS, WORDS_OF, both, disputed, event
 from ussd_edge.menu.session import dialled_inputs

@@ -9,8 +9,8 @@ from itertools import chain, islice
 from kibubu.audit.v1 import audit_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.commands import CHANGES, content_of
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.history import Document
 from node.ledger.records import OutcomeFlag, Records, asked_id
 from node.ledger.statuses import CommandStatus, PaymentStatus

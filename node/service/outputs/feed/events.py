@@ -12,7 +12,7 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 
-from node.ledger.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.history import AppliedBatch
 from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus

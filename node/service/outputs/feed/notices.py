@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
 from node.service.accounts.customer_records import ANSWER
 from node.service.installed import PRODUCTS

@@ -12,7 +12,7 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 from numpy.typing import NDArray
 
-from node.ledger.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import PAYMENT, PAYMENT_WORDS, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS

@@ -9,8 +9,8 @@ from typing import Any
 
 from kibubu.feed.v1 import feed_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.history import Profile
 from node.ledger.layout import O_CREDIT_AVAILABLE, O_DEBIT_BALANCE
 from node.ledger.statuses import PaymentKind, TransferCode

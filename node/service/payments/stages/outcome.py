@@ -8,7 +8,7 @@ from functools import lru_cache
 
 from kibubu.payments.v1 import payments_pb2
 
-from node.ledger.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status
 from node.payments.gsma import gsma_error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.payments import billers
 from node.payments.tariff_changes import Changes
 from node.service.product import Product, Setting

@@ -8,8 +8,8 @@ from functools import cache
 
 from kibubu.bulk.v1.bulk_pb2 import Problem, Row, SubmitBatchRequest
 
+from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import MsisdnError, read_phone
-from node.ledger.currencies import BY_NUMBER
 from node.payments.tariffs import Tariff
 from node.service.limits import BULK_BATCH_ROWS_MAX, BULK_CHECKED_ROWS_MAX, BULK_REFERENCE_CHARACTERS_MAX, BULK_ROWS_MAX
 from node.service.payments.view import LedgerView
@@ -89,7 +89,7 @@ def _of_payer(view: LedgerView, bulk: Batches, request: SubmitBatchRequest) -> I
 
 def _unpriced(tariff: Tariff, ledger: int, rows: Sequence[Row]) -> Iterator[Problem]:
     """What could not be paid, whoever approved it."""
-    money = BY_NUMBER[ledger].text
+    money = BY_NUMBER[ledger].plain
     for row in rows:
         if tariff.fee(TERMS.kind, row.amount_minor) is None:
             nearest = money(tariff.tables[TERMS.kind].nearest_minor(row.amount_minor))

@@ -11,7 +11,7 @@ from typing import Any
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus
 from node.service.approvals.allowances import BULK, Allowances
 from node.service.limits import (

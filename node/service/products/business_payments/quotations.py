@@ -9,7 +9,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import Key
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.service.operations import parties
 from node.service.operations.checks import check_possible
 from node.service.operations.draft import Draft

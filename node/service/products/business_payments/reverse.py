@@ -9,7 +9,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_REVERSE, Key
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, MERCHANT_KEYS
 from node.service.operations import parties, stored
@@ -101,7 +101,7 @@ def _exceeds(currency: str, left_minor: int) -> RefusedError:
     error = refused_by(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
     if left_minor > 0:
         error.refusal.left_minor = left_minor
-        error.refusal.sentence += f", which is {currency} {CURRENCIES[currency].text(left_minor)}"
+        error.refusal.sentence += f", which is {currency} {CURRENCIES[currency].plain(left_minor)}"
     return error
 
 

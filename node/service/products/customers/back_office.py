@@ -6,8 +6,8 @@ from kibubu.customers.v1 import customers_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import asdict
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.usage import TIER_MASK
 from node.service.accounts import blocks
 from node.service.accounts.customer_records import CUSTOMER, Answer, Customer, Identity

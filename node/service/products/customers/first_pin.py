@@ -8,8 +8,8 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag, AccountKind
-from node.ledger.currencies import CURRENCIES
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION, Answer, Registration
 from node.service.limits import ID_TRIES_MAX
 from node.service.payments.order import OK

@@ -9,8 +9,8 @@ import threading
 from collections.abc import Callable, Container, Iterable
 from itertools import combinations
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.tiers import NS
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.accounts.identity import skeleton

@@ -10,9 +10,9 @@ from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 from msgspec.structs import replace
 
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.ledger.currencies import CURRENCIES
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.accounts import blocks

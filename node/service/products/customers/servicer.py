@@ -11,7 +11,7 @@ from typing import Any
 from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.customers.v1.customers_pb2 import CustomerResponse
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 from kibubu.review.v1 import review_pb2
 
+from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountKind, Column
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
 from node.service.limits import REVIEW_HISTORY_MAX, REVIEW_NEIGHBOUR_HISTORY_MAX, REVIEW_NEIGHBOURS_MAX

@@ -9,7 +9,7 @@ from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import Operation, Pay, Transaction
 from kibubu.consents.v1 import consents_pb2 as pb
 
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
 from node.service.limits import WRONG_CODES_HOUR_MAX

@@ -14,7 +14,7 @@ from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
 from kibubu.business.v1.keys_pb2 import Key
 from kibubu.consents.v1 import consents_pb2 as pb
 
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.operations.draft import Draft

@@ -12,9 +12,9 @@ import tomllib
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.payments.kinds import NOT_AGENTS, KindTerms
 from node.payments.plan import Leg, content_hash

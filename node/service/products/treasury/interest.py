@@ -18,7 +18,7 @@ from typing import Annotated
 import msgspec
 import numpy as np
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.records import TRANSFER, Records
 from node.service.records.pages import pages_of
 from node.storage.books.ledger_store import LedgerStore

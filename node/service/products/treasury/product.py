@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.payments.tariff_changes import Changes
 from node.service.product import Product, Setting
 from node.service.products.treasury import interest
@@ -18,7 +18,7 @@ def _describe_interest(present: DocumentChanges, put: raft_pb2.PutDocument) -> C
         raise ValueError("last_day: must be over")  # a slip of the year would use up those days for ever
     if other := interest.paying_key(present.store, put.key, agreed):
         raise ValueError(f"key: {other} pays for some of the same days")
-    total = currency.text(sum(total for _, total in agreed.pages))
+    total = currency.plain(sum(total for _, total in agreed.pages))
     return Changes([f"{total} to {agreed.holders:,} holders, up to {agreed.last_day}"])
 
 

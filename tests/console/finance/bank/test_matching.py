@@ -13,7 +13,7 @@ from console.finance.bank.statement import BankLine, Statement
 from console.index.file import IndexFile
 from console.limits import MATCH_DAYS_MAX
 from console.records import Records
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 from kibubu_tables.problems import TableError
 
 TODAY = 30

@@ -9,7 +9,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 
 from cluster.setup.demo import TIERS_FILE
-from kibubu_process.country_clock import clock_of
+from kibubu_client.country_clock import clock_of
 from node.ledger.columns import AccountFlag, AccountKind
 from node.service import limits
 from tests.service.one_node import PIN, raw
