@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import sys
 from collections.abc import Iterator
 from enum import IntEnum
 from typing import Any
@@ -12,6 +11,7 @@ import click
 
 from cluster import output
 from cluster.home import HomeError
+from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 
 
 class ExitCode(IntEnum):
@@ -47,12 +47,10 @@ def expected(*kinds: type[Exception]) -> Iterator[None]:
 def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") -> Iterator[None]:
     """Around the call that moves money: however it breaks off, the caller learns the id to ask again with.
     `has_begun`: an earlier step has changed something, so the command must not end as "not done"."""
-    from kibubu_admin.calls import CallError, NotAppliedError
-
     advice = "\n  " + (how or f"to ask again: the same command with --id {request_id}")
     try:
         yield
-    except CallError as error:
+    except KibubuError as error:
         code = ExitCode.OUTCOME_UNKNOWN if has_begun and isinstance(error, NotAppliedError) else None
         raise CommandError(f"{error}{advice}", code, id=request_id) from error
     except click.Abort as error:
@@ -102,10 +100,8 @@ def _code_of(error: BaseException) -> ExitCode | None:
         return ExitCode.USAGE
     if isinstance(error, KeyboardInterrupt):
         return ExitCode.INTERRUPTED
-    # A module that was never imported has raised nothing, and these two would bring gRPC with them.
-    for module in filter(None, map(sys.modules.get, ("kibubu_admin.calls", "kibubu_client.errors"))):
-        if isinstance(error, module.UnknownOutcomeError):
-            return ExitCode.OUTCOME_UNKNOWN
-        if isinstance(error, module.NotAppliedError):
-            return ExitCode.NOT_DONE
+    if isinstance(error, UnknownOutcomeError):
+        return ExitCode.OUTCOME_UNKNOWN
+    if isinstance(error, NotAppliedError):
+        return ExitCode.NOT_DONE
     return None

@@ -16,8 +16,9 @@ from console.errors import RefusedError
 from console.languages import N_, Sentence
 from console.limits import JOB_WAIT_S, JOBS_MAX, JOBS_RUNNING_MAX
 from kibubu_admin.bulk.batches import BatchStoppedError
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.nodes.services import ClusterError
+from kibubu_client.errors import KibubuError
 from kibubu_tables.problems import TableError
 
 _log = logging.getLogger("kibubu.console")
@@ -89,7 +90,7 @@ def _run(job: Job, caller: Caller, work: Work) -> None:
             job.result = work(caller, job)
     except RefusedError as error:
         job.problem = error.sentence
-    except (CallError, ClusterError, BatchStoppedError, TableError) as error:
+    except (KibubuError, ClusterError, BatchStoppedError, TableError) as error:
         job.problem = str(error) or type(error).__name__  # an empty problem would count as success
     except Exception:
         _log.exception("a job has failed")

@@ -1,10 +1,7 @@
 """Synchronous gRPC calls of the cluster commands: to the leader wherever it is, or to one node.
 
-Every request carries its own id, so the same request is sent again whenever its outcome is unknown:
-
-CallError               the service refused the call (wrong input, wrong role): nothing was applied
-  NotAppliedError       surely not applied, and nobody took it before the deadline
-  UnknownOutcomeError   no answer before the deadline: ask again with the same id; never of what only reads
+Every request carries its own id, so the same request is sent again whenever its outcome is unknown. Calls raise the
+errors of kibubu_client.errors. A call that only reads never raises UnknownOutcomeError.
 """
 
 from __future__ import annotations
@@ -26,6 +23,7 @@ from kibubu_client.attempts import (
     failure_of,
 )
 from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
+from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.reasons import METADATA
 
 DEADLINE_S = 10.0
@@ -37,18 +35,6 @@ _READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # prefixes o
 
 Response = TypeVar("Response")
 Method = Callable[[grpc.Channel], Callable[..., Response]]
-
-
-class CallError(Exception):
-    """The service refused the call; nothing was applied."""
-
-
-class NotAppliedError(CallError):
-    """Surely not applied."""
-
-
-class UnknownOutcomeError(CallError):
-    """It may or may not have been applied."""
 
 
 class Caller:
@@ -154,7 +140,7 @@ def _only_reads(request: Any) -> bool:
     return type(request).__name__.startswith(_READINGS)
 
 
-def _as_call_error(error: Any, address: str, request: Any) -> CallError:
+def _as_call_error(error: Any, address: str, request: Any) -> KibubuError:
     code, details = error.code(), error.details()
     if failure_of(error).not_applied or (code in MAYBE_HAPPENED and _only_reads(request)):
         return NotAppliedError(f"{address}: {details}")
@@ -162,7 +148,7 @@ def _as_call_error(error: Any, address: str, request: Any) -> CallError:
         return UnknownOutcomeError(f"{address}: {details}")
     if code is grpc.StatusCode.UNIMPLEMENTED:
         details = f"{address} runs an older release, which does not know this call: upgrade the nodes first"
-    return CallError(f"{code.name.lower().replace('_', ' ')}: {details}")
+    return InvalidRequestError(f"{code.name.lower().replace('_', ' ')}: {details}")
 
 
 def operator_tls(layout: Layout, person: str = OPERATOR) -> TlsPaths:

@@ -1,4 +1,12 @@
-"""What a call can end with besides an answer. A money path never guesses, so the three endings are three classes."""
+"""The errors of the client, the `kibubu` command and the console. Each says whether the request was applied.
+
+KibubuError
+  InvalidRequestError     the request was rejected, and was not applied
+    AheadOfLogError
+  NotAppliedError         no leader accepted the request; it is safe to send it again
+    OlderReleaseError
+  UnknownOutcomeError     the request may have been applied; send it again with the same ID
+"""
 
 from __future__ import annotations
 

@@ -8,13 +8,14 @@ from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.ids import new_id
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import checks, wait_healthy
 from kibubu_admin.nodes.services import start_service
 from kibubu_admin.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
+from kibubu_client.errors import KibubuError
 
 SERVING_S_MAX = 5.0  # the target
 GIVE_UP_S = 600.0
@@ -64,7 +65,7 @@ def _transfer_until_taken(caller: Caller, accounts: list[int], end_s: float) -> 
     while True:
         try:
             answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request)
-        except CallError as error:
+        except KibubuError as error:
             if time.monotonic() > end_s:
                 raise RuntimeError(f"no transfer is taken: {error}") from error
             continue

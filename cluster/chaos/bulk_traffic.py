@@ -13,9 +13,10 @@ from cluster.setup import demo
 from cluster.setup.demo import DemoAccount
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_admin.bulk import batches
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
 from kibubu_admin.vocabulary import AccountKind
+from kibubu_client.errors import KibubuError
 
 PAYBILL = "777001"
 OPENING_MINOR = 500_000_000
@@ -54,7 +55,7 @@ class BulkTraffic:
                 self._stopping.wait(PAUSE_S)
 
     def finish(self) -> list[Row]:
-        """Every row of every batch, after all of them were paid. Raises CallError or bulk.BatchStoppedError."""
+        """Every row of every batch, after all of them were paid. Raises KibubuError or bulk.BatchStoppedError."""
         with self._caller(_MAKER) as maker, self._caller(_CHECKER) as checker:
             rows: list[Row] = []
             for batch in self._batches:
@@ -69,7 +70,7 @@ class BulkTraffic:
             try:
                 _go_through(maker, checker, batch)
                 return
-            except (CallError, batches.BatchStoppedError):  # again from the start: nothing is done twice
+            except (KibubuError, batches.BatchStoppedError):  # again from the start: nothing is done twice
                 self._stopping.wait(0.2)
 
     def _next(self, number: int) -> bulk_pb2.SubmitBatchRequest:
@@ -91,7 +92,7 @@ class BulkTraffic:
 def _go_through(maker: Caller, checker: Caller, batch: bulk_pb2.SubmitBatchRequest) -> None:
     answer = maker.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).SubmitBatch, batch)
     if answer.problems:
-        raise CallError(str(answer.problems[0]))
+        raise KibubuError(str(answer.problems[0]))
     batches.check(answer.status)
     stored = batches.batch_of(checker, batch.batch_id)
     if stored.state == bulk_pb2.BATCH_STATE_SUBMITTED:

@@ -13,9 +13,10 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from cluster.chaos.trader import Trader
 from cluster.chaos.trading_groups import TradingGroup
 from cluster.fraud import thresholds
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id, new_id
 from kibubu_admin.vocabulary import COMMAND_EXISTS, COMMAND_OK
+from kibubu_client.errors import KibubuError
 
 STOP_S = 3
 UGX = "UGX"
@@ -38,7 +39,7 @@ bands = [[1, 50000, 500], [50001, 5000000, 1500]]
 
 def decide(caller: Caller, never_challenged: Sequence[str]) -> None:
     """Sends in Uganda may be stopped; the fraud check asks about every payment, but those of these people, whom it then
-    neither holds nor refuses. Raises CallError."""
+    neither holds nor refuses. Raises KibubuError."""
     _put(caller, "tariff", _TARIFF)
     thresholds.change(caller, _ASK_ALL, "chaos")
     listed = (f'[[lists]]\nmsisdn = "{one}"\nverdict = "allow"\nuntil = 2099-12-31\n' for one in never_challenged)
@@ -51,7 +52,7 @@ def _put(caller: Caller, kind: str, body: str) -> None:
     )
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
     if answer.status not in (COMMAND_OK, COMMAND_EXISTS):
-        raise CallError(f"{kind}: {answer.status_name}")
+        raise KibubuError(f"{kind}: {answer.status_name}")
 
 
 def until_ended(caller: Caller, senders: Sequence[str]) -> None:

@@ -10,8 +10,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.chaos.cluster_under_test import ClusterUnderTest
 from cluster.chaos.events import Event
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
-from kibubu_admin.calls import CallError, NotAppliedError
 from kibubu_admin.vocabulary import CODE_CHAOS, LEDGER_KES
+from kibubu_client.errors import KibubuError, NotAppliedError
 
 _FIRST_S = 2.0  # by then it must know that it leads nobody
 _CALL_TIMEOUT_S = 5.0
@@ -37,7 +37,7 @@ def probe_minority(cluster: ClusterUnderTest, node_id: str, event: Event) -> Non
         )
     except NotAppliedError:
         event.notes["minority_refuses_s"] = time.monotonic() - started_s
-    except CallError as error:
+    except KibubuError as error:
         raise AssertionError(f"{node_id}, cut off, gives no definite answer: {error}") from error
     else:
         raise MinorityAnsweredError(f"{node_id} acknowledged a transfer although it was cut off from both others")

@@ -19,10 +19,11 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.chaos.checker import EXPIRED, LOGGED
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
 from cluster.chaos.checker.records import BALANCES, CONTENT, OFFSET_LAST, Records, position_of
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.health import node_status
 from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, STATUS_NOT_FOUND
+from kibubu_client.errors import KibubuError
 from kibubu_client.records import DUPLICATE, HELD, TRANSFER
 
 _PAGE = 1_000
@@ -69,7 +70,7 @@ def read_logs(caller: Caller, layout: Layout, problems: list[str], ballast: Sequ
     for node_id in layout.node_ids:
         try:
             logs[node_id] = _read_log(caller, layout.api_address(node_id), aside, upto)
-        except (CallError, grpc.RpcError) as error:
+        except (KibubuError, grpc.RpcError) as error:
             problems.append(f"{node_id}: its log cannot be read ({error})")
             continue
         problems += [f"{node_id}: {problem}" for problem in logs[node_id].problems]

@@ -37,13 +37,14 @@ from cluster.clients import operator_client
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.operations import inspection
 from kibubu_admin.bulk import batches
-from kibubu_admin.calls import Caller, CallError, operator_caller
+from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.health import find_leader, node_status
 from kibubu_admin.progress import Say
 from kibubu_admin.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
 from kibubu_client import Client
+from kibubu_client.errors import KibubuError
 
 ACCOUNTS = 40
 OPENING_MINOR = 20_000
@@ -135,7 +136,7 @@ async def _chaos_run(
 def _finish(salaries: BulkTraffic, report: ChaosReport) -> list[Row]:
     try:
         return salaries.finish()
-    except (CallError, batches.BatchStoppedError) as error:
+    except (KibubuError, batches.BatchStoppedError) as error:
         report.problems.append(f"a batch could not be paid to its end: {error}")
         return []
 

@@ -7,9 +7,10 @@ import asyncio
 
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.health import node_status
+from kibubu_client.errors import KibubuError
 
 EVERY_S = 1.0
 _TIMEOUT_S = 1.0  # a node that is being hurt does not answer
@@ -57,7 +58,7 @@ class Comparison:
                 admin_pb2.GetStateHashRequest(position=position),
                 timeout_s=_TIMEOUT_S,
             )
-        except CallError:
+        except KibubuError:
             return
         if answer.state_hash_position:
             self.note(node_id, answer.state_hash_position, answer.state_hash)

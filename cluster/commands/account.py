@@ -260,14 +260,14 @@ def _update_flags(account: str, done: str, *, add: AccountFlag | int = 0, remove
     from kibubu.ledger.v1 import ledger_pb2
 
     from cluster.operations.accounts import find_account
-    from kibubu_admin.calls import CallError
+    from kibubu_client.errors import KibubuError
     from node.ledger.columns import AccountFlag
 
     with caller_as(OPERATOR) as caller:
         found = find_account(caller, account)
         try:
             _send(caller, found, account, done, change_flags=ledger_pb2.FlagChange(add=int(add), remove=int(remove)))
-        except CallError as error:
+        except KibubuError as error:
             if "change: missing" not in str(error):
                 raise
             # The leader is still of the release before, which takes all flags at once.

@@ -153,18 +153,18 @@ def _calls(person: str, business: str) -> Iterator[_Call]:
     from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
 
     from cluster.operations.api_keys import all_keys
-    from kibubu_admin.calls import CallError
+    from kibubu_client.errors import KibubuError
 
     def call(request: Any) -> Any:
         request.business, method = business, request.DESCRIPTOR.name.removesuffix("Request")
         response: Any = caller.leader(lambda channel: getattr(CallbacksServiceStub(channel), method), request)
         if response.HasField("refusal"):
-            raise CallError(f"{response.refusal.field}: {response.refusal.sentence}")
+            raise KibubuError(f"{response.refusal.field}: {response.refusal.sentence}")
         return response
 
     with caller_as(person) as caller:
         if not business or next(all_keys(caller, business), None) is None:
-            raise CallError(f"there is no business {business!r}; `kibubu api key list` shows them")
+            raise KibubuError(f"there is no business {business!r}; `kibubu api key list` shows them")
         yield call
 
 

@@ -246,7 +246,7 @@ def _key_in_use(caller: Caller, key_id: str) -> Key:
 
 def _put_with_new_secret(caller: Caller, key: Key, former_secret_lifetime_s: int = 0) -> None:
     from cluster.operations import api_keys
-    from kibubu_admin.calls import UnknownOutcomeError
+    from kibubu_client.errors import UnknownOutcomeError
 
     secret = api_keys.new_secret()
     try:

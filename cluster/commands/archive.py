@@ -78,14 +78,14 @@ def _archives(person: str) -> Iterator[Archives]:
 def _report(node_ids: list[str], ask: Callable[[str], Archive]) -> None:
     """A node that fails does not keep the others from being asked."""
     from cluster.operations.archive import lines_of
-    from kibubu_admin.calls import CallError
+    from kibubu_client.errors import KibubuError
 
     found: dict[str, Archive] = {}
-    failures: list[CallError] = []
+    failures: list[KibubuError] = []
     for node_id in node_ids:
         try:
             found[node_id] = ask(node_id)
-        except CallError as error:
+        except KibubuError as error:
             failures.append(error)
         else:
             output.result("\n".join(lines_of(node_id, found[node_id])), nodes=found)

@@ -49,9 +49,9 @@ def _put(
     from kibubu.config.v1 import config_pb2
 
     from cluster.operations import document_preview, proposals
-    from kibubu_admin.calls import CallError
     from kibubu_admin.ids import new_id
     from kibubu_admin.tables.documents import read_document
+    from kibubu_client.errors import KibubuError
     from kibubu_tables.problems import TableError
 
     with caller_as(person, TableError) as caller:
@@ -64,7 +64,7 @@ def _put(
             if yes or document_preview.somebody_is_there():
                 document_preview.confirm(caller, request, yes=yes)
             answer = _ask(caller, "PutDocument", request)
-        except CallError as error:
+        except KibubuError as error:
             raise click.ClickException(brought.with_lines(str(error))) from error
     if author and answer.author not in ("", author):
         click.echo(f"the ledger names {answer.author}, whose certificate called, and not {author}: see --as", err=True)

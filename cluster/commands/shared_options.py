@@ -75,9 +75,9 @@ IN_CURRENCY = click.option(
 def cluster_errors(*more: type[Exception]) -> contextlib.AbstractContextManager[None]:
     from cluster.operations.accounts import AccountNameError
     from kibubu_admin.access.certificate_authority import CertificateError
-    from kibubu_admin.calls import CallError
+    from kibubu_client.errors import KibubuError
 
-    return expected(AccountNameError, AmountError, CallError, CertificateError, LayoutError, OSError, *more)
+    return expected(AccountNameError, AmountError, KibubuError, CertificateError, LayoutError, OSError, *more)
 
 
 @contextlib.contextmanager

@@ -11,8 +11,9 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.operations import labels
 from fraud.ledger.replay import AccountFacts, LogEntry
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_client.attempts import MAYBE_HAPPENED
+from kibubu_client.errors import KibubuError
 
 LOOKUPS_MAX = 1_000  # in a call
 PAGE_TIMEOUT_S = 60.0  # for a whole stream of pages
@@ -31,21 +32,21 @@ class ClusterLog:
         self.last_position = max(int(status.applied_position) for status in statuses)
 
     def _statuses(self) -> Iterator[admin_pb2.GetStatusResponse]:
-        """Of the nodes that answer. Raises CallError when none does."""
-        problems: list[CallError] = []
+        """Of the nodes that answer. Raises KibubuError when none does."""
+        problems: list[KibubuError] = []
         for address in self._addresses:
             try:
                 yield self._caller.one(
                     address, lambda channel: admin_pb2_grpc.AdminServiceStub(channel).GetStatus,
                     admin_pb2.GetStatusRequest(),
                 )  # fmt: skip
-            except CallError as error:
+            except KibubuError as error:
                 problems.append(error)
         if len(problems) == len(self._addresses):
             raise problems[0]
 
     def pages(self, first: int) -> Iterator[list[LogEntry]]:
-        """Entries from `first` up to what was applied at the start. Raises CallError when no node answers for long."""
+        """Entries from `first` up to what was applied at the start. Raises KibubuError if no node answers in time."""
         failures = 0
         while first <= self.last_position:
             address, began = self._addresses[failures % len(self._addresses)], first
@@ -56,13 +57,13 @@ class ClusterLog:
                 if first == began:
                     failures += 1  # this node is not so far yet
                     if failures >= ATTEMPTS_MAX:
-                        raise CallError(f"no node has position {first}, which one had applied")
+                        raise KibubuError(f"no node has position {first}, which one had applied")
                     time.sleep(PAUSE_S)
             except grpc.RpcError as error:
                 failures += 1
                 code, details = error.code(), error.details()
                 if code not in MAYBE_HAPPENED | {grpc.StatusCode.RESOURCE_EXHAUSTED} or failures >= ATTEMPTS_MAX:
-                    raise CallError(f"{address}: position {first}: {code.name.lower()}: {details}") from error
+                    raise KibubuError(f"{address}: position {first}: {code.name.lower()}: {details}") from error
                 time.sleep(PAUSE_S)
 
     def _stream(self, address: str, first: int) -> Iterator[list[LogEntry]]:

@@ -16,9 +16,10 @@ from cluster.host.plan_state import CARRY, require_plan_folder
 from cluster.json_fields import fields_of
 from cluster.output import Report
 from cluster.setup.config_files import write_fraud_config
-from kibubu_admin.calls import DEADLINE_S, Caller, CallError
+from kibubu_admin.calls import DEADLINE_S, Caller
 from kibubu_admin.layout import Layout
 from kibubu_client.channels import COMMAND_TO_SIDECAR
+from kibubu_client.errors import KibubuError
 
 TRIAL_ROWS = 512  # in a call, so that no payment waits long behind it
 LOAD_TIMEOUT_S = 60.0  # a model is read, checked and measured first
@@ -32,24 +33,24 @@ def _ask(caller: Caller, address: str, method: str, request: Any, timeout_s: flo
 
 
 def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -> None:
-    """Into every sidecar. Raises CallError at the first that lacks the model, or whose checks it does not pass."""
+    """Into every sidecar. Raises KibubuError at the first that lacks the model, or whose checks it does not pass."""
     require_plan_folder(layout)
     place = folder.resolve() if layout.is_local else offer(layout.home, folder)
     request = fraud_pb2.LoadModelRequest(model_dir=str(place), as_challenger=as_challenger)
     for done, address in enumerate(layout.fraud_addresses):
         try:
             _ask(caller, address, "LoadModel", request, LOAD_TIMEOUT_S)
-        except CallError as error:
+        except KibubuError as error:
             if layout.is_local:
                 raise
-            raise CallError(
+            raise KibubuError(
                 f"{address}: {error}\n  {done} of {len(layout.fraud_addresses)} sidecars took the model. If a host "
                 f"lacks its files, {CARRY}; then give this command again"
             ) from error
 
 
 def roll_back(caller: Caller, layout: Layout) -> None:
-    """Raises CallError when there is no model to go back to."""
+    """Raises KibubuError when there is no model to go back to."""
     require_plan_folder(layout)
     for address in layout.fraud_addresses:
         _ask(caller, address, "RollBackModel", fraud_pb2.RollBackModelRequest())
@@ -60,7 +61,7 @@ def champion(caller: Caller, address: str) -> str:
 
 
 def card_costs(caller: Caller, address: str) -> dict[str, float]:
-    """Of the model in use; a sidecar of release 0.1.0 names none. Raises CallError."""
+    """Of the model in use; a sidecar of release 0.1.0 names none. Raises KibubuError."""
     model = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest())
     names = model.costs.DESCRIPTOR.fields_by_name if model.HasField("costs") else ()
     return {name: getattr(model.costs, name) for name in names}

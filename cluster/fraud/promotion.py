@@ -14,21 +14,22 @@ from fraud.ledger.learning import FRAUDS_MIN
 from fraud.model import Model, ModelError
 from fraud.paysim.errors import DataError
 from fraud.reading_apart import load_apart
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.layout import OPERATOR, Layout
 from kibubu_admin.progress import Say
+from kibubu_client.errors import KibubuError
 from node.ledger.features import FIRST_FEATURE_COUNT
 
 MATURITY_DAYS = 30.0  # for a model whose card does not say
 
 
 def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, say: Say) -> None:
-    """Raises CallError. A model that was not learned from a ledger may be used where there is nothing to compare it
+    """Raises KibubuError. A model that was not learned from a ledger may be used where there is nothing to compare it
     on; it ends no watching."""
     try:
         model = load_apart(folder)
     except ModelError as error:
-        raise CallError(f"model_dir: {error}") from error
+        raise KibubuError(f"model_dir: {error}") from error
     if model.sha256 == models.champion(caller, layout.fraud_address):
         models.load(caller, layout, folder, as_challenger=False)  # its card may have other costs
         return
@@ -39,15 +40,15 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
     try:
         is_better = _is_better(caller, layout, model, history, say)
     except OSError as error:
-        raise CallError(str(error)) from error
+        raise KibubuError(str(error)) from error
     except ValueError as error:
         if "label_maturity_days" in model.card.get("data", {}):
-            raise CallError(f"{error}; --force uses the model without a comparison") from error
+            raise KibubuError(f"{error}; --force uses the model without a comparison") from error
         say(f"not compared: {error}")
         models.load(caller, layout, folder, as_challenger=False)
         return
     if not is_better:
-        raise CallError("the new model is not better, and the one in use stays; --force uses it all the same")
+        raise KibubuError("the new model is not better, and the one in use stays; --force uses it all the same")
     models.load(caller, layout, folder, as_challenger=False)
     models.keep(layout, folder, model.sha256)
     models.start_with_champion(caller, layout)

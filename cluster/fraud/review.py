@@ -12,11 +12,12 @@ from rich.text import Text
 from cluster.json_fields import fields_of
 from cluster.output import Report
 from fraud.words import ANSWERS, WORDS, words_of_question
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.money import money
 from kibubu_admin.vocabulary import STATUS_OK
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
+from kibubu_client.errors import KibubuError
 
 _BARS = " ▁▂▃▄▅▆▇█"
 VERDICTS = {review_pb2.VERDICT_RELEASE: "release", review_pb2.VERDICT_REFUSE: "refuse"}
@@ -50,7 +51,7 @@ def _held(caller: Caller, payment_id: bytes) -> review_pb2.GetHeldPaymentRespons
         review_pb2.GetHeldPaymentRequest(payment_id=payment_id),
     )
     if not answer.found:
-        raise CallError(f"no held payment has the id {payment_id.hex()}")
+        raise KibubuError(f"no held payment has the id {payment_id.hex()}")
     return answer
 
 
@@ -84,7 +85,7 @@ def show(caller: Caller, payment_id: bytes) -> Report:
 def decide(
     caller: Caller, payment_id: bytes, verdict: review_pb2.Verdict.ValueType, analyst: str, comment: str = ""
 ) -> Report:
-    """One line that says what became of it. Raises CallError when it was decided otherwise before."""
+    """One line that says what became of it. Raises KibubuError when it was decided otherwise before."""
     answer = caller.leader(
         lambda channel: review_pb2_grpc.ReviewServiceStub(channel).DecideHeldPayment,
         review_pb2.DecideHeldPaymentRequest(payment_id=payment_id, verdict=verdict, analyst=analyst, comment=comment),
@@ -96,7 +97,7 @@ def decide(
         )
     state = STATES.get(answer.state, "?")
     if answer.status != STATUS_OK:
-        raise CallError(f"{answer.status_name}: the payment is {state} already; nothing was changed")
+        raise KibubuError(f"{answer.status_name}: the payment is {state} already; nothing was changed")
     where = " (the ledger had it already)" if answer.duplicate else f", position {answer.position}"
     return Report(f"{state} by {analyst}{where}", **fields_of(answer))
 

@@ -16,8 +16,9 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from cluster.fraud import models
 from cluster.operations import proposals
 from cluster.output import Report
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_client.errors import KibubuError
 from node.ledger.fraud_costs import FIRST_COSTS, Costs
 
 KIND, KEY = "fraud_thresholds", "all"
@@ -40,17 +41,17 @@ def show(caller: Caller, sidecars: Sequence[str] = ()) -> Report:
 
 
 def change(caller: Caller, changes: Sequence[str], author: str, sidecars: Sequence[str] = ()) -> Report:
-    """One line that says what is in force now. Raises CallError with name and rule."""
+    """One line that says what is in force now. Raises KibubuError with name and rule."""
     version, table, _ = _read(caller, sidecars)
     for one in changes:
         name, equals, text = one.partition("=")
         if not equals or name not in table:
-            raise CallError(f"{name}: must be NAME=VALUE with one of {', '.join(table)}")
+            raise KibubuError(f"{name}: must be NAME=VALUE with one of {', '.join(table)}")
         is_word = isinstance(table[name], str)
         try:
             table[name] = text if is_word else int(text) if text.lstrip("-").isdecimal() else float(text)
         except ValueError as error:
-            raise CallError(f"{name}: must be a number, is {text!r}") from error
+            raise KibubuError(f"{name}: must be a number, is {text!r}") from error
     written = {name: value for name, value in table.items() if LATER.get(name) != value}
     body = "".join(f"{name} = {json.dumps(value)}\n" for name, value in written.items()).encode()
     request = config_pb2.PutDocumentRequest(
@@ -60,7 +61,7 @@ def change(caller: Caller, changes: Sequence[str], author: str, sidecars: Sequen
     if answer.status == COMMAND_WAITS:
         return proposals.waits("the change", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
-        raise CallError(f"{answer.status_name}: somebody else changed it meanwhile; look again")
+        raise KibubuError(f"{answer.status_name}: somebody else changed it meanwhile; look again")
     return Report(
         f"version {answer.version} is in force, position {answer.position}",
         status="ok",
@@ -85,6 +86,6 @@ def _read(caller: Caller, sidecars: Sequence[str]) -> tuple[int, dict[str, float
 def _costs_in_use(caller: Caller, sidecars: Sequence[str]) -> dict[str, float]:
     """The first document takes the place of the model's card, and must not change what nobody named."""
     for address in sidecars:
-        with contextlib.suppress(CallError):  # a cluster may run without a sidecar
+        with contextlib.suppress(KibubuError):  # a cluster may run without a sidecar
             return FIRST_COSTS | models.card_costs(caller, address)
     return {}

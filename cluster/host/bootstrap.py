@@ -19,19 +19,20 @@ from cluster.host.services import HostError
 from cluster.operations import fraud_mode
 from cluster.operations.inspection import node_statuses
 from cluster.setup import system_accounts
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
 from kibubu_admin.nodes.health import node_status, wait_healthy
 from kibubu_admin.progress import Say
+from kibubu_client.errors import KibubuError
 
 WELL_TIMEOUT_S = 60.0
 SECOND_APPROVER = b'transfers = ["issue", "other"]\n'
 
 
 def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
-    """Raises HostError, CallError or SeedError."""
+    """Raises HostError, KibubuError or SeedError."""
     record = read_record(layout.home)
     if record.has_begun:
         raise HostError(
@@ -44,7 +45,7 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
         record.tickets = {node_id: _ticket_of(layout, caller, node_id) for node_id in layout.node_ids}
         write_record(layout.home, record)
     for node_id, ticket in record.tickets.items():
-        with suppress(CallError):  # one that was restarted meanwhile joins the others; what is left shows below
+        with suppress(KibubuError):  # one that was restarted meanwhile joins the others; what is left shows below
             _call(layout, caller, node_id, ticket)
     if left := wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S, say):
         raise HostError(f"{'; '.join(map(str, left))}; the same command goes on from here")

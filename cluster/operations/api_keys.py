@@ -9,8 +9,9 @@ from kibubu.business.v1 import keys_pb2
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 from kibubu.business.v1.keys_pb2_grpc import KeysServiceStub
 
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.money import money
+from kibubu_client.errors import KibubuError
 
 RIGHTS = {
     name.removeprefix("RIGHT_").lower().replace("_", "-"): right for name, right in keys_pb2.Right.items() if right
@@ -36,7 +37,7 @@ def find_key(caller: Caller, key_id: str) -> Key | None:
 def existing_key(caller: Caller, key_id: str) -> Key:
     key = find_key(caller, key_id)
     if key is None:
-        raise CallError(f"there is no key {key_id}; `kibubu api key list` shows them")
+        raise KibubuError(f"there is no key {key_id}; `kibubu api key list` shows them")
     return key
 
 

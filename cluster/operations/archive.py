@@ -10,14 +10,15 @@ from kibubu.admin.v1 import admin_pb2
 from kibubu.admin.v1.admin_pb2_grpc import AdminServiceStub
 
 from kibubu_admin import progress
-from kibubu_admin.calls import DEADLINE_S, Caller, CallError, NotAppliedError
+from kibubu_admin.calls import DEADLINE_S, Caller
+from kibubu_client.errors import KibubuError, NotAppliedError
 
 SEGMENT_S_MAX = 900.0  # A busy node gives the move only a share of its time.
 CHECKED_BYTES_PER_S_MIN = 1 << 20
 
 
 class Archives:
-    """`addresses`: by node id. Everything raises CallError."""
+    """`addresses`: by node id. Everything raises KibubuError."""
 
     def __init__(self, caller: Caller, addresses: Mapping[str, str]) -> None:
         self._caller, self._addresses = caller, addresses
@@ -49,7 +50,7 @@ class Archives:
                 answer: admin_pb2.MoveToArchiveResponse
                 answer = self._call(node_id, lambda stub: stub.MoveToArchive, request, SEGMENT_S_MAX)
                 if answer.refusal:
-                    raise CallError(f"{node_id}: {answer.refusal}")
+                    raise KibubuError(f"{node_id}: {answer.refusal}")
                 if answer.is_done:
                     return answer.archive
                 bar.label = f"{node_id} has moved up to {_time(answer.archive.last_time_ns)}"

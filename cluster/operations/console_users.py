@@ -30,7 +30,7 @@ def invite_to_business(
     layout: Layout, caller: Caller, name: str, token: str, key: Key, *, is_demo: bool = False
 ) -> str:
     """`key`: business, accounts and rights. Returns the proposal, where the key waits for another person. Raises
-    CallError too, and then nobody has this name any more."""
+    KibubuError too, and then nobody has this name any more."""
     path, former = layout.people_file, console_users.read_people(layout.people_file).get(name)
     if former is not None and former.business != key.business:
         raise ConsoleUserError(f"NAME: {name} is of {former.business or 'the staff'}; remove them first")
@@ -55,7 +55,7 @@ def invite_to_business(
 
 def remove(layout: Layout, caller: Caller, name: str) -> None:
     """The ledger first: until it has refused the certificate, the command can be said again. Raises PeopleError and
-    CallError."""
+    KibubuError."""
     person = console_users.read_people(layout.people_file).get(name)
     if person is None:
         raise ConsoleUserError(f"NAME: nobody is called {name!r}")

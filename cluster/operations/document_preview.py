@@ -8,7 +8,8 @@ import click
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.confirmation import ask_to
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
+from kibubu_client.errors import KibubuError
 
 
 def somebody_is_there() -> bool:
@@ -21,7 +22,7 @@ def confirm(caller: Caller, request: config_pb2.PutDocumentRequest, *, yes: bool
     wanted = config_pb2.PreviewDocumentRequest(kind=request.kind, key=request.key, body=request.body)
     try:
         found = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PreviewDocument, wanted)
-    except CallError as error:
+    except KibubuError as error:
         if not str(error).startswith("unimplemented"):
             raise
         click.echo("the leader is of an older release, which cannot say what changes")

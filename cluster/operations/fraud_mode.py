@@ -9,8 +9,9 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.operations import proposals
 from cluster.output import Report
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_client.errors import KibubuError
 
 KIND, KEY = "fraud_mode", "all"
 WATCH, DECIDE = "watch", "decide"
@@ -27,7 +28,7 @@ def read(caller: Caller) -> str:
 
 
 def change(caller: Caller, mode: str, author: str) -> Report:
-    """One line that says what is in force now. Raises CallError."""
+    """One line that says what is in force now. Raises KibubuError."""
     request = config_pb2.PutDocumentRequest(
         request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=f'mode = "{mode}"\n'.encode(), author=author
     )
@@ -35,5 +36,5 @@ def change(caller: Caller, mode: str, author: str) -> Report:
     if answer.status == COMMAND_WAITS:
         return proposals.waits(f"the change to {mode}", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
-        raise CallError(f"mode: {answer.status_name}")
+        raise KibubuError(f"mode: {answer.status_name}")
     return Report(MEANINGS[mode], status="ok", mode=mode)

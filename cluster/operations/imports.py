@@ -14,13 +14,14 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from cluster.operations import labels
 from cluster.output import Report
 from kibubu_admin import progress
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.ids import ID_BYTES, new_id
 from kibubu_admin.tables.accounts import TIER, Customer
 from kibubu_admin.tables.columns import PHONE, refuse_doubles
 from kibubu_admin.tables.labels import PAYMENT, Label
 from kibubu_admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.errors import KibubuError
 from kibubu_tables.header import folded
 from kibubu_tables.problems import quoted
 from kibubu_tables.table import Line, Table
@@ -105,7 +106,7 @@ def _payment_id(caller: Caller, named: str) -> bytes:
         return caller.leader(
             lambda c: payments_pb2_grpc.PaymentsServiceStub(c).LookupPayment, request
         ).payment.payment_id
-    except CallError as error:
+    except KibubuError as error:
         if "receipt:" not in str(error):
             raise
         return b""  # no receipt that could ever have been given

@@ -12,11 +12,12 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from rich.table import Table
 
 from kibubu_admin import progress
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.diagnosis import has_not_begun
 from kibubu_admin.nodes.health import node_status
+from kibubu_client.errors import KibubuError
 
 VERIFY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 50e-6, 500e-6  # some ten times what it takes
 CATCH_UP_S = 10.0  # a node that was just started has applied nothing yet; one that was away for long is not waited for
@@ -25,7 +26,7 @@ _HASH_DIGITS = 12
 
 
 Statuses = Mapping[str, admin_pb2.GetStatusResponse | None]  # None = the node does not answer
-_Verified = admin_pb2.VerifyResponse | CallError
+_Verified = admin_pb2.VerifyResponse | KibubuError
 
 
 def node_statuses(layout: Layout, caller: Caller) -> Statuses:
@@ -125,7 +126,7 @@ def verify(
     ask, addresses = partial(_verified, caller), [layout.api_address(node_id) for node_id in layout.node_ids]
     found = _in_threads(ask, addresses) if together else map(ask, addresses)
     for node_id in progress.counted("nodes verified", layout.node_ids, len(layout.node_ids)):
-        if isinstance(answer := next(found), CallError):
+        if isinstance(answer := next(found), KibubuError):
             verdict.problems.append(f"{node_id}: does not answer ({answer})")
             continue
         answers[node_id] = answer
@@ -149,7 +150,7 @@ def _verified(caller: Caller, address: str) -> _Verified:
             admin_pb2.VerifyRequest(),
             timeout_s=VERIFY_S + size.transfers_total * VERIFY_TRANSFER_S + size.accounts_total * VERIFY_ACCOUNT_S,
         )
-    except CallError as error:
+    except KibubuError as error:
         return error
     return answer
 
@@ -200,7 +201,7 @@ def _compare_hashes(
                 lambda c: admin_pb2_grpc.AdminServiceStub(c).GetStateHash,
                 admin_pb2.GetStateHashRequest(position=position),
             )
-        except CallError as error:
+        except KibubuError as error:
             verdict.problems.append(f"{node_id}: gives no hash at position {position} ({error})")
             continue
         if not found.found:

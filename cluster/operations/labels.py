@@ -15,8 +15,9 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from cluster.operations import proposals
 from cluster.output import Report
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_client.errors import KibubuError
 
 KIND = "fraud_label"
 PAGE = 500
@@ -28,13 +29,13 @@ COLUMNS = (
 
 
 def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: str, author: str) -> Report:
-    """One line that says what is known now. Raises CallError."""
+    """One line that says what is known now. Raises KibubuError."""
     looked_up = caller.leader(
         lambda channel: payments_pb2_grpc.PaymentsServiceStub(channel).LookupPayment,
         payments_pb2.LookupPaymentRequest(payment_id=payment_id),
     )
     if not looked_up.found:
-        raise CallError(f"no payment has the id {payment_id.hex()}")
+        raise KibubuError(f"no payment has the id {payment_id.hex()}")
     rows = {"label": label, "source": source, "comment": comment}
     body = "".join(f"{name} = {json.dumps(text, ensure_ascii=False)}\n" for name, text in rows.items())
     request = config_pb2.PutDocumentRequest(
@@ -44,7 +45,7 @@ def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: s
     if answer.status == COMMAND_WAITS:
         return proposals.waits("the label", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
-        raise CallError(f"{answer.status_name}: nothing was changed")
+        raise KibubuError(f"{answer.status_name}: nothing was changed")
     return Report(
         f"{payment_id.hex()} counts as {label} ({source}), position {answer.position}",
         status="ok",

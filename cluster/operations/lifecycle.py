@@ -14,7 +14,7 @@ from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
 from kibubu_admin.access.certificates import demand_roles, renew_authority, tls_paths
 from kibubu_admin.access.console_users import ConsoleUserError
-from kibubu_admin.calls import Caller, CallError, operator_caller
+from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.command_name import command_name
 from kibubu_admin.layout import API, FRAUD, GRAFANA, NODE_IDS, OPERATOR, PROMETHEUS, REVIEW, SMS, Layout
 from kibubu_admin.nodes import processes
@@ -23,6 +23,7 @@ from kibubu_admin.nodes.health import answers_http, checks, node_status, proves_
 from kibubu_admin.nodes.services import ClusterError, addresses, start_service
 from kibubu_admin.progress import Say
 from kibubu_client.channels import NODE
+from kibubu_client.errors import KibubuError
 
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
@@ -88,7 +89,7 @@ def begin_ledger(caller: Caller, *, empty: bool) -> None:
 def _begin_demo_logins(layout: Layout, caller: Caller, say: Say) -> None:
     try:
         console_users.seed_demo(layout, caller)
-    except (CallError, CertificateError, ConsoleUserError) as error:
+    except (KibubuError, CertificateError, ConsoleUserError) as error:
         say(f"console: demo logins are left out: {error}")
 
 
@@ -116,7 +117,7 @@ def begin_sandbox(caller: Caller, say: Say) -> bool:
         return False
     try:
         sandbox.seed(caller, say)
-    except (CallError, demo.SeedError) as error:
+    except (KibubuError, demo.SeedError) as error:
         is_older = str(error).startswith("unimplemented")
         say(f"sandbox: left out: {'restart the nodes, which run an older release' if is_older else error}")
         return False

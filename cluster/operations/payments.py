@@ -12,12 +12,13 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from cluster.json_fields import fields_of
 from cluster.operations.accounts import handle_of
 from cluster.output import Report
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.ids import id_of
 from kibubu_admin.money import money, parse_amount_minor
 from kibubu_admin.vocabulary import PAYMENT_KINDS
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
+from kibubu_client.errors import KibubuError
 
 _P = payments_pb2
 QUESTIONS = {
@@ -29,7 +30,7 @@ QUESTIONS = {
 }
 
 
-class RefusedError(CallError):
+class RefusedError(KibubuError):
     def __init__(self, status: str, why: str = "") -> None:
         super().__init__(f"refused: {status}{why}")
         self.fields = {"status": status}
@@ -39,7 +40,7 @@ def payment_of(
     kind: str, payment_id: bytes, payer: str, payee: str, currency: str, amount_minor: int, reference: str,
     original: str, to: str,
 ) -> payments_pb2.Payment:  # fmt: skip
-    """Raises CallError and AccountNameError."""
+    """Raises KibubuError and AccountNameError."""
     handle = handle_of(payer, currency)
     payment = _P.Payment(
         payment_id=payment_id, kind=_P.PaymentKind.Value(PAYMENT_KINDS[kind]), payee=payee, amount_minor=amount_minor,
@@ -60,11 +61,11 @@ def _id_of(text: str, name: str) -> bytes:
     try:
         return id_of(text)
     except ValueError as error:
-        raise CallError(f"{name}: {error}") from error
+        raise KibubuError(f"{name}: {error}") from error
 
 
 def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
-    """Raises CallError where there is no price."""
+    """Raises KibubuError where there is no price."""
     request = _P.QuotePaymentRequest(payment=payment)
     answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).QuotePayment, request)
     if answer.gsma_code:
@@ -109,7 +110,7 @@ def _earlier_text(earlier: payments_pb2.EarlierPayment, currency: str) -> str:
 def pay(
     caller: Caller, payment: payments_pb2.Payment, pin: str, secret: str, answer: str, ask: Callable[[str], str]
 ) -> Report:
-    """What became of it, in a line; `ask` puts the fraud check's question to the payer. Raises CallError where it was
+    """What became of it, in a line; `ask` puts the fraud check's question to the payer. Raises KibubuError where it was
     refused."""
     request = _P.MakePaymentRequest(payment=payment, pin=pin, secret=secret, answer=answer)
     request.payment.question_max = _P.QUESTION_ID_DIGITS
@@ -148,7 +149,7 @@ def _first_remittance(caller: Caller, payment: payments_pb2.Payment) -> payments
 
 
 def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
-    """By receipt or id. Raises CallError where it was refused."""
+    """By receipt or id. Raises KibubuError where it was refused."""
     request = _P.StopPaymentRequest(payer_msisdn=payer, currency=currency)
     if len(named) == 32:
         request.payment_id = _id_of(named, "PAYMENT")
@@ -167,10 +168,10 @@ def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
 
 
 def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: str, minutes: int) -> str:
-    """Raises CallError and AccountNameError."""
+    """Raises KibubuError and AccountNameError."""
     handle = handle_of(business, currency)
     if handle.key not in ("till", "paybill", "agent"):
-        raise CallError(f"BUSINESS: must be till:..., paybill:... or agent:..., is {business!r}")
+        raise KibubuError(f"BUSINESS: must be till:..., paybill:... or agent:..., is {business!r}")
     request = _P.SetRepeatRuleRequest(
         request_id=request_id, business=handle.value, handle_key=handle.key, currency=currency, window_s=60 * minutes
     )
@@ -241,13 +242,13 @@ def _looked_up(caller: Caller, **named: Any) -> payments_pb2.LookupPaymentRespon
 
 
 def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
-    """The payment that somebody names by its receipt, as customers do, or by its id. Raises CallError."""
+    """The payment that somebody names by its receipt, as customers do, or by its id. Raises KibubuError."""
     if len(payment) == 32:
         found = _looked_up(caller, payment_id=_id_of(payment, "the payment's id"))
     else:
         found = _looked_up(caller, receipt=payment)
     if not found.found:
-        raise CallError(f"no payment has the {'id' if len(payment) == 32 else 'receipt'} {payment}")
+        raise KibubuError(f"no payment has the {'id' if len(payment) == 32 else 'receipt'} {payment}")
     return found.payment
 
 

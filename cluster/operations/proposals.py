@@ -9,8 +9,9 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.json_fields import fields_of
 from cluster.output import Report
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.command_name import command_name
+from kibubu_client.errors import KibubuError
 
 _STATES = {
     config_pb2.PROPOSAL_STATE_WAITS: "waits",
@@ -51,11 +52,11 @@ def _proposed_at(one: config_pb2.Proposal) -> datetime:
 
 
 def found(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
-    """Raises CallError where there is none."""
+    """Raises KibubuError where there is none."""
     request = config_pb2.GetProposalRequest(proposal_id=proposal_id)
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetProposal, request)
     if not answer.found:
-        raise CallError(f"there is no proposal {proposal_id}")
+        raise KibubuError(f"there is no proposal {proposal_id}")
     return answer.proposal
 
 
@@ -72,12 +73,12 @@ def shown(one: config_pb2.Proposal) -> str:
 
 
 def decide(caller: Caller, one: config_pb2.Proposal, *, approve: bool) -> Report:
-    """Decides exactly the proposal that `one` shows. Raises CallError if it ends in another state."""
+    """Decides exactly the proposal that `one` shows. Raises KibubuError if it ends in another state."""
     request = config_pb2.DecideProposalRequest(proposal_id=one.proposal_id, digest=one.digest, approve=approve)
     one = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).DecideProposal, request).proposal
     line = f"{one.what}: {_STATES[one.state]} by {one.checker}"
     if (one.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
-        raise CallError(f"{line} already")
+        raise KibubuError(f"{line} already")
     if approve and one.outcome != "ok":
-        raise CallError(f"{line}, but nothing changed: {one.outcome}; it must be asked for anew")
+        raise KibubuError(f"{line}, but nothing changed: {one.outcome}; it must be asked for anew")
     return Report(line, **fields_of(one))

@@ -11,8 +11,9 @@ from cryptography import x509
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from kibubu_admin.access.certificates import TRUST_DOMAIN, TlsPaths, renew
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import COMMAND_DONE
+from kibubu_client.errors import KibubuError
 
 KIND, KEY = "refused_certificates", "all"
 NAME_FORM = re.compile(r"[a-z]+/[^/\s\"\\]{1,64}", re.ASCII)
@@ -36,7 +37,7 @@ def replace(paths: TlsPaths, role: str, name: str) -> datetime.datetime:
 
 
 def withdrawals(caller: Caller) -> dict[str, datetime.datetime]:
-    """By ROLE/NAME, from when on certificates are good. Raises CallError."""
+    """By ROLE/NAME, from when on certificates are good. Raises KibubuError."""
     refused = tomllib.loads(_document(caller).document.body.decode())
     return {uri.removeprefix(f"spiffe://{TRUST_DOMAIN}/"): since for uri, since in refused.items()}
 
@@ -50,7 +51,7 @@ def _document(caller: Caller) -> config_pb2.GetDocumentResponse:
 
 
 def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
-    """Withdraws every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises CallError."""
+    """Withdraws every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises KibubuError."""
     for _ in range(_TRIES_MAX):
         found = _document(caller)
         refused = tomllib.loads(found.document.body.decode())
@@ -64,4 +65,4 @@ def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -
         answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
         if answer.status in COMMAND_DONE:
             return f"{name}: certificates that began before {refused[uri]:%Y-%m-%d %H:%M:%S} UTC are refused"
-    raise CallError(f"{answer.status_name}: others change the document all the time; try again")
+    raise KibubuError(f"{answer.status_name}: others change the document all the time; try again")

@@ -13,9 +13,10 @@ from cluster.setup.first_accounts import SeedError as SeedError
 from cluster.setup.first_accounts import create_accounts as create_accounts
 from cluster.setup.system_accounts import LIQUIDITY, SYSTEM_ACCOUNTS, put_tiers
 from cluster.setup.system_accounts import TIERS_FILE as TIERS_FILE
-from kibubu_admin.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
+from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.vocabulary import COMMAND_DOCUMENT_VERSION_DIFFERS, COMMAND_EXISTS, COMMAND_OK, AccountKind
+from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 
 DEMO_PIN = "2468"
 OPENING_MINOR = 1_000_000  # KES 10,000.00
@@ -80,7 +81,7 @@ def _offer_registration(caller: Caller) -> None:
         caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
     except (NotAppliedError, UnknownOutcomeError):
         raise
-    except CallError:
+    except KibubuError:
         return  # a demo that an older release began lacks the lowest tier, and stays as it was
 
 

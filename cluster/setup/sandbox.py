@@ -67,7 +67,7 @@ KEYS = (
 
 
 def seed(caller: Caller, say: Say) -> None:
-    """A key that an operator has changed or withdrawn stays so. Raises SeedError and CallError."""
+    """A key that an operator has changed or withdrawn stays so. Raises SeedError and KibubuError."""
     missing = [key for key in KEYS if not _has_key(caller, key[0])]
     if missing:
         _check_room(caller)

@@ -20,7 +20,7 @@ from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import CARE, FINANCE, OPERATIONS
 from kibubu_admin.bulk import batches as bulk
-from kibubu_admin.calls import CallError
+from kibubu_client.errors import KibubuError
 
 pages = Pages()
 _ROLES = (CARE, FINANCE, OPERATIONS)
@@ -104,7 +104,7 @@ def _effects(ctx: RequestContext, proposal: config_pb2.Proposal) -> config_pb2.P
     request = config_pb2.PreviewDocumentRequest(kind=kind, key=key, body=proposal.asked.encode())
     try:
         preview: config_pb2.PreviewDocumentResponse = ctx.ask(ConfigServiceStub, "PreviewDocument", request)
-    except CallError as error:
+    except KibubuError as error:
         return config_pb2.PreviewDocumentResponse(changes=[str(error)], unusual=[str(error)])
     return preview
 

@@ -25,8 +25,8 @@ from console.limits import QUERY_CHARACTERS_MAX
 from console.navigation import STAFF
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.calls import CallError
 from kibubu_client.currencies import BY_NUMBER, Currency, currency_of
+from kibubu_client.errors import KibubuError
 from kibubu_tables import values
 
 pages = Pages()
@@ -81,8 +81,8 @@ def _payment_named(ctx: RequestContext, query: Query) -> bytes:
     for request in [payments_pb2.LookupPaymentRequest(payment_id=query.payment_id)] if query.payment_id else requests:
         try:
             answer = ctx.ask(PaymentsServiceStub, "LookupPayment", request)
-        except CallError as error:
-            if type(error) is not CallError:
+        except KibubuError as error:
+            if type(error) is not KibubuError:
                 raise
             continue  # it looks like a receipt, but encodes no valid date
         if answer.found:

@@ -17,10 +17,10 @@ from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.calls import CallError
 from kibubu_admin.money import plain
 from kibubu_admin.tables.documents import read_document
 from kibubu_admin.vocabulary import COMMAND_WAITS
+from kibubu_client.errors import KibubuError
 from kibubu_tables.problems import TableError
 from node.ledger.statuses import PaymentKind
 
@@ -59,8 +59,8 @@ def _propose_file(ctx: RequestContext) -> Response:
         brought = read_document(kind, path, saved_as(ctx))
     try:
         return propose_document(ctx, kind, "", brought.body)
-    except CallError as error:
-        if type(error) is not CallError:
+    except KibubuError as error:
+        if type(error) is not KibubuError:
             raise
         raise TableError(brought.with_lines(str(error).removeprefix("invalid argument: "))) from error
 

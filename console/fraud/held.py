@@ -15,7 +15,7 @@ from console.web.context import RequestContext
 from console.web.routes import Pages
 from fraud import words as fraud_words
 from kibubu_admin.access.console_users import ANALYST
-from kibubu_admin.calls import CallError
+from kibubu_client.errors import KibubuError
 
 pages = Pages()
 ROLES = (ANALYST, BY_TOKEN)
@@ -76,5 +76,5 @@ def _decide(ctx: RequestContext) -> Response:
     ctx.form = {}
     try:
         return _payment(ctx)
-    except CallError:  # the error page would wrongly say that nothing was changed
+    except KibubuError:  # the error page would wrongly say that nothing was changed
         return ctx.done(f"/payments/{request.payment_id.hex()}")

@@ -22,14 +22,14 @@ from console.state import AppState
 from console.web import guards
 from console.web.context import ConfirmationRequiredError, RequestContext
 from kibubu_admin.access.console_users import ConsoleUserError
-from kibubu_admin.calls import CallError, NotAppliedError, UnknownOutcomeError
 from kibubu_client import reason
+from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_tables.problems import TableError
 
 Page = Callable[[RequestContext], Response]
 ANYBODY = None
 _ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
-_EXPECTED = (RefusedError, CallError, TableError, ConsoleUserError, sqlite3.Error)
+_EXPECTED = (RefusedError, KibubuError, TableError, ConsoleUserError, sqlite3.Error)
 _UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
 _MAY_BE_DONE = "may_be_done"  # marks a form that was sent before with an unknown outcome
 _log = logging.getLogger("kibubu.console")
@@ -140,7 +140,7 @@ def _note(ctx: RequestContext, error: Exception) -> int:
     if isinstance(error, TableError):
         ctx.problem, ctx.problem_field = str(error), "file"
         return 400
-    if isinstance(error, CallError) and not isinstance(error, NotAppliedError | UnknownOutcomeError):
+    if isinstance(error, KibubuError) and not isinstance(error, NotAppliedError | UnknownOutcomeError):
         rule = str(error).removeprefix("invalid argument: ")
         ctx.problem = ctx.say(N_("The ledger rejected the request: {rule}."), rule=rule)
         return 400

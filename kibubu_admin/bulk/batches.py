@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
 from kibubu_admin import progress
-from kibubu_admin.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
+from kibubu_admin.calls import Caller
+from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.references import reference_key
 
 PAGE_ROWS = 100  # that the runner begins with, and goes back to after any trouble
@@ -85,7 +86,7 @@ def repeats_of(caller: Caller, batch_id: str) -> list[bulk_pb2.Repeat]:
 
 
 def batch_of(caller: Caller, batch_id: str) -> bulk_pb2.Batch:
-    """Raises CallError when there is none."""
+    """Raises KibubuError when there is none."""
     answer = _get(caller, bulk_pb2.GetBatchRequest(batch_id=batch_id))
     return answer.batch
 
@@ -145,7 +146,7 @@ def _get(caller: Caller, request: bulk_pb2.GetBatchRequest) -> bulk_pb2.GetBatch
 
 def check(status: bulk_pb2.BulkStatus.ValueType) -> None:
     if status != bulk_pb2.BULK_STATUS_OK:
-        raise CallError(SENTENCES.get(status, bulk_pb2.BulkStatus.Name(status)))
+        raise KibubuError(SENTENCES.get(status, bulk_pb2.BulkStatus.Name(status)))
 
 
 def run(
@@ -168,7 +169,7 @@ def run(
         except (NotAppliedError, UnknownOutcomeError) as error:
             _give_up_late(last_progress_s, str(error))
             continue
-        except CallError:
+        except KibubuError:
             if count <= PAGE_ROWS:
                 raise
             size_max = PAGE_ROWS  # a leader of release 0.1.0 takes no large pages

@@ -11,9 +11,10 @@ from kibubu.bulk.v1 import bulk_pb2
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from kibubu_admin.bulk import batches
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
+from kibubu_client.errors import KibubuError
 
 
 class Payee(NamedTuple):
@@ -56,10 +57,10 @@ class BatchPreview:
 
 
 def review_of(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str] = ()) -> BatchPreview:
-    """`against`: ids of batches; without any, last month's. Raises CallError."""
+    """`against`: ids of batches; without any, last month's. Raises KibubuError."""
     named = [batches.batch_of(caller, one) for one in dict.fromkeys(against)]
     if any(one.currency != batch.currency for one in named):
-        raise CallError(f"--against: must be a batch in {batch.currency}")
+        raise KibubuError(f"--against: must be a batch in {batch.currency}")
     compared = named or last_month(batch, batches.all_batches(caller))
     rows = list(batches.outcomes(caller, batch, with_prospects=True))
     paid = (one for other in compared for one in batches.outcomes(caller, other) if batches.is_paid_here(one))

@@ -9,9 +9,10 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
 from kibubu_admin import progress
 from kibubu_admin.bulk.batches import check
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.tables.columns import PHONE
 from kibubu_admin.tables.salaries import AMOUNT, Salaries
+from kibubu_client.errors import KibubuError
 from kibubu_tables.header import Column
 from kibubu_tables.problems import TableError
 
@@ -22,7 +23,7 @@ _COLUMN_OF = {"payee": PHONE, "amount_minor": AMOUNT}
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """Its methods raise TableError and CallError."""
+    """Its methods raise TableError and KibubuError."""
 
     caller: Caller
     batch_id: str
@@ -88,7 +89,7 @@ class Submission:
             )
             try:
                 answer = self.caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).SubmitBatchPage, request)
-            except CallError as error:
+            except KibubuError as error:
                 if str(error).startswith("unimplemented"):
                     raise TableError("the leader is of an older release: no large batches, no corrections") from error
                 raise

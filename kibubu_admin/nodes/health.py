@@ -15,9 +15,10 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
 from kibubu_admin import progress
 from kibubu_admin.access.certificates import TlsPaths
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.layout import EDGE, FRAUD, PROMETHEUS, REVIEW, SMS, Layout
 from kibubu_client.channels import COMMAND_TO_NODE, COMMAND_TO_SIDECAR, Callee, name_of
+from kibubu_client.errors import KibubuError
 from kibubu_client.proxies import open_cluster_url
 from kibubu_process.settings import host_and_port
 
@@ -46,7 +47,7 @@ def node_status(
             admin_pb2.GetStatusRequest(),
             timeout_s=timeout_s,
         )
-    except CallError:
+    except KibubuError:
         return None
 
 

@@ -19,7 +19,7 @@ from kibubu_admin.bulk.batches import (
     run,
     submitted_again,
 )
-from kibubu_admin.calls import CallError
+from kibubu_client.errors import KibubuError
 from node.service.limits import BULK_PAY_ROWS_MAX, BULK_SHOW_ROWS_MAX
 
 REJECTED, APPROVED = bulk_pb2.BATCH_STATE_REJECTED, bulk_pb2.BATCH_STATE_APPROVED
@@ -61,7 +61,7 @@ class Office:
 
     def PayRows(self, request: bulk_pb2.PayRowsRequest) -> bulk_pb2.PayRowsResponse:  # noqa: N802
         if request.count > self.page_rows_max:
-            raise CallError(f"invalid argument: count: at most {self.page_rows_max}")
+            raise KibubuError(f"invalid argument: count: at most {self.page_rows_max}")
         if request.first_row + request.count - 1 > self.affordable_rows:
             return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
         rows = self._told(request)
@@ -133,7 +133,7 @@ def test_an_older_leader_gets_small_pages_and_another_refusal_ends_the_run(offic
     assert run(office, batch, lambda _: None).paid == 600
     assert office.pages == [100, 200, 100, 100, 100]
     office.page_rows_max = 0
-    with pytest.raises(CallError, match="at most 0"):
+    with pytest.raises(KibubuError, match="at most 0"):
         run(office, batch, lambda _: None)
 
 

@@ -19,10 +19,11 @@ from cluster.operations.accounts import find_account
 from cluster.setup import config_files
 from kibubu_admin.access.certificate_authority import roles_are_proved
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.calls import Caller, NotAppliedError, operator_caller
+from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout, free_port_base
 from kibubu_admin.nodes import processes, rolling_restart
 from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_client.errors import NotAppliedError
 from tests.cluster.command import kibubu
 from tests.cluster.phone import balance_minor, dial_now, wait_for
 from tests.cluster.test_rolling_restart import Load

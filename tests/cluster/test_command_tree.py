@@ -18,8 +18,8 @@ from click.testing import CliRunner
 from cluster.cli import main
 from cluster.operations.api_keys import RIGHTS
 from kibubu_admin import vocabulary
-from kibubu_admin.calls import CallError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.callbacks import STATES
+from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_cli import ASKING, TARIFF, commands, required
 from tests.cluster.test_without_cents import ACCOUNTS
@@ -76,7 +76,7 @@ def test_an_output_that_was_a_path_stays_one() -> None:
 
 
 @pytest.mark.parametrize(
-    ("failure", "code"), [(CallError, 1), (NotAppliedError, 3), (UnknownOutcomeError, 4), (KeyboardInterrupt, 4)]
+    ("failure", "code"), [(KibubuError, 1), (NotAppliedError, 3), (UnknownOutcomeError, 4), (KeyboardInterrupt, 4)]
 )
 def test_a_script_learns_whether_money_may_have_moved(
     monkeypatch: pytest.MonkeyPatch, failure: type, code: int

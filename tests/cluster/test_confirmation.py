@@ -13,7 +13,7 @@ from kibubu.review.v1 import review_pb2
 from cluster import confirmation
 from cluster.cli import main
 from cluster.errors import CommandError, ExitCode
-from kibubu_admin.calls import CallError, NotAppliedError
+from kibubu_client.errors import KibubuError, NotAppliedError
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_cli import commands
 from tests.cluster.test_without_cents import ACCOUNTS, ID
@@ -52,7 +52,7 @@ def test_a_person_is_asked_and_a_script_is_not(
     monkeypatch: pytest.MonkeyPatch, line: str, change: str, plan: str
 ) -> None:
     def shows_and_sends(*more: str, answer: str = "") -> tuple[bool, bool]:
-        answer_commands(monkeypatch, caller := ScriptedCaller(**READINGS, **{change: CallError()}))
+        answer_commands(monkeypatch, caller := ScriptedCaller(**READINGS, **{change: KibubuError()}))
         result = CliRunner().invoke(main, [*line.split(), *more], input=answer, catch_exceptions=False)
         return plan in result.stderr, change in caller.asked
 

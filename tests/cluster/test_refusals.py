@@ -24,13 +24,14 @@ from cluster.setup.config_files import SERVICE_CODE
 from kibubu_admin.access import certificates
 from kibubu_admin.access.certificate_authority import signing
 from kibubu_admin.access.certificates import TlsPaths, tls_paths
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.ids import new_id
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.health import find_leader, node_status
 from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
 from kibubu_client import new_id as new_number
 from kibubu_client import pack_transfer
+from kibubu_client.errors import KibubuError
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 Customer = Callable[..., str]
@@ -236,7 +237,7 @@ def test_a_reused_id_is_refused_and_a_retry_is_not(operator: Caller, customer: C
 def test_friendly_calls_name_the_field(
     operator: Caller, request_: ledger_pb2.CreateTransfersRequest, complaint: str
 ) -> None:
-    with pytest.raises(CallError, match="invalid argument") as caught:
+    with pytest.raises(KibubuError, match="invalid argument") as caught:
         operator.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request_)
     assert complaint in str(caught.value)
 
@@ -246,10 +247,10 @@ def test_a_phone_number_that_nobody_could_pay_gets_no_account(operator: Caller, 
     handle = ledger_pb2.Handle(key="msisdn", value=value)
     stub = ledger_pb2_grpc.LedgerServiceStub
     new = ledger_pb2.NewAccount(request_id=new_id(), ledger=LEDGER_KES, kind=1, handles=[handle])
-    with pytest.raises(CallError, match=r"accounts\[0\]\.handles\[0\]\.value: must be a mobile number's E\.164"):
+    with pytest.raises(KibubuError, match=r"accounts\[0\]\.handles\[0\]\.value: must be a mobile number's E\.164"):
         operator.leader(lambda c: stub(c).CreateAccounts, ledger_pb2.CreateAccountsRequest(accounts=[new]))
     update = ledger_pb2.AccountUpdate(request_id=new_id(), account_number=1, add_handle=handle)
-    with pytest.raises(CallError, match=r"updates\[0\]\.add_handle\.value: must be a mobile number's E\.164"):
+    with pytest.raises(KibubuError, match=r"updates\[0\]\.add_handle\.value: must be a mobile number's E\.164"):
         operator.leader(lambda c: stub(c).UpdateAccounts, ledger_pb2.UpdateAccountsRequest(updates=[update]))
 
 

@@ -13,7 +13,8 @@ from console.app import application
 from console.config import load_config
 from console.state import AppState
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.calls import Caller, NotAppliedError
+from kibubu_admin.calls import Caller
+from kibubu_client.errors import NotAppliedError
 from tests.console.access.invited import Invited
 from tests.console.client import Client
 

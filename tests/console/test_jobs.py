@@ -8,7 +8,7 @@ from console.errors import RefusedError
 from console.jobs import Jobs
 from console.languages import say
 from console.limits import JOBS_MAX, JOBS_RUNNING_MAX
-from kibubu_admin.calls import CallError
+from kibubu_client.errors import KibubuError
 from kibubu_client.reasons import METADATA, REASON_KEY, reason
 
 
@@ -56,8 +56,8 @@ def test_a_result_is_used_while_it_is_fresh(jobs):
 @pytest.mark.parametrize(
     ("error", "told"),
     [
-        (RefusedError("At most {count}.", count=3), "At most 3."), (CallError("no leader"), "no leader"),
-        (CallError(), "CallError"),
+        (RefusedError("At most {count}.", count=3), "At most 3."), (KibubuError("no leader"), "no leader"),
+        (KibubuError(), "KibubuError"),
         (
             KeyError("secret"),
             "The task failed with an internal error and may be partly done. Check the result before you try again. "

@@ -12,9 +12,10 @@ import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, tls_paths
-from kibubu_admin.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
+from kibubu_admin.calls import Caller
 from kibubu_admin.reports import books
 from kibubu_client import pack_transfer
+from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
 from tests.kibubu_client.scripted import BREAKS, FORBIDDEN, FULL, INVALID, LATE, NOT_LEADER, OK, OLDER, ScriptedNode
 
 REQUEST = ledger_pb2.CreateTransfersPackedRequest(transfers=pack_transfer(7, 1, 2, 5, ledger=404, code=9))
@@ -65,7 +66,7 @@ async def test_a_named_leader_is_asked_at_once(nodes: list[ScriptedNode], tls: T
     ],
 )  # fmt: skip
 async def test_at_the_deadline_the_ending_is_honest(
-    nodes: list[ScriptedNode], tls: TlsPaths, words: list[str], ending: type[CallError]
+    nodes: list[ScriptedNode], tls: TlsPaths, words: list[str], ending: type[KibubuError]
 ) -> None:
     for node in nodes:
         node.script = deque(words)
@@ -76,17 +77,17 @@ async def test_at_the_deadline_the_ending_is_honest(
 @pytest.mark.parametrize(("word", "complaint"), [(INVALID, "invalid argument"), (FORBIDDEN, "permission denied")])
 async def test_a_refusal_is_told_at_once(nodes: list[ScriptedNode], tls: TlsPaths, word: str, complaint: str) -> None:
     nodes[0].script = deque([word])
-    with pytest.raises(CallError, match=complaint) as caught:
+    with pytest.raises(KibubuError, match=complaint) as caught:
         await ask(nodes, tls)
-    assert type(caught.value) is CallError
+    assert type(caught.value) is InvalidRequestError
     assert [len(node.batches) for node in nodes] == [1, 0, 0]
 
 
 @pytest.mark.parametrize(
-    ("word", "ending"), [(NOT_LEADER, NotAppliedError), (BREAKS, UnknownOutcomeError), (INVALID, CallError)]
+    ("word", "ending"), [(NOT_LEADER, NotAppliedError), (BREAKS, UnknownOutcomeError), (INVALID, InvalidRequestError)]
 )
 async def test_one_attempt_at_one_node_is_as_honest(
-    nodes: list[ScriptedNode], tls: TlsPaths, word: str, ending: type[CallError]
+    nodes: list[ScriptedNode], tls: TlsPaths, word: str, ending: type[KibubuError]
 ) -> None:
     nodes[1].script = deque([word])
 
@@ -95,7 +96,7 @@ async def test_one_attempt_at_one_node_is_as_honest(
             method = ledger_pb2_grpc.LedgerServiceStub
             caller.one(nodes[1].address, lambda c: method(c).CreateTransfersPacked, REQUEST, timeout_s=5)
 
-    with pytest.raises(CallError) as caught:
+    with pytest.raises(KibubuError) as caught:
         await asyncio.to_thread(call)
     assert type(caught.value) is ending
 
@@ -117,7 +118,7 @@ async def test_a_report_is_not_begun_anew_while_a_node_may_be_at_it(
 ) -> None:
     for node in nodes:
         node.script = deque([word])
-    with pytest.raises(CallError) as caught:
+    with pytest.raises(KibubuError) as caught:
         await asyncio.to_thread(balance, nodes, tls)
     assert not isinstance(caught.value, UnknownOutcomeError)  # it was only read
     assert sum(len(node.batches) for node in nodes) <= asked

@@ -9,9 +9,10 @@ from itertools import islice
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 
-from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.calls import Caller
 from kibubu_admin.reports import books
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_client.errors import KibubuError
 
 
 @dataclass(slots=True)
@@ -34,7 +35,7 @@ class Totals:
         if not self.lines:
             self.closing_minor = line.balance_minor
         if line.balance_minor != self.opening_minor:
-            raise CallError(f"the statement does not add up at its line {self.lines + 1}: run `kibubu verify`")
+            raise KibubuError(f"the statement does not add up at its line {self.lines + 1}: run `kibubu verify`")
         self.lines += 1
         self.in_minor += line.in_minor
         self.out_minor += line.out_minor
@@ -43,7 +44,7 @@ class Totals:
 
 
 class CustomerStatement:
-    """`lines` come newest first and can be read once; `totals` are complete after that. Raises CallError."""
+    """`lines` come newest first and can be read once; `totals` are complete after that. Raises KibubuError."""
 
     def __init__(
         self, caller: Caller, account: ledger_pb2.Account, from_ns: int = 0, to_ns: int = 0,

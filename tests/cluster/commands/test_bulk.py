@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from kibubu.bulk.v1 import bulk_pb2
 
-from kibubu_admin.calls import NotAppliedError
+from kibubu_client.errors import NotAppliedError
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_command_tree import error_of
 

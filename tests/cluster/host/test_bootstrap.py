@@ -18,10 +18,11 @@ from cluster.host.services import HostError
 from cluster.operations import fraud_mode
 from cluster.operations.accounts import find_account
 from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.calls import Caller, CallError, NotAppliedError, operator_tls
+from kibubu_admin.calls import Caller, operator_tls
 from kibubu_admin.layout import OPERATOR, Layout
 from kibubu_admin.nodes.diagnosis import node_problems
 from kibubu_admin.remote_layout import RemoteLayout
+from kibubu_client.errors import KibubuError, NotAppliedError
 from node.service.approvals.maker_checker_rules import two_persons_from
 from node.service.rpc.errors import InvalidRequestError
 from node.service.servicers.bootstrap import Beginning
@@ -70,7 +71,7 @@ class Nodes(Caller):
                 return asyncio.run(self._take_vote(address, request.ticket))
             return admin_pb2.BeginResponse(ticket=self.halves[address].ticket(request.node_ids))
         except InvalidRequestError as error:
-            raise CallError(str(error)) from error
+            raise KibubuError(str(error)) from error
 
     async def _take_vote(self, node: str, ticket: bytes) -> None:
         asyncio.get_running_loop().call_soon(self.cluster.run, 1.5)
@@ -114,8 +115,8 @@ def test_lost_disks_get_no_vote_by_it(nodes: Nodes) -> None:
     nodes.cluster.crash("e")
     with pytest.raises(HostError, match="no answer from e"):
         nodes.begin()
-    with pytest.raises(CallError, match="node_ids: must be all"):
+    with pytest.raises(KibubuError, match="node_ids: must be all"):
         begin(replace(nodes.layout, nodes={one: one for one in "abc"}), nodes, 0, print)
-    with pytest.raises(CallError, match="since its last start"):
+    with pytest.raises(KibubuError, match="since its last start"):
         nodes.one("a", None, admin_pb2.BeginRequest(ticket=ticket))
     assert nodes.voters() == "e"

@@ -1,5 +1,6 @@
 from console.care.accounts import TEMPORARY_PINS
-from kibubu_admin.calls import Caller, NotAppliedError
+from kibubu_admin.calls import Caller
+from kibubu_client.errors import NotAppliedError
 from kibubu_client.reasons import METADATA, REASON_KEY
 from node.payments.pin import problem_with
 

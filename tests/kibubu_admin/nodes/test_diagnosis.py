@@ -14,11 +14,11 @@ from kibubu.admin.v1.admin_pb2 import GetStatusResponse
 from cluster.cli import main
 from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
-from kibubu_admin.calls import NotAppliedError
 from kibubu_admin.layout import NODE_IDS, Layout
 from kibubu_admin.nodes import diagnosis, processes, rolling_restart
 from kibubu_admin.nodes.diagnosis import node_problems, wait_for_healthy_nodes
 from kibubu_admin.nodes.services import ClusterError
+from kibubu_client.errors import NotAppliedError
 from tests.cluster.phone import wait_for
 
 

@@ -7,8 +7,8 @@ import random
 import pytest
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 
-from kibubu_admin.calls import CallError
 from kibubu_admin.reports.customer_statement.reading import Totals
+from kibubu_client.errors import KibubuError
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from tests.service.every_kind.all_ways import WAYS
@@ -75,5 +75,5 @@ async def test_the_lines_lead_from_the_opening_balance_to_the_closing_one(town: 
 def test_a_statement_that_lacks_a_line_is_not_handed_out() -> None:
     totals = Totals()
     totals.add_older(StatementLine(out_minor=100, fee_minor=7, balance_minor=893))
-    with pytest.raises(CallError, match="does not add up at its line 2"):
+    with pytest.raises(KibubuError, match="does not add up at its line 2"):
         totals.add_older(StatementLine(in_minor=999, balance_minor=999))
