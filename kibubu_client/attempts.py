@@ -1,8 +1,9 @@
-"""How a call finds the leader: which node is next, after what pause, and when to give up. It sends nothing and never
-waits, so the asynchronous client and the synchronous commands share it.
+"""Decides which node a call tries next, how long it pauses first, and when it gives up.
 
-A follower refuses a call and often names the leader. Sending again is always safe, because the ids stay the same. One
-attempt with an unknown outcome makes the outcome of the whole call unknown.
+This module sends nothing and never waits, so the asynchronous client and the synchronous commands both use it.
+
+A follower refuses a call and often names the leader. A retry is always safe, because the IDs stay the same. If one
+attempt has an unknown outcome, the outcome of the whole call is unknown.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import grpc
 LEADER_ADDRESS_KEY = "kibubu-leader-address"
 NOT_APPLIED_KEY = "kibubu-not-applied"
 ATTEMPT_S_MAX = 3.0
-ATTEMPT_S_MIN = 0.1  # no attempt is begun with less time: what surely did not happen would become unknown
+ATTEMPT_S_MIN = 0.1  # A shorter attempt could time out and turn a definite failure into an unknown outcome.
 PAUSE_S_MIN, PAUSE_S_MAX = 0.02, 0.25
 MAYBE_HAPPENED = frozenset(
     {
@@ -32,11 +33,11 @@ MAYBE_HAPPENED = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why one attempt got no response."""
+    """The reason why one attempt of a call failed."""
 
     code: grpc.StatusCode
     not_applied: bool = False  # the node guarantees that nothing happened
-    leader: str = ""  # its address, if the node knows it
+    leader: str = ""  # the leader's address, if the node named it
 
 
 def trailers_of(error: Any) -> dict[str, str]:
@@ -49,19 +50,23 @@ def failure_of(error: Any) -> Failure:
 
 
 class Route:
-    """The node that a caller takes for the leader; all its calls share it."""
+    """The address that a client currently believes to be the leader's. All of the client's calls share it."""
 
     def __init__(self, addresses: tuple[str, ...], *, follows_unlisted: bool = False) -> None:
-        """`follows_unlisted`: a named leader is tried even if it is not among `addresses`."""
+        """Start at the first address. With `follows_unlisted`, also try a named leader that is not in `addresses`."""
         self.address = addresses[0]
-        self.scout: object | None = None  # the one call that tries other nodes while this one is silent (rescue.py)
+        # The one call that tries other nodes while this node does not respond (see rescue.py).
+        self.scout: object | None = None
         self._addresses = addresses
         self._follows_unlisted = follows_unlisted
 
     def move_on(self, tried: str, named: str) -> bool:
-        """Chooses the next node. True = it is known to lead, False = it is only the next in turn."""
+        """Choose the node to try after `tried` failed.
+
+        Return True if that node is believed to be the leader, and False if it is only the next in the list.
+        """
         if self.address != tried:
-            return True  # another call has moved on already
+            return True  # another call has already chosen a new node
         if named not in ("", tried) and (self._follows_unlisted or named in self._addresses):
             self.address = named
             return True
@@ -71,16 +76,16 @@ class Route:
 
 
 class Ending(Enum):
-    """Why a call is not tried again."""
+    """The reason why a call is not retried."""
 
-    INVALID = auto()  # the request is wrong, or not for this role
-    DENIED = auto()  # the certificate is refused for now
-    OLDER_RELEASE = auto()  # no node that knows the call leads
+    INVALID = auto()  # the request is invalid, or the caller's role may not make it
+    DENIED = auto()  # the certificate is refused at the moment
+    OLDER_RELEASE = auto()  # the leader's release does not implement the call
     DEADLINE = auto()
 
 
 class Attempts:
-    """The attempts of one call. Pauses double from the first of `pauses_s` to the second."""
+    """The retry state of one call. The pause doubles from the first value of `pauses_s` up to the second."""
 
     def __init__(
         self,
@@ -90,7 +95,10 @@ class Attempts:
         *,
         older_nodes_max: int = 0,
     ) -> None:
-        """`older_nodes_max`: so many answers that the call is unknown end it; 0 = the first makes it invalid."""
+        """Prepare a call that must end by `end_s`.
+
+        The call gives up after `older_nodes_max` UNIMPLEMENTED responses. With 0, the first one makes the call invalid.
+        """
         self._older_nodes_left = older_nodes_max
         self.maybe_happened = False
         self._route = route
@@ -102,7 +110,7 @@ class Attempts:
         return max(0.001, min(self._end_s - now_s, ATTEMPT_S_MAX))
 
     def failed(self, failure: Failure, now_s: float, *, retries_denied: bool = False) -> Ending | None:
-        """Records a failed attempt. None = try again."""
+        """Record a failed attempt. Return the reason to give up, or None if the call should be retried."""
         if failure.code is grpc.StatusCode.UNIMPLEMENTED and self._older_nodes_left:
             self._older_nodes_left -= 1
             return None if self._older_nodes_left else Ending.OLDER_RELEASE
@@ -114,8 +122,11 @@ class Attempts:
         return Ending.DEADLINE if now_s + self._pause_s + ATTEMPT_S_MIN >= self._end_s else None
 
     def move_on(self, tried: str, failure: Failure) -> float:
-        """Points the route at the next node and returns the seconds to pause first. A leader that is full stays the
-        target. A named leader is tried at once, but not twice running: two nodes may name each other."""
+        """Point the route at the next node and return the seconds to pause before trying it.
+
+        An overloaded leader remains the target. A named leader is tried without a pause, but not twice in a row,
+        because two nodes may name each other.
+        """
         is_full = failure.code is grpc.StatusCode.RESOURCE_EXHAUSTED
         knows_leader = not is_full and self._route.move_on(tried, failure.leader)
         self._skipped_pause = knows_leader and not self._skipped_pause

@@ -1,5 +1,7 @@
-"""Joins what many callers want at the same moment into few calls: a full batch while others are under way, a small one
-at once when none is."""
+"""Combines concurrent requests into a few batched calls.
+
+Requests queue up while the maximum number of calls is in flight. Otherwise they are sent at once, in a small batch.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +18,14 @@ from kibubu_client.reasons import METADATA
 
 Ask = TypeVar("Ask")
 Answer = TypeVar("Answer")
-_Waiting = tuple[Ask, int, bool, "asyncio.Future[Answer]"]  # with its weight, and whether it ends its batch
+_Waiting = tuple[Ask, int, bool, "asyncio.Future[Answer]"]  # request, weight, whether it ends its batch, and its future
 
 
 class Batcher(Generic[Ask, Answer]):
-    """`send` takes a list of asks and returns one answer each, or raises for all of them."""
+    """A queue that sends requests in batches.
+
+    `send` takes a list of requests and returns one response for each, or raises an exception that fails them all.
+    """
 
     def __init__(
         self, send: Callable[[list[Ask]], Awaitable[list[Answer]]], *, weight_max: int, in_flight_max: int
@@ -32,14 +37,18 @@ class Batcher(Generic[Ask, Answer]):
         self._tasks: set[asyncio.Task[None]] = set()
         self._with_reason: set[asyncio.Task[None]] = set()
         self._flush_is_due = False
-        self.interval_s = 0.0  # the least time between two flushes; a backlog of full batches is not held up
+        self.interval_s = 0.0  # the minimum time between two flushes; full batches are not delayed
         self._flushed_at_s = -math.inf
 
     def submit(self, ask: Ask, *, weight: int = 1, ends_batch: bool = False) -> asyncio.Future[Answer]:
-        """`ends_batch`: nobody else's may follow it in the same batch. No coroutine, for each costs every payment."""
+        """Queue a request and return a future for its response.
+
+        With `ends_batch`, no other request may follow it in the same batch. This is not a coroutine, because that would
+        add overhead to every payment.
+        """
         loop = asyncio.get_running_loop()
         future: asyncio.Future[Answer] = loop.create_future()
-        if METADATA.get() is not None:  # A reason belongs to a whole call, so this ask shares none.
+        if METADATA.get() is not None:  # An audit reason applies to a whole call, so this request is sent alone.
             task = loop.create_task(self._run([(ask, weight, ends_batch, future)]))
             self._with_reason.add(task)
             task.add_done_callback(self._with_reason.discard)
@@ -74,7 +83,7 @@ class Batcher(Generic[Ask, Answer]):
         while self._waiting and (not batch or weight + self._waiting[0][1] <= self._weight_max):
             _, more, ends_batch, future = waiting = self._waiting.popleft()
             if future.done():
-                continue  # its caller went away before anything was sent
+                continue  # the caller gave up before the request was sent
             batch.append(waiting)
             weight += more
             if ends_batch:
@@ -99,15 +108,14 @@ class Batcher(Generic[Ask, Answer]):
         self._wake(task.get_loop())
 
     async def close(self) -> None:
-        """Waits for what is under way; what was not sent yet is cancelled."""
+        """Cancel the requests that have not been sent, and wait for the calls in flight."""
         while self._waiting:
             self._waiting.popleft()[3].cancel()
         await asyncio.gather(*self._tasks, *self._with_reason, return_exceptions=True)
 
 
 class DueBatcher(Generic[Ask, Answer]):
-    """A Batcher of asks that each have a time until which their caller waits. `send` also takes the seconds left to
-    the first of them."""
+    """A `Batcher` whose requests each have a deadline. `send` also receives the seconds left until the earliest one."""
 
     def __init__(
         self, send: Callable[[list[Ask], float], Awaitable[list[Answer]]], *, weight_max: int, in_flight_max: int
@@ -121,12 +129,12 @@ class DueBatcher(Generic[Ask, Answer]):
         self._batcher.interval_s = interval_s
 
     def submit(self, ask: Ask, end_s: float, weight: int = 1) -> asyncio.Future[Answer]:
-        """`end_s` is of time.monotonic()."""
+        """Queue a request whose deadline is `end_s` on the `time.monotonic()` clock, and return its future."""
         return self._batcher.submit((end_s, ask), weight=weight)
 
     async def _send_due(self, batch: list[tuple[float, Ask]]) -> list[Answer]:
         left_s = min([end_s for end_s, _ in batch]) - time.monotonic()
-        if left_s < ATTEMPT_S_MIN:  # one waited too long behind other calls; the rest of the batch may ask again
+        if left_s < ATTEMPT_S_MIN:  # One request was queued for too long. The others in the batch can be retried.
             raise NotAppliedError("no call could be begun in time")
         return await self._send([ask for _, ask in batch], left_s)
 

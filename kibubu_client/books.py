@@ -1,4 +1,4 @@
-"""Accounts, history, and the documents that all nodes have agreed on."""
+"""Provides the client's calls for accounts, transfer history and configuration documents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a business asks through an edge: orders and look-ups, each in one call with those of others."""
+"""Provides the client's calls for business operations. Concurrent submissions and look-ups are batched."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from kibubu_client.calls import Calls
 from kibubu_client.channels import TlsFiles
 
 SUBMISSIONS_IN_CALL_MAX, LOOKUPS_IN_CALL_MAX = 512, 100
-CALLS_IN_FLIGHT_MAX = 2  # one is in the node's round while the other waits for the next
-_WEIGHT_BYTES = 1_024  # a large submission counts as several, so that a call fits one message
+CALLS_IN_FLIGHT_MAX = 2  # the node processes one call while the other waits for the next micro-batch
+_WEIGHT_BYTES = 1_024  # a large submission counts as several, so that a call fits in one gRPC message
 
 
 class BusinessCalls(Calls):
@@ -30,7 +30,7 @@ class BusinessCalls(Calls):
         self._batchers += [self._submissions, self._lookups]
 
     async def submit_operation(self, submission: Submission) -> Answer:
-        """Returns once the operation is in the log. Sending it again is always safe."""
+        """Submit an operation, and return once it is in the log. Sending it again is always safe."""
         weight = 1 + submission.ByteSize() // _WEIGHT_BYTES
         return await self._submissions.submit(submission, time.monotonic() + self._deadline_s, weight)
 

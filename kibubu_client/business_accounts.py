@@ -1,4 +1,7 @@
-"""What a business reads with its key: accounts, statements, consents, bills and batches. A refusal is in the answer."""
+"""Provides the calls with which a business reads its accounts, statements, consents, bills and batches.
+
+The calls are authorised by the business's API key. A refusal is a status in the response, not an exception.
+"""
 
 from __future__ import annotations
 

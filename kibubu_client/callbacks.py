@@ -1,4 +1,4 @@
-"""Callbacks: what a business sees and sets of them, and the two calls by which an edge carries them out."""
+"""Provides the calls with which a business manages its callbacks (webhooks), and an edge claims and delivers them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all calls of the client share: the leader, and how long to ask for an answer."""
+"""Defines the base class of the client's calls, which holds the connection to the leader and the default deadline."""
 
 from __future__ import annotations
 
@@ -19,16 +19,17 @@ class Calls:
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         self._leader = LeaderCaller(addresses, tls)
         self._deadline_s = deadline_s
-        self._batchers: list[Batcher[Any, Any] | DueBatcher[Any, Any]] = []  # to be closed
+        self._batchers: list[Batcher[Any, Any] | DueBatcher[Any, Any]] = []  # `close` closes these
 
     def skip_older_nodes(self) -> None:
-        """From now on a node that does not know a call is passed over, since it may follow a leader that does. If
-        none does, the call raises OlderReleaseError."""
+        """Make later calls skip a node that does not implement them, because its leader may run a newer release.
+
+        If no node can serve a call, the call raises OlderReleaseError.
+        """
         self._leader.skip_older_nodes()
 
     def reload_certificates(self) -> None:
-        """Takes up replaced TLS files at once, as for `loop.add_signal_handler(SIGHUP, ...)`. Calls do so by themselves
-        a little later."""
+        """Load replaced TLS files now, for example from a SIGHUP handler. Calls also reload them a little later."""
         self._leader.renewed()
 
     async def close(self) -> None:

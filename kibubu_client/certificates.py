@@ -1,4 +1,4 @@
-"""What a process's three TLS files hold, and whether new ones may take the place of those in use."""
+"""Parses a process's three TLS files (CA bundle, certificate and key), and checks replacements before they are used."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-ROLES_PROVED = b"# Every server proves its role."  # a line of the authorities' file, outside its certificates
-ANY_SERVER = "kibubu"  # in every server's certificate
-NODE, FRAUD = "node", "fraud"  # the roles that serve
+ROLES_PROVED = b"# Every server proves its role."  # a line in the CA bundle, outside its certificates
+ANY_SERVER = "kibubu"  # a DNS name in every server's certificate
+NODE, FRAUD = "node", "fraud"  # the roles that accept connections
 _URI_PREFIX = "spiffe://kibubu/"
 
 
@@ -27,12 +27,15 @@ class Pems:
 
 
 def name_of(role: str) -> str:
-    """The name that the callee's certificate must have."""
+    """Return the DNS name that the certificate of a server with this role must contain."""
     return f"{role}.{ANY_SERVER}"
 
 
 def holder_of(certificate: x509.Certificate) -> tuple[str, str]:
-    """Role and name; both are empty unless it has exactly one URI name, of Kibubu's form."""
+    """Return the role and name in a certificate.
+
+    Both are empty unless it has exactly one URI name, in Kibubu's form.
+    """
     uris = _names(certificate, x509.UniformResourceIdentifier)
     if len(uris) != 1 or not uris[0].startswith(_URI_PREFIX):
         return "", ""
@@ -41,17 +44,17 @@ def holder_of(certificate: x509.Certificate) -> tuple[str, str]:
 
 
 def authority_id(authority: x509.Certificate) -> str:
-    """Of its key, so that a renewed authority stays the same one."""
+    """Return a short ID for a CA. It is derived from the CA's public key, so a renewed CA keeps its ID."""
     return x509.SubjectKeyIdentifier.from_public_key(authority.public_key()).digest[:4].hex()
 
 
 def caller_id(holder: str) -> str:
-    """Stands for ROLE/NAME in metrics, which name no person."""
+    """Return a pseudonym for `ROLE/NAME`, so that metrics contain no person's name."""
     return f"{holder.partition('/')[0]}/{hashlib.sha256(holder.encode()).hexdigest()[:8]}"
 
 
 def signers_of(chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]) -> list[x509.Certificate]:
-    """The trusted authorities behind the chain's first certificate, directly or through the chain's others."""
+    """Return the trusted CAs that signed the chain's first certificate, directly or through its intermediates."""
     link = chain[0]
     for _ in chain:
         if signers := [one for one in trusted if _has_signed(one, link)]:
@@ -61,7 +64,7 @@ def signers_of(chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certifi
 
 
 def certificates_in(pem: bytes, setting: str) -> list[x509.Certificate]:
-    """Raises ValueError, also where the text breaks off after some whole ones."""
+    """Parse all certificates in `pem`. Raise ValueError if it has no certificate, or a truncated one."""
     try:
         found = x509.load_pem_x509_certificates(pem)
     except (ValueError, x509.InvalidVersion) as error:
@@ -72,7 +75,7 @@ def certificates_in(pem: bytes, setting: str) -> list[x509.Certificate]:
 
 
 def check_replacement(old: Pems, new: Pems, now: datetime.datetime) -> None:
-    """Raises ValueError, with setting and rule, where the process would be cut off by the new files."""
+    """Raise ValueError, naming the setting and the rule, if the process could not connect with the new TLS files."""
     trusted, chain = certificates_in(new.ca, "tls.ca"), certificates_in(new.cert, "tls.cert")
     _check_key(new.key, chain[0])
     for one in chain:
@@ -82,8 +85,8 @@ def check_replacement(old: Pems, new: Pems, now: datetime.datetime) -> None:
     try:
         old_chain, old_trusted = (x509.load_pem_x509_certificates(pem) for pem in (old.cert, old.ca))
     except ValueError:
-        return  # those in use never worked
-    if not signers and signers_of(old_chain, old_trusted):  # a mere caller need not trust its own authority
+        return  # the current files never worked, so there is nothing to compare with
+    if not signers and signers_of(old_chain, old_trusted):  # a client need not trust the CA that signed it
         raise ValueError("tls.cert: no authority in tls.ca has signed it")
     _check_holder(old_chain[0], chain[0], roles_proved=ROLES_PROVED in new.ca.splitlines())
 

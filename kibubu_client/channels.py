@@ -1,9 +1,8 @@
-"""How every process of the project calls another: one table of options, so that no caller lacks what the others have,
-and one way to know the server.
+"""Defines the gRPC channel options and TLS credentials that every Kibubu process uses to call another.
 
-Each server's certificate names its role (`node.kibubu`, `fraud.kibubu`), and a caller asks for the role it wants. It
-does so once the file of trusted authorities says that servers can: the line ROLES_PROVED, put there when the last
-server has a certificate with its role. Until then any certificate that names `kibubu` passes, and the log says so.
+Each server's certificate names its role (`node.kibubu`, `fraud.kibubu`), and a client requires the role that it wants
+to reach. The client does so only once the CA bundle contains the line `ROLES_PROVED`, which is added when every server
+has a certificate with its role. Until then, any certificate that names `kibubu` is accepted, and a warning is logged.
 """
 
 from __future__ import annotations
@@ -37,20 +36,21 @@ class Callee:
     options: Mapping[str, int]
 
 
-# A server ends a connection that it thinks is pinged too often. Nodes take a ping each 5 s while a call runs; sidecars
-# of release 0.1.0 one in 5 minutes, unless they have answered something since the last one: so whoever keeps a
-# connection to a sidecar also asks it something within KEEPALIVE_S (node/service/fraud/client.py).
+# A server closes a connection that sends keepalive pings too often. Nodes accept one every 5 s during a call. Fraud
+# sidecars of release 0.1.0 accept one in 5 minutes, unless they have sent a response since the last ping. A process
+# that stays connected to a sidecar therefore also calls it at least every KEEPALIVE_S (see
+# node/service/fraud/client.py).
 _EVERY = {
-    "grpc.enable_retries": 0,  # whoever calls knows what may be sent again
+    "grpc.enable_retries": 0,  # only the caller knows which calls are safe to retry
     "grpc.initial_reconnect_backoff_ms": 50,
-    "grpc.min_reconnect_backoff_ms": 200,  # for a whole handshake, too
+    "grpc.min_reconnect_backoff_ms": 200,  # this also limits the time for a handshake
     "grpc.max_reconnect_backoff_ms": 500,
     "grpc.keepalive_time_ms": int(KEEPALIVE_S * 1_000),
-    "grpc.keepalive_timeout_ms": 2_000,  # also for bytes that nobody acknowledges
+    "grpc.keepalive_timeout_ms": 2_000,  # this also limits the wait for unacknowledged data
     "grpc.max_receive_message_length": 16 * _MIB,
     "grpc.max_send_message_length": 16 * _MIB,
 }
-_OWN_CONNECTION = {"grpc.use_local_subchannel_pool": 1}  # a new channel is a new connection
+_OWN_CONNECTION = {"grpc.use_local_subchannel_pool": 1}  # each channel gets its own connection
 TO_NODE = Callee(NODE, _EVERY)
 COMMAND_TO_NODE = Callee(NODE, _EVERY | _OWN_CONNECTION | {"grpc.min_reconnect_backoff_ms": 50})
 COMMAND_TO_SIDECAR = Callee(FRAUD, COMMAND_TO_NODE.options)
@@ -65,28 +65,30 @@ TO_PEER = Callee(
         "grpc.min_reconnect_backoff_ms": 1_000,
         "grpc.keepalive_time_ms": 2_000,
         "grpc.http2.max_pings_without_data": 0,
-        "grpc.max_receive_message_length": 4_096,  # a peer that is called only says hello
-        "grpc.max_send_message_length": -1,  # the links bound their frames themselves
+        "grpc.max_receive_message_length": 4_096,  # the called peer sends only a greeting
+        "grpc.max_send_message_length": -1,  # peer links limit their own frame size
     },
 )
 
 
 class Shown:
-    """The certificate, key and trusted authorities that one channel or server was made with. `key`: the private key as
-    PEM, where the file is encrypted."""
+    """The certificate, private key and trusted CAs with which one channel or server was created.
+
+    If the key file is encrypted, pass the decrypted PEM as `key`.
+    """
 
     def __init__(self, files: Files, key: bytes = b"") -> None:
-        """Raises OSError when a file is missing."""
+        """Load the TLS files. Raise OSError if one is missing."""
         self._source = TlsSource(files, key) if key else source_of(files)
         self._follow()
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the process has taken up other files since. It reads no file."""
+        """Return whether the process has loaded newer TLS files than these. This reads no file."""
         return self._pems is not self._source.pems
 
     def renew(self) -> bool:
-        """Reads the files; True if other ones are in use now."""
+        """Read the TLS files again, and return True if this object has switched to new ones."""
         self._source.reload()
         if not self.is_outdated:
             return False
@@ -101,7 +103,7 @@ class Shown:
         return grpc.ssl_channel_credentials(self.ca, private_key=self.key, certificate_chain=self.cert)
 
     def options(self, callee: Callee, name: str = "") -> tuple[tuple[str, Any], ...]:
-        """Channel options for the callee. `name`: what its certificate must name instead of its role."""
+        """Return the channel options for `callee`. If `name` is given, the server must prove it instead of its role."""
         return (
             ("grpc.ssl_target_name_override", name or server_name(self.ca, callee.role)),
             ("grpc.enable_http_proxy", int(uses_proxy())),
@@ -113,7 +115,7 @@ _warned: set[str] = set()
 
 
 def server_name(ca: bytes, role: str) -> str:
-    """What a server's certificate must name, by the file of trusted authorities."""
+    """Return the name that a server's certificate must contain, which depends on the marker line in the CA bundle."""
     if ROLES_PROVED in ca.splitlines():
         return name_of(role)
     if role not in _warned:
@@ -123,14 +125,16 @@ def server_name(ca: bytes, role: str) -> str:
 
 
 def server_credentials(files: Files) -> grpc.ServerCredentials:
-    """For callers with a certificate of the same authority alone. Replaced files count from the next connection on.
-    Raises OSError when one is missing."""
+    """Return server credentials that accept only clients with a certificate from a trusted CA.
+
+    Replaced TLS files apply from the next connection. Raise OSError if a file is missing.
+    """
     shown = Shown(files)
 
     def configuration() -> grpc.ServerCertificateConfiguration:
         return grpc.ssl_server_certificate_configuration([(shown.key, shown.cert)], root_certificates=shown.ca)
 
-    def renewed() -> Any:  # None = as before, which the stubs leave out
+    def renewed() -> Any:  # None keeps the current files; gRPC's type stubs omit this
         return configuration() if shown.renew() else None
 
     return grpc.dynamic_ssl_server_credentials(configuration(), renewed, require_client_authentication=True)

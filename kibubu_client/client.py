@@ -1,4 +1,4 @@
-"""The Python client of a Kibubu cluster: all calls in one class, a file for each kind."""
+"""Defines `Client`, which combines all of the client's calls. Each group of calls has its own module."""
 
 from __future__ import annotations
 
@@ -36,15 +36,15 @@ class Client(
     BusinessCalls,
     LedgerCalls,
 ):
-    """Follows the leader, asks again with the same id, joins concurrent calls into batches.
+    """An asynchronous client that follows the leader, retries with the same ID and batches concurrent calls.
 
-    Needs a running event loop. Each method raises NotAppliedError, UnknownOutcomeError or InvalidRequestError; business
-    refusals are statuses in the answer.
+    It needs a running event loop. Each method can raise NotAppliedError, UnknownOutcomeError or InvalidRequestError. A
+    business refusal is a status in the response, not an exception.
     """
 
     @cached_property
     def screen_reads(self) -> ScreenReads:
-        """Reads for USSD screens, which followers answer."""
+        """Return the reads that prepare USSD screens, which followers serve."""
         return ScreenReads(self._leader)
 
     async def close(self) -> None:
@@ -61,7 +61,7 @@ class Client(
     # --- the change feed --------------------------------------------------------------------------------------------
 
     def pages(self, position: int = 1, offset: int = 0, **wanted: Any) -> Feed:
-        """The feed as its pages, which say how far they go and how far the node is; `wanted` as Feed takes it."""
+        """Return the change feed as pages, each with its own position and the node's. `wanted` is passed to `Feed`."""
         return Feed(self._leader.channels, position, offset, **wanted)
 
     async def hold_outbox_lease(
@@ -77,7 +77,10 @@ class Client(
         return response.progress
 
     async def feed(self, from_position: int = 1, from_offset: int = 0, **wanted: bool) -> AsyncIterator[feed_pb2.Event]:
-        """Every event from there on, once, in order, and for ever: resume behind the last one that was taken in."""
+        """Yield every event from the given position, exactly once and in order, and keep waiting for new events.
+
+        To resume later, start after the last event that you processed.
+        """
         async for page in self.pages(from_position, from_offset, **wanted):
             for event in page.events:
                 yield event

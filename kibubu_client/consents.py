@@ -1,4 +1,4 @@
-"""A phone sees, approves and ends what businesses may do with its account: mandates, links and codes."""
+"""Provides the calls with which a customer lists, approves and ends consents: mandates, account links and codes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kibubu_client.calls import Calls
 
 class ConsentCalls(Calls):
     async def phone_consents(self, msisdn: str, currency: str) -> list[consents_pb2.PhoneConsent]:
-        """What waits for this phone or is in force, newest first."""
+        """Return this customer's pending and active consents, newest first."""
         request = consents_pb2.ListPhoneConsentsRequest(msisdn=msisdn, currency=currency)
         return list((await self._consents("ListPhoneConsents", request)).consents)
 
@@ -21,7 +21,7 @@ class ConsentCalls(Calls):
         return response
 
     async def end_consent(self, msisdn: str, currency: str, number: int) -> PhoneConsentResponse:
-        """Declines one that waits, or cancels one in force."""
+        """Decline a pending consent, or cancel an active one."""
         request = consents_pb2.EndConsentRequest(msisdn=msisdn, currency=currency, number=number)
         response: PhoneConsentResponse = await self._consents("EndConsent", request)
         return response

@@ -1,4 +1,4 @@
-"""Which key of a business a credential proves, and tokens for it."""
+"""Provides the calls that check a business's credential, issue access tokens and manage API keys."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ class CredentialCalls(Calls):
         return response
 
     async def get_key(self, key_id: str) -> keys_pb2.Key:
-        """For operators. Version 0 = there is none."""
+        """Return an API key's record, with version 0 if it does not exist. This call is for operators."""
         response: keys_pb2.GetKeyResponse = await self._leader.call(
             keys_pb2_grpc.KeysServiceStub, "GetKey", keys_pb2.GetKeyRequest(key_id=key_id), self._deadline_s
         )
         return response.key
 
     async def put_key(self, request: keys_pb2.PutKeyRequest) -> keys_pb2.PutKeyResponse:
-        """For operators."""
+        """Create or change an API key. This call is for operators."""
         response: keys_pb2.PutKeyResponse = await self._leader.call(
             keys_pb2_grpc.KeysServiceStub, "PutKey", request, self._deadline_s
         )

@@ -1,4 +1,7 @@
-"""Becoming a customer, and coming by a PIN: a proof gives a permit, and the permit sets one PIN."""
+"""Provides the calls that register customers and set PINs.
+
+A successful identity check returns a permit, and each permit allows one PIN to be set.
+"""
 
 from __future__ import annotations
 

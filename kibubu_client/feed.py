@@ -1,5 +1,7 @@
-"""Follows the change feed from node to node: whatever becomes of one of them, each event comes once and none is left
-out, since (position, offset) names it everywhere."""
+"""Reads the change feed, and switches to another node when one fails.
+
+Each event is delivered exactly once, because its (position, offset) is the same on every node.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ from kibubu_client.errors import AheadOfLogError, InvalidRequestError
 from kibubu_client.leader import RELOAD_EVERY_S
 
 NEXT_POSITION_KEY = "kibubu-next-position"
-SILENCE_S_MAX = 8.0  # a node sends a page every two seconds; after this silence the next node is tried
+SILENCE_S_MAX = 8.0  # a node sends a page every two seconds; after this long without one, the next node is tried
 ON_LEADER_S_MAX = 60.0  # a reader that had to return to the leader tries the followers again after this time
 _REFUSED = frozenset(
     {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.UNAUTHENTICATED}
@@ -29,9 +31,12 @@ _log = logging.getLogger("kibubu.client")
 
 
 class Feed:
-    """`async for response in feed`: pages in order, for ever unless `only_stored`. `position` and `offset` say where
-    the next page begins. Raises InvalidRequestError when the nodes will never answer this, AheadOfLogError when the log
-    is no longer the one that was read."""
+    """An asynchronous iterator over the pages of the change feed, in order.
+
+    It waits for new pages indefinitely unless `only_stored` is set. `position` and `offset` give the start of the next
+    page. Iteration raises InvalidRequestError if the nodes reject the request, and AheadOfLogError if a restore has
+    removed events that were already read.
+    """
 
     def __init__(
         self,
@@ -49,9 +54,9 @@ class Feed:
         in_columns: bool = False,
         spares_leader: bool = False,
     ) -> None:
-        """With `spares_leader`, the feed is read from the leader only while no follower serves it."""
+        """Start at `position` and `offset`. With `spares_leader`, use the leader only while no follower serves."""
         self._channels = channels
-        # Each turn takes a channel that is in force then: a certificate may be replaced meanwhile.
+        # Look up the channel for each attempt, because the certificate may have been replaced since the last one.
         turns = itertools.count(first_node)
         self._stubs = (feed_pb2_grpc.FeedServiceStub(channels[turn % len(channels)]) for turn in turns)
         self.position, self.offset = max(position, 1), offset
@@ -110,7 +115,7 @@ class Feed:
         return True
 
     def _was_replaced(self, first: grpc.aio.Channel) -> bool:
-        """Whether there are channels of another certificate. Asking reads files, so not every page does."""
+        """Return whether the channels now use a new certificate. The check reads files, so it is rate-limited."""
         if time.monotonic() < self._reload_at_s:
             return False
         self._reload_at_s = time.monotonic() + RELOAD_EVERY_S

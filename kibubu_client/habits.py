@@ -1,4 +1,4 @@
-"""What a menu asks around a payment: who dials, whom they pay often, what a typed number is."""
+"""Provides the USSD menu's calls around a payment, such as profiles, frequent payees and number look-ups."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ HABITS_IN_CALL_MAX = 64
 
 
 class HabitCalls(Calls):
-    """Reads share their call with others. A node of an earlier release knows none of these: InvalidRequestError."""
+    """The client's calls for customer profiles and payment habits.
+
+    Concurrent reads are batched. A node of a release without these calls causes an InvalidRequestError.
+    """
 
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)

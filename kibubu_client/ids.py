@@ -1,5 +1,7 @@
-"""128-bit ids that grow with time (ULID's layout: 48 bits of Unix milliseconds, 80 random bits): the ledger's index of
-ids is then nearly appended to."""
+"""Generates 128-bit IDs that increase with time, so that inserts into the ledger's ID index are mostly appends.
+
+The layout is that of a ULID: 48 bits of Unix milliseconds, then 80 random bits.
+"""
 
 from __future__ import annotations
 
@@ -12,5 +14,5 @@ def new_id() -> int:
 
 
 def id_bytes(number: int) -> bytes:
-    """As protobuf messages carry it: 16 bytes, big-endian."""
+    """Encode an ID as protobuf messages carry it: 16 bytes, big-endian."""
     return number.to_bytes(16, "big")

@@ -1,4 +1,4 @@
-"""Sends a call to the leader: attempts.py decides where to and how often, rescue.py helps while a node is silent."""
+"""Sends calls to the leader. `attempts.py` decides on retries, and `rescue.py` handles a node that does not respond."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ from kibubu_client.reasons import METADATA
 from kibubu_client.rescue import Rescue
 from kibubu_client.streams import STREAMED_METHODS, StreamedMethod
 
-RELOAD_EVERY_S = 1.0  # a call looks at the certificate's files if none has for so long
-HANDSHAKE_S_MAX = 30.0  # after that look was due, until which calls may use the former files
-REPLACED_OPEN_S = 15.0  # longer than an attempt, and than a feed waits for its next page
-# A node ends the connection, or refuses the call, when the caller's certificate has expired or was withdrawn.
+RELOAD_EVERY_S = 1.0  # a call checks the TLS files if they have not been checked for this long
+HANDSHAKE_S_MAX = 30.0  # how long after that check was due calls may still use the old files
+REPLACED_OPEN_S = 15.0  # longer than one attempt, and than a feed's wait for its next page
+# A node closes the connection, or refuses the call, when the caller's certificate has expired or was revoked.
 _MAYBE_ITS_CERTIFICATE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.PERMISSION_DENIED)
 
 
 class LeaderCaller:
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, key: bytes = b"") -> None:
-        """`key`: the private key as PEM, where the file holds it sealed."""
+        """Connect to the nodes at `addresses`. If the key file is encrypted, pass the decrypted PEM as `key`."""
         if not addresses:
             raise ValueError("addresses: at least one node is needed")
         self._shown = Shown(tls, key)
         self._addresses = tuple(addresses)
         self._channels = self._connected()
-        self._next: dict[str, grpc.aio.Channel] = {}  # of newer files, and still connecting
+        self._next: dict[str, grpc.aio.Channel] = {}  # channels with newer TLS files, still connecting
         self._move_by_s = 0.0
         self._replaced: dict[grpc.aio.Channel, asyncio.Task[None]] = {}  # kept open for calls in flight
         self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
@@ -51,12 +51,12 @@ class LeaderCaller:
 
     @property
     def leader(self) -> str:
-        """The address that the next call tries first."""
+        """Return the address that the next call tries first."""
         return self._route.address
 
     @property
     def channels(self) -> Sequence[grpc.aio.Channel]:
-        """A channel to each node, for calls that any node answers. Each access uses the current certificate."""
+        """Return a channel to each node, for calls that any node serves. Each access uses the current certificate."""
         return _Channels(self)
 
     async def close(self) -> None:
@@ -73,14 +73,16 @@ class LeaderCaller:
         return {address: grpc.aio.secure_channel(address, credentials, options=options) for address in self._addresses}
 
     def renewed(self) -> dict[str, grpc.aio.Channel]:
-        """The channels, made anew where the certificate's files have been replaced."""
+        """Return the channels by address, after recreating them if the TLS files have been replaced."""
         self._reload()
         self._move_over()
         return self._channels
 
     def _follow_files(self, now_s: float) -> None:
-        """A busy caller stays on its channels until the next ones have reached the leader, so that no call waits for a
-        handshake."""
+        """Switch to channels with new TLS files once they have connected to the leader, or the grace time is over.
+
+        Calls use the old channels until then, so that none has to wait for a handshake.
+        """
         if now_s >= self._reload_at_s or self._shown.is_outdated:
             self._reload()
         if self._next:
@@ -109,8 +111,11 @@ class LeaderCaller:
         del self._replaced[channel]
 
     async def call(self, stub: type[Any], method: str, request: Any, deadline_s: float, *, waits: bool = False) -> Any:
-        """The response. Raises NotAppliedError or UnknownOutcomeError at the deadline, InvalidRequestError at once.
-        `waits`: the leader holds such a call until it has news, so its silence is no reason to ask another node."""
+        """Call `method` on the leader, retrying until the deadline, and return the response.
+
+        Raise NotAppliedError or UnknownOutcomeError at the deadline, and InvalidRequestError at once. Set `waits` for a
+        long poll, where a slow response is no reason to try another node.
+        """
         attempts = Attempts(self._route, time.monotonic() + deadline_s, older_nodes_max=self._older_nodes_max)
         while True:
             now_s = time.monotonic()

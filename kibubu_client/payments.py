@@ -1,4 +1,4 @@
-"""What a person does: payments, quotes and languages, each asked in one call with those of others, and the rest."""
+"""Provides a customer's calls, such as payments, quotes and balances. Payments, quotes and languages are batched."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kibubu_client.errors import InvalidRequestError, NotAppliedError, UnknownOu
 
 PAYMENTS_IN_CALL_MAX = 512
 PAYMENT_CALLS_IN_FLIGHT_MAX = 4
-READ_CALLS_IN_FLIGHT_MAX = 2  # of each kind
+READ_CALLS_IN_FLIGHT_MAX = 2  # for each kind of read
 _INVALID_ARGUMENT, _DEADLINE_EXCEEDED, _RESOURCE_EXHAUSTED, _UNAVAILABLE = 3, 4, 8, 14
 _SURELY_NOT = frozenset({_RESOURCE_EXHAUSTED, _UNAVAILABLE})
 
@@ -39,12 +39,18 @@ class PaymentCalls(Calls):
         self._batchers += [self._payments, self._quotes, self._languages]
 
     def pace_payments(self, interval_s: float) -> None:
-        """Send payments at most once in this interval. Each call costs the cluster a consensus round, so a busy client
-        trades a few milliseconds for fewer rounds. A payment that follows a pause is still sent at once."""
+        """Send payments at most once in this interval.
+
+        Each call costs the cluster a consensus round, so a busy client trades a few milliseconds for fewer rounds. A
+        payment that follows a pause is still sent at once.
+        """
         self._payments.pace(interval_s)
 
     async def pay(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
-        """One person's payment; it shares its call with others. Asked again with its id until the outcome is known."""
+        """Make one payment and return its outcome. Concurrent payments are sent in one call.
+
+        The payment is retried with the same ID until its outcome is known or the deadline passes.
+        """
         end_s = time.monotonic() + self._deadline_s
         pause_s, maybe_happened = PAUSE_S_MIN, False
         while True:
@@ -52,7 +58,7 @@ class PaymentCalls(Calls):
                 item = await self._payments.submit(request, end_s)
                 code, reason = item.error_code, item.error_message
             except (NotAppliedError, UnknownOutcomeError) as error:
-                # Of the whole call: another payment in it may have had less time left than this one.
+                # The whole batch failed, perhaps because another payment in it had an earlier deadline than this one.
                 code, reason = (
                     _DEADLINE_EXCEEDED if isinstance(error, UnknownOutcomeError) else _UNAVAILABLE,
                     str(error),
@@ -73,7 +79,7 @@ class PaymentCalls(Calls):
         return list(response.items)
 
     async def quote(self, payment: payments_pb2.Payment) -> _Quote:
-        """It shares its call with others."""
+        """Return a quote for a payment, without moving money. Concurrent quotes are sent in one call."""
         return await self._quotes.submit(payment, time.monotonic() + self._deadline_s)
 
     async def _send_quotes(self, payments: list[payments_pb2.Payment], left_s: float) -> list[_Quote]:
@@ -86,7 +92,7 @@ class PaymentCalls(Calls):
         return response
 
     async def stoppable(self, msisdn: str, currency: str) -> Sequence[payments_pb2.Stoppable]:
-        """What a phone may still stop, newest first."""
+        """Return the payments that this customer can still cancel, newest first."""
         request = payments_pb2.ListStoppableRequest(msisdn=msisdn, currency=currency)
         response: payments_pb2.ListStoppableResponse = await self._payment("ListStoppable", request)
         return response.payments
@@ -94,7 +100,10 @@ class PaymentCalls(Calls):
     async def returnable(
         self, msisdn: str, currency: str, as_of_ns: int = 0, *, with_received: bool = False
     ) -> Sequence[payments_pb2.Returnable]:
-        """What a phone may give back or ask back, newest first. `with_received` appends its incoming payments."""
+        """Return the payments that this customer can send back or ask to reverse, newest first.
+
+        `with_received` appends the customer's incoming payments.
+        """
         request = payments_pb2.ListReturnableRequest(
             msisdn=msisdn, currency=currency, as_of_ns=as_of_ns, with_received=with_received
         )
@@ -130,7 +139,7 @@ class PaymentCalls(Calls):
         return response
 
     async def language(self, msisdn: str, currency: str, *, deadline_s: float) -> str:
-        """What the customer has chosen; "" = none, or no customer. It shares its call with others."""
+        """Return the customer's chosen language, or "" if there is no choice or no such customer. Reads are batched."""
         request = payments_pb2.GetLanguageRequest(msisdn=msisdn, currency=currency)
         return await self._languages.submit(request, time.monotonic() + deadline_s)
 

@@ -1,7 +1,7 @@
-"""The one reader of phone numbers: any national or international form -> E.164 digits, by libphonenumber's data.
+"""Converts phone numbers in any national or international form to E.164 digits, using libphonenumber's data.
 
-Node, menu, commands and files all read through it, so two spellings of a number are never two persons. A national
-form is read in the country of the currency: 0772 123 456 is Ugandan in UGX and Kenyan in KES. Pure.
+The node, the menu, the commands and file imports all use this module, so two spellings of one number never become two
+customers. A national number is read in the currency's country: 0772 123 456 is Ugandan in UGX and Kenyan in KES.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from typing import Any
 
 import phonenumbers
 
-HOME_REGION = "KE"  # for money of no one country: USD, EUR
+HOME_REGION = "KE"  # used for currencies that belong to no single country: USD, EUR
 REGION_OF = {
     "KES": "KE", "UGX": "UG", "TZS": "TZ", "NGN": "NG", "ZAR": "ZA", "GHS": "GH", "RWF": "RW", "ZMW": "ZM",
     "MWK": "MW", "MZN": "MZ", "LSL": "LS", "SZL": "SZ",
 }  # fmt: skip
 PHONE_CHARACTERS_MAX = 40
-_FORM = re.compile(r"\+?[0-9]{6,18}", re.ASCII)  # E.164 has 15 digits at most, and 000 may stand for its plus
+_FORM = re.compile(r"\+?[0-9]{6,18}", re.ASCII)  # E.164 has at most 15 digits, and 000 may replace its plus sign
 _EXPONENT = re.compile(r"\+?[0-9](?:[.,][0-9]+)?[Ee]\+?[0-9]+", re.ASCII)
 _WHOLE_NUMBER = re.compile(r"(\+?[0-9]{8,})[.,]0{1,2}", re.ASCII)
 # Spaces and dashes of every width, and the invisible marks that come along when a number is copied from the contacts.
@@ -27,7 +27,7 @@ _MOBILE = (phonenumbers.PhoneNumberType.MOBILE, phonenumbers.PhoneNumberType.FIX
 
 
 class MsisdnError(ValueError):
-    """Not a mobile number; the message says why."""
+    """The text is not a valid mobile number. The message gives the reason."""
 
 
 def region_of(currency: str) -> str:
@@ -35,18 +35,21 @@ def region_of(currency: str) -> str:
 
 
 def currency_of_phone(msisdn: str) -> str:
-    """Of the country of these E.164 digits; "" = no currency of ours is at home there."""
+    """Return the currency of the country of these E.164 digits, or "" if Kibubu has none for that country."""
     country = country_of(msisdn)
     return next((currency for currency, region in REGION_OF.items() if region == country), "")
 
 
 def read_phone(text: str, currency: str) -> str:
-    """`0712 345 678`, `+254712345678`, `254712345678` -> `254712345678` in KES. Raises MsisdnError."""
+    """Return the E.164 digits of a mobile number, or raise MsisdnError.
+
+    In KES, `0712 345 678`, `+254712345678` and `254712345678` all become `254712345678`.
+    """
     return normalise(text, region_of(currency))
 
 
 def normalised(text: str, currency: str) -> str:
-    """The same, with "" for what is no mobile number."""
+    """Return the E.164 digits of a mobile number, or "" if `text` is not one."""
     try:
         return normalise(text, REGION_OF.get(currency, HOME_REGION))
     except MsisdnError:
@@ -55,7 +58,10 @@ def normalised(text: str, currency: str) -> str:
 
 @lru_cache(maxsize=65_536)
 def normalise(text: str, region: str = HOME_REGION) -> str:
-    """Digits without a plus are read as a number of the region, and where that is none as E.164."""
+    """Return the E.164 digits of a mobile number, or raise MsisdnError.
+
+    Digits without a plus sign are tried first as a national number of `region`, and then as an international number.
+    """
     own_mobile, own_code = _numbering(region)
     own = own_mobile.fullmatch(text) or own_mobile.fullmatch(compact := _compact(text))
     if own is not None:
@@ -70,12 +76,16 @@ def normalise(text: str, region: str = HOME_REGION) -> str:
 
 
 def national(msisdn: str, currency: str) -> str:
-    """E.164 digits as people in the currency's country write them, 0712345678, and those of other countries in full:
-    two countries may have the same number. What is no phone number stays."""
+    """Format E.164 digits for people in the currency's country, as in 0712345678.
+
+    A foreign number keeps its country code, because two countries can have the same national number. Text that is not a
+    phone number is returned unchanged.
+    """
     if len(msisdn) < 10 or not msisdn.isdecimal():
         return msisdn
     own_mobile, own_code = _numbering(region := region_of(currency))
-    if (own := own_mobile.fullmatch(msisdn)) and own_code + own[1] == msisdn:  # a screen may list several
+    # a fast path, because one screen may list several numbers
+    if (own := own_mobile.fullmatch(msisdn)) and own_code + own[1] == msisdn:
         return _national_prefix(region) + own[1]
     try:
         number = phonenumbers.parse(f"+{msisdn}")
@@ -87,7 +97,7 @@ def national(msisdn: str, currency: str) -> str:
 
 
 def country_of(msisdn: str) -> str:
-    """Of E.164 digits, as ISO 3166 has it: KE; "" = of none."""
+    """Return the ISO 3166 country code of these E.164 digits, such as KE, or "" if it is unknown."""
     try:
         return phonenumbers.region_code_for_number(phonenumbers.parse(f"+{msisdn}")) or ""
     except phonenumbers.NumberParseException:
@@ -101,8 +111,11 @@ def _national_prefix(region: str) -> str:
 
 @cache
 def _numbering(region: str) -> tuple[re.Pattern[str], str]:
-    """A country's mobile numbers in each form that has one reading only, and its code. libphonenumber takes 30 us for
-    a number, this pattern 1; and with millions of customers hardly one is still in the cache."""
+    """Return a pattern for the unambiguous forms of a country's mobile numbers, and the country's calling code.
+
+    libphonenumber takes 30 us for a number and this pattern takes 1 us. With millions of customers, a cache rarely
+    helps.
+    """
     known: Any = phonenumbers.PhoneMetadata.metadata_for_region(region)
     prefixes = rf"\+?{known.country_code}|{known.national_prefix or ''}"
     pattern = rf"(?:{prefixes})?(?=[0-9]{{8}})({known.mobile.national_number_pattern})"
@@ -115,7 +128,7 @@ def _compact(text: str) -> str:
     text = text.strip()
     if _EXPONENT.fullmatch(text):
         raise MsisdnError("a spreadsheet has rounded this number: format the column as text and type it again")
-    whole = _WHOLE_NUMBER.fullmatch(text)  # 254712000003.0: that zero is no digit of the number
+    whole = _WHOLE_NUMBER.fullmatch(text)  # in 254712000003.0, the last zero is not part of the number
     compact = whole[1] if whole else _BETWEEN_DIGITS.sub("", text)
     if not _FORM.fullmatch(compact):
         raise MsisdnError("a phone number has 6 to 15 digits")
@@ -123,7 +136,7 @@ def _compact(text: str) -> str:
 
 
 def _parsed(digits: str, region: str) -> phonenumbers.PhoneNumber | None:
-    """None = no mobile number in this reading."""
+    """Parse `digits` as dialled in `region`. Return None if the result is not a mobile number."""
     try:
         number = phonenumbers.parse(digits, region)
     except phonenumbers.NumberParseException:

@@ -13,12 +13,12 @@ USE_PROXY = "KIBUBU_USE_PROXY"
 
 
 def uses_proxy() -> bool:
-    """Whether the operator wants traffic within the cluster to follow the proxy variables as well."""
+    """Return whether the operator wants traffic within the cluster to follow the proxy variables as well."""
     return os.environ.get(USE_PROXY) == "1"
 
 
 def open_cluster_url(url: str, data: bytes | None = None, *, timeout_s: float) -> Any:
-    """Like `urllib.request.urlopen`, for an address of the cluster."""
+    """Open a URL inside the cluster like `urllib.request.urlopen`, bypassing web proxies unless they are enabled."""
     from urllib.request import ProxyHandler, build_opener  # slow to import, and gRPC clients do not need it
 
     return build_opener(ProxyHandler(None if uses_proxy() else {})).open(url, data, timeout_s)

@@ -1,4 +1,4 @@
-"""The reason for a person's calls, which the nodes record in the audit log."""
+"""Attaches a reason to a person's calls, which the nodes record in the audit log."""
 
 from __future__ import annotations
 
@@ -23,9 +23,10 @@ def is_valid(text: str) -> bool:
 
 @contextmanager
 def reason(text: str) -> Iterator[None]:
-    """Sends `text` as the reason for every call inside the `with` block. Raises InvalidRequestError.
+    """Send `text` as the audit reason of every call inside the `with` block.
 
-    Other tasks and threads keep their own reasons, also when they use the same client.
+    Raise InvalidRequestError if the text is invalid. Other tasks and threads keep their own reasons, even when they use
+    the same client.
     """
     if not is_valid(text):
         raise InvalidRequestError(f"reason: {RULE}")

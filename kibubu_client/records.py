@@ -1,6 +1,6 @@
-"""The packed forms of a transfer and of its reply, as documented in proto/kibubu/ledger/v1/ledger.proto.
+"""Defines the packed binary forms of a transfer and its reply, as documented in proto/kibubu/ledger/v1/ledger.proto.
 
-The client's own definition, so that it needs nothing of a node; a test holds the two equal byte for byte.
+The client has its own copy so that it needs no node code. A test checks that the two layouts are identical.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import numpy.typing as npt
 
 BATCH_TRANSFERS_MAX = 8_190
 LINKED, PENDING, POST, VOID = 1, 2, 4, 8
-DUPLICATE, HELD = 1, 2  # in a reply's flags
-HELD_FOR_REVIEW = 121  # a reply's status: the money is reserved, not moved; an analyst or a time-out ends it
+DUPLICATE, HELD = 1, 2  # bits in a reply's flags
+HELD_FOR_REVIEW = 121  # a reply status: the funds are reserved until an analyst decides or the hold expires
 REFUSED_BY_FRAUD_CHECK = 120
 
 TRANSFER = np.dtype(
@@ -33,7 +33,7 @@ TRANSFER = np.dtype(
         ("ledger", "<u4"),
         ("code", "<u2"),
         ("flags", "<u2"),
-        ("scoring", "<u4"),  # zero when sent; in an exported log what the fraud check said
+        ("scoring", "<u4"),  # zero when sent; in an exported log, the result of the fraud check
         ("narrative", "V32"),
     ]
 )
@@ -73,7 +73,10 @@ def pack_transfer(
     timeout_s: int = 0,
     narrative: bytes = b"",
 ) -> bytes:
-    """128 bytes. Raises struct.error for a number that does not fit its field, ValueError for a long narrative."""
+    """Pack a transfer into its 128-byte record.
+
+    Raise struct.error if a number does not fit its field, and ValueError if the narrative is too long.
+    """
     if len(narrative) > 32:
         raise ValueError(f"narrative: at most 32 bytes, is {len(narrative)}")
     return _TRANSFER.pack(
@@ -84,7 +87,7 @@ def pack_transfer(
 
 
 def chain_is_open(packed: bytes) -> bool:
-    """The last transfer says that the next one belongs to it."""
+    """Return whether the last packed transfer has the LINKED flag, which means that its chain is incomplete."""
     flags: int = _FLAGS.unpack_from(packed, len(packed) - TRANSFER.itemsize + _FLAGS_AT)[0]
     return bool(flags & LINKED)
 

@@ -1,4 +1,4 @@
-"""The one form in which the references of two batches are compared. Pure."""
+"""Normalises payment references, so that the rows of two bulk batches can be compared."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ _LOST_IN_SAVING = re.compile(r"[^a-z0-9]|(?<![0-9])0+")
 
 
 def reference_key(reference: str) -> str:
-    """Without what a spreadsheet may lose: letter case, accented letters, spaces, zeros in front of a number."""
+    """Return the reference without what a spreadsheet may lose: case, accented letters, spaces and leading zeros."""
     return _LOST_IN_SAVING.sub("", unicodedata.normalize("NFC", reference).lower())

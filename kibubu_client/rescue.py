@@ -1,8 +1,10 @@
-"""What to do while a node is silent: ask another the same. A paused machine says nothing and refuses nothing; whoever
-leads by then answers at once. The ids make asking twice safe, and followers only refuse, with the leader's address.
+"""Sends a hedged request to another node when the current node does not respond.
 
-A leader may also just be slow, because it has much to do; so of all a client's silent calls only one goes and asks,
-ever more seldom, and the others follow when it has found somebody.
+A paused machine neither answers nor refuses, whereas a newly elected leader answers at once. Sending twice is safe
+because of the IDs, and a follower only refuses and names the leader.
+
+The leader may also just be busy. Therefore only one of a client's unanswered calls, the scout, tries other nodes, at
+growing intervals. The other calls follow once the scout has found a new leader.
 """
 
 from __future__ import annotations
@@ -16,12 +18,15 @@ import grpc
 
 from kibubu_client.attempts import Route, failure_of
 
-SILENCE_S = 0.4  # longer than an ordinary answer takes, and about as long as an election
+SILENCE_S = 0.4  # longer than a normal response takes, and about as long as an election
 BETWEEN_S_MIN, BETWEEN_S_MAX, BETWEEN_GROWTH = 0.05, 1.0, 1.2
 
 
 class Rescue:
-    """Ends the silent call when another node has answered. `end()` must follow, however the call ended."""
+    """A hedged retry of one unanswered call, which cancels that call once another node has responded.
+
+    The caller must always call `end()`, however the call ended.
+    """
 
     def __init__(
         self,
@@ -31,14 +36,14 @@ class Rescue:
         ask: Callable[[str], Awaitable[Any]],
     ) -> None:
         self.answer: Any = None
-        self.address = ""  # who gave the answer
+        self.address = ""  # the node that responded
         self.maybe_happened = False
         self._route = route
         self._silent = silent
         self._silent_address = route.address
         self._others, self._known = itertools.cycle(others), frozenset(others)
         self._ask = ask
-        self._hint = ""  # what the last refusal named
+        self._hint = ""  # the leader that the last refusal named
         self._task: asyncio.Task[None] | None = None
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(SILENCE_S, self._begin) if others else None
@@ -57,7 +62,7 @@ class Rescue:
                 pause_s = min(pause_s * BETWEEN_GROWTH, BETWEEN_S_MAX)
 
     def _target(self) -> str:
-        """The leader that another call found; else the next node, if this call is the scout; else ""."""
+        """Return the node to try: a leader that another call found, the next node for the scout, or else ""."""
         if self._route.address != self._silent_address:
             return self._route.address
         if self._route.scout is None:
@@ -77,12 +82,15 @@ class Rescue:
         return True
 
     async def _try_named(self, refused_by: str) -> bool:
-        """Tries the leader that the refusal named, unless that is the silent node."""
+        """Try the leader that the last refusal named, unless that is the unresponsive node.
+
+        Return whether it answered.
+        """
         named = self._hint
         return named in self._known and named != refused_by and await self._try(named)
 
     def end(self) -> None:
-        """Stops trying. An unanswered attempt at another node may still be applied: see `maybe_happened`."""
+        """Stop trying. An unanswered attempt at another node may still be applied; see `maybe_happened`."""
         if self._timer is not None:
             self._timer.cancel()
         if self._task is not None:

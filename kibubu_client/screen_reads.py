@@ -1,6 +1,6 @@
-"""Reads that only prepare a USSD screen. They go to a follower in batches, over one long-lived stream.
+"""Sends the reads that only prepare a USSD screen to a follower, in batches over one long-lived stream.
 
-These reads never fail and never wait long. If no node answers promptly and with recent data, the result is None and
+These reads never fail and never wait long. If no node answers promptly and with recent data, a read returns None and
 the caller asks the leader instead. The same happens with nodes that predate this service.
 """
 
@@ -22,9 +22,9 @@ from kibubu_client.habits import HABITS_IN_CALL_MAX
 from kibubu_client.leader import LeaderCaller
 
 READS_IN_REQUEST_MAX = 512
-REQUEST_INTERVAL_S = 0.008  # a request costs as much as ten reads in it, so a busy client gathers them
-ANSWER_S_MAX = 0.5  # a node that takes longer is left for another
-SEARCH_EVERY_S = 0.5  # while no follower answers
+REQUEST_INTERVAL_S = 0.008  # one request costs as much as ten reads in it, so a busy client batches them
+ANSWER_S_MAX = 0.5  # after this long, the client switches to another node
+SEARCH_EVERY_S = 0.5  # how often to look for a follower while none answers
 POSITION_AGE_S = 0.5  # a node must have applied every payment that this client saw confirmed twice this long ago
 _FAILURES = (grpc.RpcError, grpc.aio.UsageError, asyncio.InvalidStateError, TimeoutError)
 Read = p.Phone | p.Payment | p.HabitsQuery
@@ -63,7 +63,10 @@ class _Stream:
 
 
 class ScreenReads:
-    """Stays with one follower for as long as it answers. Each client chooses at random, which spreads the load."""
+    """The client for screen reads, which stays with one follower for as long as that follower answers.
+
+    Each client chooses its follower at random, which spreads the load.
+    """
 
     def __init__(self, nodes: LeaderCaller) -> None:
         self._nodes = nodes
@@ -83,15 +86,18 @@ class ScreenReads:
         return self._batcher.submit(phone)
 
     def quote(self, payment: p.Payment) -> asyncio.Future[p.QuotePaymentResponse | None]:
-        """The result is also None if the quote would refuse the payment or warn of an earlier one."""
+        """Return a future quote. It is also None if the quote would refuse the payment or warn of a duplicate."""
         return self._batcher.submit(payment)
 
     def habits(self, query: p.HabitsQuery) -> asyncio.Future[p.Habits | None]:
         return self._batcher.submit(query, weight=READS_IN_REQUEST_MAX // HABITS_IN_CALL_MAX)
 
     def note_position(self, position: int) -> None:
-        """Record a log position that the leader has confirmed. A follower cannot notice by itself that the leader's
-        messages reach it late, but it can be asked to have applied this position."""
+        """Record a log position that the leader has confirmed.
+
+        A follower cannot notice by itself that the leader's messages reach it late, but it can be asked to have applied
+        this position.
+        """
         if position > self._position_seen:
             self._position_seen, self._seen_at_s = position, time.monotonic()
 
@@ -127,7 +133,7 @@ class ScreenReads:
         return [None] * len(reads) if response is None else answers_in(response, reads)
 
     async def _search(self) -> None:
-        """Try the nodes in turn until a follower answers. Meanwhile the leader's stream is better than none."""
+        """Try each node until a follower answers, and use a stream to the leader meanwhile."""
         while True:
             channels = list(self._nodes.channels)
             for channel in random.sample(channels, len(channels)):

@@ -21,19 +21,22 @@ REFUSED_PAUSE_S = 10.0  # before a node that has refused a stream is asked for a
 
 
 class StreamedMethod:
-    """Called like the unary method that it stands for. `open_stream` begins a call of the streaming twin."""
+    """A replacement for a unary gRPC method that sends requests over streams when it can.
+
+    `open_stream` starts a call of the equivalent streaming method.
+    """
 
     def __init__(self, unary: Any, open_stream: Callable[[], Any]) -> None:
         self._unary, self._open_stream = unary, open_stream
         self._loop = asyncio.get_running_loop()
-        self._streams: set[Any] = set()  # all that have not ended
-        self._free: dict[Any, float] = {}  # stream: since when, oldest first
+        self._streams: set[Any] = set()  # all open streams
+        self._free: dict[Any, float] = {}  # when each idle stream became idle, oldest first
         self._opening: asyncio.Task[None] | None = None
         self._sweeping: asyncio.TimerHandle | None = None
         self._called_at = self._refused_at = -math.inf
 
     def __call__(self, request: Any, *, timeout: float, metadata: Any = None) -> Any:
-        """Returns an awaitable that can be cancelled. A stream has no metadata for a single request."""
+        """Send a request and return a cancellable awaitable. A request with metadata always uses a unary call."""
         if metadata is None:
             while self._free:
                 stream, _ = self._free.popitem()
@@ -43,7 +46,7 @@ class StreamedMethod:
         return self._unary(request, timeout=timeout, metadata=metadata)
 
     def close(self) -> None:
-        """Cancels all streams, including those that are in use."""
+        """Cancel all streams, including those that are in use."""
         for waiting in (self._opening, self._sweeping, *self._streams):
             if waiting is not None:
                 waiting.cancel()
@@ -82,8 +85,10 @@ class StreamedMethod:
 
 
 class _Exchange:
-    """One request and its response. It ends as a unary call does, and any failure also ends the stream: otherwise a
-    late response could be taken for the answer to the next request."""
+    """One request and its response on a stream, which completes or fails like a unary call.
+
+    Any failure also closes the stream. Otherwise a late response could be mistaken for that of the next request.
+    """
 
     def __init__(self, stream: Any, request: Any, timeout_s: float, release: Callable[[Any], None]) -> None:
         self._stream, self._request, self._timeout_s, self._release = stream, request, timeout_s, release

@@ -1,6 +1,6 @@
-"""The TLS files that a process uses now. All its servers and channels share one source, so that they agree.
+"""Holds the TLS files that a process currently uses. All of its servers and channels share one source.
 
-Files are compared by content: a swapped link, or a copy that keeps its date, is a change like any other.
+Files are compared by content, so a swapped symlink or a copy with an old modification time also counts as a change.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class TlsFiles:
 
 
 class Files(Protocol):
-    """TlsFiles, or whatever has the same three."""
+    """Any object with the paths `ca`, `cert` and `key`, such as `TlsFiles`."""
 
     @property
     def ca(self) -> Path: ...
@@ -42,16 +42,19 @@ class Files(Protocol):
 
 
 class TlsSource:
-    """Thread-safe. `key`: the private key as PEM, where its file is encrypted."""
+    """The current contents of one set of TLS files, which can be reloaded. The class is thread-safe.
+
+    If the key file is encrypted, pass the decrypted PEM as `key`.
+    """
 
     def __init__(self, files: Files, key: bytes = b"") -> None:
-        """Raises OSError when a file is missing."""
+        """Load the files. Raise OSError if one is missing."""
         self.files, self._key = files, key
         self.pems = self._read()
-        self.problem = ""  # why the files that are there are not the ones in use
+        self.problem = ""  # why the files on disk were rejected; empty if they are in use
         self._lock = threading.Lock()
-        self._has_dropped = False  # whether an authority that was trusted no longer is
-        # By certificate, each caller's id and trusted signers; None while there has only ever been one authority.
+        self._has_dropped = False  # whether a CA has been removed from the trusted ones
+        # Maps each caller's certificate to its ID and trusted CAs. It stays None while there has only ever been one CA.
         self._callers: dict[bytes, tuple[str, set[str]]] | None = {} if len(_ids_in(self.pems.ca)) > 1 else None
 
     def _read(self) -> Pems:
@@ -59,7 +62,7 @@ class TlsSource:
         return Pems(ca, cert, self._key or _content(self.files.key, "key", "key"))
 
     def reload(self) -> None:
-        """Takes up the files if they have changed and are good."""
+        """Load the files if they have changed and are valid. Otherwise keep the current ones and log the problem."""
         with self._lock:
             try:
                 if (found := self._read()) != self.pems:
@@ -79,22 +82,24 @@ class TlsSource:
         _log.info("%s and the authorities in %s are taken up anew", self.files.cert, self.files.ca)
 
     def signers(self) -> list[x509.Certificate]:
-        """The trusted authorities behind the certificate in use. Raises ValueError."""
+        """Return the trusted CAs that signed the current certificate. Raise ValueError if a file cannot be parsed."""
         pems = self.pems
         return signers_of(x509.load_pem_x509_certificates(pems.cert), x509.load_pem_x509_certificates(pems.ca))
 
     def authorities(self) -> dict[str, bool]:
-        """The ids of the trusted ones, and whether each has signed the certificate in use."""
+        """Return the ID of each trusted CA, mapped to whether that CA signed the current certificate."""
         signers = set(map(authority_id, self.signers()))
         return {one: one in signers for one in sorted(_ids_in(self.pems.ca))}
 
     def callers(self) -> set[tuple[str, str]]:
-        """The ids of who has called since the authorities changed, and of the authority of each."""
+        """Return (caller ID, CA ID) for each caller seen since the trusted CAs last changed."""
         return {(caller, one) for caller, signers in list((self._callers or {}).values()) for one in signers}
 
     def distrusts(self, auth_context: Mapping[str, Any]) -> bool:
-        """Whether a caller's authority was dropped after its handshake. Servers ask at every call, because gRPC keeps
-        such a connection open."""
+        """Return whether the CA of this caller has been removed since the TLS handshake.
+
+        Servers check this on every call, because gRPC keeps such a connection open.
+        """
         callers = self._callers
         if callers is None:
             return False
@@ -126,7 +131,10 @@ _sources: weakref.WeakValueDictionary[TlsFiles, TlsSource] = weakref.WeakValueDi
 
 
 def source_of(files: Files) -> TlsSource:
-    """The process's source of these files, up to date. Raises OSError when it is the first and a file is missing."""
+    """Return the process's shared `TlsSource` for these files, after reloading it.
+
+    Raise OSError if the source does not exist yet and a file is missing.
+    """
     paths = TlsFiles(files.ca, files.cert, files.key)
     if (source := _sources.get(paths)) is None:
         return _sources.setdefault(paths, TlsSource(paths))

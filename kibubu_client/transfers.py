@@ -1,4 +1,4 @@
-"""Transfers, as packed records: those of concurrent callers go in one call."""
+"""Provides the calls that create transfers from packed records. Transfers of concurrent callers are batched."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ class TransferCalls(Calls):
         self._batchers.append(self._transfers)
 
     async def create_transfers(self, packed: bytes) -> Records:
-        """One call, one batch: packed TRANSFER records in, REPLY records out, in order."""
+        """Send packed TRANSFER records as one batch, and return their REPLY records in the same order."""
         return await self._create(packed)
 
     async def transfer(self, packed: bytes) -> Records:
-        """One transfer or one linked chain, packed; it shares its call with whatever else waits."""
+        """Send one packed transfer or linked chain and return its REPLY records. Concurrent callers share a call."""
         count, odd = divmod(len(packed), TRANSFER.itemsize)
         if odd or not 0 < count <= BATCH_TRANSFERS_MAX:
             raise InvalidRequestError(f"transfers: 1 to {BATCH_TRANSFERS_MAX} whole records, is {len(packed)} bytes")

@@ -1,1 +1,1 @@
-"""What processes do alike: its TOML file, its log, its /metrics, its end by SIGTERM."""
+"""This package holds the code that all Kibubu processes share: configuration, logging, metrics and shutdown."""

@@ -1,4 +1,4 @@
-"""Network addresses in configurations and requests: which are this machine's own, and whose an HTTP request is."""
+"""Classifies network addresses, and finds the client address of an HTTP request behind trusted proxies."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 def is_within(networks: tuple[Network, ...], address: str) -> bool:
-    """False for what is no address."""
+    """Return whether `address` is in one of the networks. Text that is not an IP address gives False."""
     try:
         found = ipaddress.ip_address(address)
     except ValueError:
@@ -27,8 +27,11 @@ def is_loopback(host: str) -> bool:
 
 
 def caller_address(scope: Mapping[str, Any], trusted_proxies: tuple[Network, ...]) -> str:
-    """Of an ASGI request. Anybody can write X-Forwarded-For, so it counts only as far as trusted proxies wrote it: each
-    adds at the right from whom it had the request. "" = a proxy could not tell."""
+    """Return the client address of an ASGI request, or "" if a proxy did not supply it.
+
+    Anybody can send X-Forwarded-For. Each proxy appends the address from which it received the request, so entries are
+    read from the right, and only while they were written by trusted proxies.
+    """
     client = scope.get("client")
     address = str(client[0]) if client else ""
     if not trusted_proxies:
@@ -40,7 +43,7 @@ def caller_address(scope: Mapping[str, Any], trusted_proxies: tuple[Network, ...
 
 
 def _without_port(text: str) -> str:
-    """Some proxies write 203.0.113.9:4711 or [2001:db8::1]:4711."""
+    """Remove the port from an address such as 203.0.113.9:4711 or [2001:db8::1]:4711, which some proxies send."""
     if text.startswith("["):
         return text[1:].partition("]")[0]
     return text.partition(":")[0] if text.count(":") == 1 else text

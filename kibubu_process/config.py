@@ -1,9 +1,10 @@
-"""Reads a process's TOML file into the tables that the process declares. A mistake names file, key and rule.
+"""Reads a process's TOML file into the tables that the process declares. Errors name the file, key and rule.
 
-A setting is declared as `name: Annotated[type, Meta(...), "its meaning"] = default`, where the title of the Meta is the
-rule in words; `kibubu_process.settings` has the common ones.
-docs/reference/configuration.md is made from the same declarations.
-msgspec converts one setting at a time, because its own messages leave out the names of tables such as gateways.hubtel.
+A setting is declared as `name: Annotated[type, Meta(...), "its meaning"] = default`, where the title of the Meta states
+the rule in words. `kibubu_process.settings` has the common types. docs/reference/configuration.md is generated from the
+same declarations.
+
+Settings are converted one at a time, because msgspec's own messages omit the names of tables such as gateways.hubtel.
 """
 
 from __future__ import annotations
@@ -25,21 +26,24 @@ _log = logging.getLogger("kibubu.config")
 
 
 class ConfigError(Exception):
-    """The configuration breaks a rule; the message names the key."""
+    """The configuration is invalid. The message names the key and the rule."""
 
 
 class Table(msgspec.Struct, frozen=True):
-    """Unknown keys are ignored, unless the table is declared with `forbid_unknown_fields`. Tables that are alternatives
-    have a `tag`, which the file gives as `kind`."""
+    """The base class of a table in a configuration file.
 
-    is_lenient: ClassVar[bool] = False  # a plain value in the table's place counts as an empty table
+    Unknown keys are ignored unless the table is declared with `forbid_unknown_fields`. Tables that are alternatives to
+    each other have a `tag`, which the file selects with the key `kind`.
+    """
+
+    is_lenient: ClassVar[bool] = False  # if True, a plain value instead of the table is read as an empty table
 
 
 File = TypeVar("File", bound=Table)
 
 
 class Declaration:
-    """The parts of a setting's annotation."""
+    """One setting's annotation, split into its type, rule, meaning and checks."""
 
     def __init__(self, annotation: Any) -> None:
         self.type, *notes = get_args(annotation) if get_origin(annotation) is Annotated else (annotation,)
@@ -47,7 +51,7 @@ class Declaration:
         self.rule = meta.title or _RULES.get(self.type, "a table")
         self.meaning = next((note for note in notes if isinstance(note, str)), "")
         self.check = (meta.extra or {}).get("check")  # for a rule that Meta cannot express; raises ValueError
-        self.is_secret = (meta.extra or {}).get("secret", False)  # its value is never quoted
+        self.is_secret = (meta.extra or {}).get("secret", False)  # errors never show its value
         choices = get_args(self.type) if isinstance(self.type, UnionType) else (self.type,)
         self.tables = {one.__struct_config__.tag: one for one in choices if isinstance(one, type(Table))}
         self.container = get_origin(self.type)
@@ -56,8 +60,10 @@ class Declaration:
 
 @contextmanager
 def reading(path: Path, declared: type[File]) -> Iterator[File]:
-    """The file's settings, with relative paths taken from its folder. Raises ConfigError; one that the block raises
-    gets the file's name too."""
+    """Read a configuration file and yield its settings. Relative paths are resolved against the file's folder.
+
+    Raise ConfigError if the file is invalid. A ConfigError raised inside the block also gets the file's name.
+    """
     try:
         content = tomllib.loads(text_of(path.read_bytes()))
     except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
@@ -69,13 +75,13 @@ def reading(path: Path, declared: type[File]) -> Iterator[File]:
 
 
 def table_of(content: dict[str, Any], declared: type[File]) -> File:
-    """Of settings that come in no file. Raises ConfigError."""
+    """Validate settings given as a dictionary and return their table. Raise ConfigError if they are invalid."""
     table: File = _read(content, declared, "", Path())
     return table
 
 
 def _read(value: Any, annotation: Any, key: str, folder: Path) -> Any:
-    """None is a value that the file leaves out: TOML has no null."""
+    """Validate and convert one setting. TOML has no null, so None means that the file omits the setting."""
     declared = Declaration(annotation)
     if declared.tables:
         return _table({} if value is None else value, declared.tables, key, folder)

@@ -1,4 +1,4 @@
-"""An ASGI application behind uvicorn (uvloop, httptools), with nothing of a request in any log."""
+"""Serves an ASGI application with uvicorn (uvloop and httptools), without logging anything from a request."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import Any
 import uvicorn
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-REQUEST_S = 10.0  # from a connection's beginning, or a request's, until the request is whole
-HEAD_BYTES_MAX = 64 * 1_024  # of a request's first line and headers; uvicorn has no limit with this parser
-KEEP_ALIVE_S = 30.0  # between an answer and the next request; nor may a caller take longer to read an answer
-STOP_S = 3.0  # for the requests that are under way at SIGTERM
-CLIENT_CERTIFICATE = "client_certificate"  # in a request's `state`: DER, as the TLS handshake verified it
+REQUEST_S = 10.0  # the time to receive a complete request, from the start of the connection or request
+HEAD_BYTES_MAX = 64 * 1_024  # for the request line and headers; uvicorn has no limit with this parser
+KEEP_ALIVE_S = 30.0  # the time allowed between a response and the next request, and for reading a response
+STOP_S = 3.0  # the grace period for requests in progress at SIGTERM
+CLIENT_CERTIFICATE = "client_certificate"  # key in a request's `state`: the verified certificate as DER
 
 
 def serve(
@@ -28,8 +28,11 @@ def serve(
     stop_s: float = STOP_S,
     tls: ssl.SSLContext | None = None,
 ) -> None:
-    """Until SIGTERM. Requests hold PINs and tokens, so that none is logged. A caller's address is the connection's own:
-    what headers say of it is for `kibubu_process.addresses`."""
+    """Serve `app` until SIGTERM.
+
+    There is no access log, because requests contain PINs and tokens. The client address is that of the connection;
+    `kibubu_process.addresses` interprets forwarding headers.
+    """
     protocol: Any = functools.partial(WholeAnswers, request_s=request_s, silent={})
     uvicorn.run(
         app, host=address[0], port=address[1], loop="uvloop", http=protocol, ws="none", lifespan="on",
@@ -40,17 +43,19 @@ def serve(
 
 
 class WholeAnswers(HttpToolsProtocol):
-    """uvicorn sends an answer's headers and its body apart, so that both sides have two packets to deal with; here they
-    leave together.
+    """uvicorn's HTTP protocol, with combined writes and time-outs for slow clients.
 
-    And uvicorn waits for ever for a request that was not sent, or not to its end, and for an answer that nobody reads.
-    Here whoever keeps the server waiting has so many seconds, however many bytes come meanwhile; and where all places
-    are taken, the one that has been silent for longest is given to the next."""
+    uvicorn sends a response's headers and body as two packets. This class sends them together.
+
+    uvicorn also waits indefinitely for an incomplete request, and for a client that does not read its response. This
+    class gives such a client a fixed time, which further bytes do not extend. At the connection limit, it closes the
+    connection that has been idle for longest to admit a new one.
+    """
 
     def __init__(self, *args: Any, request_s: float, silent: dict[WholeAnswers, None], **more: Any) -> None:
         super().__init__(*args, **more)
         self._request_s = request_s
-        self._silent = silent  # the connections that wait for their callers, the longest silent first
+        self._silent = silent  # the connections that are waiting for their clients, longest idle first
         self._ending: asyncio.TimerHandle | None = None
         self._head_bytes = 0
 
@@ -105,7 +110,7 @@ class WholeAnswers(HttpToolsProtocol):
             self._end_after(self._request_s)
 
     def _is_incomplete(self) -> bool:
-        """The last request is incomplete, or none has begun yet."""
+        """Return whether the current request is incomplete, or no request has begun yet."""
         return self._is_head_open() or self.cycle.more_body
 
     def _is_head_open(self) -> bool:
@@ -116,7 +121,7 @@ class WholeAnswers(HttpToolsProtocol):
             self._end_after(self.timeout_keep_alive)
 
     def _end_after(self, seconds: float) -> None:
-        """Starts the timeout, unless one is running: bytes that arrive meanwhile do not extend it."""
+        """Start the time-out unless one is running, so that bytes which arrive meanwhile do not extend it."""
         if self._ending is None:
             self._ending = self.loop.call_later(seconds, self._end)
 
@@ -128,21 +133,23 @@ class WholeAnswers(HttpToolsProtocol):
     def _end(self) -> None:
         self._ending = None
         if self.flow.read_paused and not (self.flow.write_paused or self.transport.is_closing()):
-            self._end_after(self._request_s)  # reading is paused while the request before is being answered
+            self._end_after(self._request_s)  # reading is paused while the previous request is being answered
         else:
             self.transport.abort()
 
 
 class _Gathering:
-    """A transport as its protocol uses it: what is written waits for the next piece, or the next turn of the loop. One
-    piece at most, so that a long body meets the transport's own limit as ever."""
+    """A transport wrapper that delays a write until the next write or event-loop iteration, to combine the two.
+
+    It holds at most one piece, so the transport's flow control still applies to a long body.
+    """
 
     def __init__(
         self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop, closing: Callable[[], None]
     ) -> None:
         self._transport, self._loop, self._closing = transport, loop, closing
         self._waiting = b""
-        self.is_closing = transport.is_closing  # every answer asks, and __getattr__ is reached through an exception
+        self.is_closing = transport.is_closing  # used for every response, and __getattr__ is slow
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)

@@ -1,11 +1,12 @@
-"""Where compiled kernels are kept between starts, and whose code is believed.
+"""Caches compiled numba kernels on disk between starts, and decides which cached files can be trusted.
 
-Numba's own cache knows a function by the file that it stands in, not by what is compiled into it, and takes a place of
-its own where it cannot write: after an upgrade a node would silently go on with the rules of the version before. Here
-the folder's name and each file's seal follow from all sources that kernels are made of, wherever the folder lies:
-in KIBUBU_CACHE, else beside a checkout's sources, else where the user's caches are, else where the process said, else
-in the folder for temporary files. Where none can be written to, kernels are compiled at each start. An installation is
-only read: it has kernels if whoever made it has pointed KIBUBU_CACHE there.
+Numba's own cache identifies a function by its own source file and ignores the code that is compiled into it. It also
+picks another folder when it cannot write. After an upgrade, a node could therefore silently keep running the previous
+version's rules. Here, the folder name and each file's checksum are derived from all of the kernels' sources.
+
+The cache is the first writable place among: KIBUBU_CACHE, a checkout's source folder, the user's cache folder, a folder
+that the process registered, and the temporary folder. Without one, kernels are compiled at every start. An installed
+package's folder is only read. It contains kernels if its builder pointed KIBUBU_CACHE there.
 """
 
 from __future__ import annotations
@@ -41,28 +42,28 @@ _last_resorts: list[Path] = []
 
 
 def also_keep_in(folder: Path) -> None:
-    """A folder that this process can write to, for an installation and a user that have none."""
+    """Register a writable fallback folder, for use when neither the installation nor the user has a cache folder."""
     _last_resorts.append(folder)
 
 
 def importers(folder: Path, module: str) -> list[Path]:
-    """The files under `folder` that import names from `module`."""
+    """Return the files under `folder` that import names from `module`."""
     wanted = f"\nfrom {module} import ".encode()
     return [path for path in sorted(folder.rglob("*.py")) if wanted in path.read_bytes()]
 
 
 class KernelCache:
-    """Of kernels that are made of `sources`; the first one's folder is the installation's place."""
+    """The disk cache for kernels compiled from `sources`. The first source's folder holds an installation's cache."""
 
     def __init__(self, sources: Sequence[Path]) -> None:
         self._sources = sources
         self._beside_sources = sources[0].parent / "__pycache__"
         self.digest = self._digest_now()
-        owner = sources[0].stat().st_uid  # who could change the sources may also have compiled them
+        owner = sources[0].stat().st_uid  # the owner of the sources is trusted to have compiled them
         self._believed = sorted({os.geteuid(), 0, owner})
 
     def njit(self, **options: Any) -> Callable[[Callable[..., Any]], Any]:
-        """As numba.njit, but kept here."""
+        """Return a decorator like `numba.njit` that stores the compiled code in this cache."""
 
         def compiled(function: Callable[..., Any]) -> Any:
             if function.__closure__:
@@ -75,13 +76,13 @@ class KernelCache:
 
     @cached_property
     def folder(self) -> Path | None:
-        """Where this process keeps what it compiles, and takes its turn; nobody else can write there."""
+        """Return the folder for this process's compiled code and lock file, or None. No other user can write to it."""
         for base in self._bases():
             folder = base / self._name(os.geteuid())
             with contextlib.suppress(OSError):
                 folder.mkdir(mode=0o755, parents=True, exist_ok=True)
                 tempfile.TemporaryFile(dir=folder).close()
-                os.utime(folder)  # in use
+                os.utime(folder)  # marks the folder as in use
                 found = folder.lstat()
                 if found.st_uid == os.geteuid() and not found.st_mode & _OTHERS_MAY_WRITE:
                     return folder
@@ -89,13 +90,13 @@ class KernelCache:
 
     @cached_property
     def _readable(self) -> list[Path]:
-        """Its own first; what root or the installation's owner compiled is as good."""
+        """Return the folders to read: the process's own first, then those of root and the installation's owner."""
         own = [self.folder] if self.folder is not None else []
         bases = dict.fromkeys([*self._bases(), self._beside_sources])
         return own + [base / self._name(owner) for base in bases for owner in self._believed]
 
     def place(self) -> str:
-        """For the log: an operator's own choice may be one that this user cannot write to."""
+        """Describe the cache's location for the log, including a warning if KIBUBU_CACHE is not writable."""
         chosen = os.environ.get(VARIABLE)
         if self.folder is None:
             return f"kept nowhere, so each start compiles; {VARIABLE} may name a folder that this user can write to"
@@ -104,7 +105,7 @@ class KernelCache:
         return f"kept in {self.folder}"
 
     def read(self, name: str, key: bytes) -> bytes:
-        """Nothing when there is none, when it is broken, or when somebody else could have written it."""
+        """Return a cached file's content, or b"" if it is missing, corrupt or writable by an untrusted user."""
         for folder in self._readable:
             content = self._read_believed(folder / name)
             sealed = content[_SEAL_BYTES:]
@@ -113,10 +114,10 @@ class KernelCache:
         return b""
 
     def write(self, name: str, key: bytes, content: bytes) -> None:
-        """Nothing is kept when the sources have changed since this process began to load them."""
+        """Store compiled code, unless the sources have changed since this process began to load them."""
         if self.folder is None or self.is_outdated():
             return
-        with contextlib.suppress(OSError):  # a full disk costs the next start its time, and no more
+        with contextlib.suppress(OSError):  # a full disk only makes the next start slower
             descriptor, new = tempfile.mkstemp(dir=self.folder)
             try:
                 with os.fdopen(descriptor, "wb") as file:
@@ -132,7 +133,7 @@ class KernelCache:
 
     @contextlib.contextmanager
     def one_at_a_time(self) -> Iterator[None]:
-        """Processes that share a folder take turns; without one nothing is shared."""
+        """Hold the cache folder's lock, so that only one process compiles at a time. Do nothing without a folder."""
         with contextlib.ExitStack() as turn:
             if self.folder is not None:
                 with contextlib.suppress(OSError):  # a full disk
@@ -142,8 +143,10 @@ class KernelCache:
             yield
 
     def remove_unused(self) -> None:
-        """Folders of other versions in which no process has begun for long. One that still runs has its kernels in
-        memory."""
+        """Delete the cache folders of other versions that no process has started with for `UNUSED_S_MAX`.
+
+        A process that is still running has its kernels in memory, so it is not affected.
+        """
         if self.folder is None:
             return
         with contextlib.suppress(OSError):
@@ -160,7 +163,7 @@ class KernelCache:
         with contextlib.suppress(RuntimeError):  # a user without a home
             yield Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kibubu"
         yield from _last_resorts
-        with contextlib.suppress(FileNotFoundError):  # no folder for temporary files either
+        with contextlib.suppress(FileNotFoundError):  # there is no temporary folder either
             yield Path(tempfile.gettempdir()) / f"kibubu-{os.geteuid()}"
 
     def _name(self, owner: int) -> str:
@@ -189,7 +192,7 @@ class KernelCache:
 
 
 class _KernelFiles:
-    """What numba asks of the cache of one function; a file for each signature."""
+    """Numba's cache interface for one function, with one file for each signature."""
 
     def __init__(self, cache: KernelCache, function: Callable[..., Any]) -> None:
         self._cache = cache
@@ -201,18 +204,21 @@ class _KernelFiles:
         return str(self._cache.folder) if self._cache.folder else None
 
     def load_overload(self, signature: Any, target: Any) -> Any:
-        """Loading needs numba's runtime alone. The compiler's registries would be a third of a node's start."""
+        """Load the cached code for a signature, or return None.
+
+        Only numba's runtime is initialised. Its compiler registries would take a third of a node's start-up time.
+        """
         rtsys.initialize(target)
         content = self._cache.read(*self._name_and_key(signature, target.codegen()))
         return CompileResult._rebuild(target, *serialize.loads(content)) if content else None
 
     def save_overload(self, signature: Any, compiled: Any) -> None:
-        if not compiled.library.has_dynamic_globals:  # addresses of this very process
+        if not compiled.library.has_dynamic_globals:  # such code holds addresses that are valid only in this process
             content = serialize.dumps(compiled._reduce())
             self._cache.write(*self._name_and_key(signature, compiled.codegen), content)
 
     def flush(self) -> None:
-        """Nothing to do: what is compiled anew replaces what is there."""
+        """Do nothing, because newly compiled code overwrites the cached file."""
 
     def _name_and_key(self, signature: Any, codegen: Any) -> tuple[str, bytes]:
         key = repr((self._function, self._line, signature, codegen.magic_tuple())).encode()

@@ -1,6 +1,7 @@
-"""A process's log: one line for each event on stderr, as text or as JSON.
+"""Writes a process's log to stderr, with one line of text or JSON for each event.
 
-Of an exception it gives the type and the places, but not the message, which may quote a request with its PIN."""
+An exception is logged with its type and stack, but without its message, which could quote a request with its PIN.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 FIELDS = "fields"  # `extra={FIELDS: {...}}` adds named values to a line
-CAUSES_MAX = 8  # exceptions of one chain or group that a line describes
+CAUSES_MAX = 8  # the most exceptions of one chain or group that a line describes
 _QUOTE_NO_REQUEST = (OSError, ImportError, MemoryError)
 _CALLBACK_ARGUMENTS = re.compile(r"(?<=\w)\(.*")
 _SYSLOG_PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
@@ -55,13 +56,16 @@ class _Stderr(logging.StreamHandler):  # type: ignore[type-arg]
         return _priority_prefix(record.levelno) + line if self._is_journal else line
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802
-        """The usual report takes many lines, and quotes the record's arguments."""
+        """Log a failure to write a record in one line. The default report is long and quotes the record's arguments."""
         if record.name != _log.name:
             _log.error("the event of %s:%d could not be written", record.pathname, record.lineno)
 
 
 def _stderr_is_journal() -> bool:
-    """A child process inherits JOURNAL_STREAM even with redirected output, so the device and inode must match."""
+    """Return whether stderr goes to the systemd journal.
+
+    A child process inherits JOURNAL_STREAM even with redirected output, so the device and inode must match.
+    """
     try:
         stderr = os.fstat(sys.stderr.fileno())
     except (OSError, ValueError):
@@ -70,12 +74,12 @@ def _stderr_is_journal() -> bool:
 
 
 def _priority_prefix(level: int) -> str:
-    """journald removes this prefix from a line and stores it as the line's priority."""
+    """Return the syslog prefix for a level. journald removes it from the line and stores it as the priority."""
     return f"<{next((priority for least, priority in _SYSLOG_PRIORITIES if level >= least), _SYSLOG_DEBUG)}>"
 
 
 def begin_log(service: str, *, as_json: bool) -> None:
-    """Warnings and uncaught exceptions become events too."""
+    """Set up logging for this process, including Python warnings and uncaught exceptions."""
     handler = _Stderr()
     handler.setFormatter(JsonLines(service) if as_json else TextLines())
     logging.basicConfig(level=logging.INFO, handlers=[handler])
@@ -87,7 +91,7 @@ def begin_log(service: str, *, as_json: bool) -> None:
 
 
 def log_refusal(service: str, error: BaseException) -> None:
-    """Why a process cannot begin or go on. As text it is a bare line, for the person who has just started it."""
+    """Report why the process cannot start or continue. In text format, this is a bare line for the operator."""
     if any(isinstance(handler.formatter, JsonLines) for handler in logging.root.handlers):
         _log.critical("%s", error)
     else:
@@ -96,12 +100,12 @@ def log_refusal(service: str, error: BaseException) -> None:
 
 
 def one_line(text: str) -> str:
-    """Escapes whatever would begin a new line or steer a terminal."""
+    """Escape line breaks and terminal control characters in `text`."""
     return text if text.isprintable() else "".join([one if one.isprintable() else ascii(one)[1:-1] for one in text])
 
 
 def _message(record: logging.LogRecord) -> str:
-    """Two libraries put values into their own messages: of a task or a callback, and of a servicer's exception."""
+    """Return a record's message without the values that asyncio and gRPC add, because they could include a PIN."""
     message = record.getMessage().rstrip()
     if record.name == "asyncio":
         return _CALLBACK_ARGUMENTS.sub("", message.partition("\n")[0])
@@ -125,7 +129,7 @@ def _with_causes(error: BaseException) -> list[BaseException]:
 
 
 def _described(error: BaseException) -> str:
-    """The innermost place comes first."""
+    """Describe an exception by its type and stack, with the innermost frame first."""
     frames = traceback.walk_tb(error.__traceback__)
     places = [f" < {frame.f_code.co_filename}:{line} {frame.f_code.co_name}" for frame, line in frames]
     message = f": {error}" if isinstance(error, _QUOTE_NO_REQUEST) else ""

@@ -1,7 +1,8 @@
-"""What a node asks of its process before anything else runs: memory that is used again, and files enough.
+"""Tunes a node's process at start-up: reuse of freed memory, available memory and connection limits.
 
-Entries, batches and LMDB's dirty pages are buffers of a megabyte, made and freed hundreds of times a second. glibc
-gives each back to the system and gets it again as cleared pages: a fifth of a node's CPU time at 8,000 a batch.
+Log entries, batches and LMDB's dirty pages are buffers of a megabyte that are allocated and freed hundreds of times a
+second. By default, glibc returns each to the system and receives zeroed pages again. With batches of 8,000 transfers,
+that took a fifth of a node's CPU time.
 """
 
 from __future__ import annotations
@@ -12,24 +13,24 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
 _M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -2, -3, -8  # <malloc.h>
-_KEPT_BYTES = (1 << 31) - 1  # the largest int that mallopt takes: freed memory stays for the next buffer
+_KEPT_BYTES = (1 << 31) - 1  # the largest value that mallopt accepts; freed memory is kept for reuse
 _TOP_PAD_BYTES = 16 << 20
 _MMAP_FROM_BYTES = 32 << 20  # glibc's own maximum
-_LIMITS = {  # of control groups, in version 2 and in version 1
+_LIMITS = {  # the memory limit files of cgroups v2 and v1
     "": ("sys/fs/cgroup", ("memory.max", "memory.high")),
     "memory": ("sys/fs/cgroup/memory", ("memory.limit_in_bytes",)),
 }
-CONNECTIONS_MAX = 4_096  # to one port; further ones are closed at once
-HANDSHAKE_MS_MAX = 5_000  # then a caller that has not shown its certificate is cut off
+CONNECTIONS_MAX = 4_096  # for each port; further connections are closed at once
+HANDSHAKE_MS_MAX = 5_000  # a client that has not presented its certificate by then is disconnected
 
 
 def keep_memory() -> bool:
-    """False where the C library has no mallopt: everything works, more slowly."""
+    """Make glibc keep freed memory for reuse. Return False if that is not possible, which only costs speed."""
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
     settings = (
-        (_M_ARENA_MAX, 1),  # a buffer is freed by another thread than it was made by; one arena serves both
+        (_M_ARENA_MAX, 1),  # buffers are freed by a different thread than allocated them
         (_M_MMAP_THRESHOLD, _MMAP_FROM_BYTES),
         (_M_TRIM_THRESHOLD, _KEPT_BYTES),
         (_M_TOP_PAD, _TOP_PAD_BYTES),
@@ -38,8 +39,7 @@ def keep_memory() -> bool:
 
 
 def spare_bytes(root: Path = Path("/")) -> int:
-    """What the system could give this process at once, but no more than half of any control group's limit above it;
-    0 = it does not say."""
+    """Return the system's available memory, capped at half of every enclosing cgroup's limit, or 0 if unknown."""
     try:
         sizes = dict(line.split()[:2] for line in (root / "proc/meminfo").read_text(encoding="ascii").splitlines())
         return min([int(sizes["MemAvailable:"]) << 10, *(limit // 2 for limit in _limits_bytes(root))])
@@ -58,7 +58,11 @@ def _limits_bytes(root: Path) -> Iterator[int]:
 
 
 def port_options() -> tuple[tuple[str, int], ...]:
-    """Whoever reaches a port may open connections, certificate or not. Two ports: half of the files are for others."""
+    """Return gRPC server options that limit the connections and the handshake time on one port.
+
+    Anybody who reaches the port can open a connection, even without a certificate. Each of a node's two ports may use a
+    quarter of the file limit, which leaves half for other uses.
+    """
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     return (
         ("grpc.max_allowed_incoming_connections", min(CONNECTIONS_MAX, files_max // 4)),

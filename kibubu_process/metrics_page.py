@@ -1,4 +1,4 @@
-"""What answers at /metrics. Its collectors run on the server's threads, and some of them read the ledger."""
+"""Serves /metrics. Its collectors run on the HTTP server's threads, and some of them read the ledger."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from prometheus_client import CollectorRegistry, make_wsgi_app
 
 _log = logging.getLogger("kibubu.process")
-Pages = Mapping[str, Callable[[str], bytes]]  # by path: JSON for a query; raises ValueError
+Pages = Mapping[str, Callable[[str], bytes]]  # path -> function from a query string to JSON; may raise ValueError
 NO_PAGES: Pages = MappingProxyType({})
 
 
@@ -31,13 +31,13 @@ class MetricsPage:
                 if other := self._others.get(request.get("PATH_INFO", "")):
                     return _answered(other, request.get("QUERY_STRING", ""), start_response)
                 return list(self._page(request, start_response))
-            except Exception:  # The server would print a traceback of many lines, past the log.
+            except Exception:  # Otherwise the server prints a multi-line traceback that bypasses the log.
                 _log.exception("the metrics could not be collected")
                 start_response("500 Internal Server Error", [])
                 return [b"the metrics could not be collected"]
 
     def close(self) -> None:
-        """Once it returns, no collector runs any more."""
+        """Stop serving metrics. No collector is running once this returns."""
         with self._collecting:
             self._is_closed = True
 

@@ -1,4 +1,4 @@
-"""How many files and connections a process may have."""
+"""Raises the process's limit on open files and connections."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ import resource
 
 
 def allow_files() -> int:
-    """As many open files as the system lets this process have; returns how many. Connections are files, too, and the
-    usual thousand would be gone with the first crowd: a journal that cannot open its next file ends the node."""
+    """Raise the open-file limit to the system's hard limit, and return it.
+
+    Connections count as files, so a burst of clients would exhaust the usual limit of 1,024. A node stops if its
+    journal cannot open the next file.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -1,7 +1,7 @@
-"""The form of the PIN key's file, which commands write and nodes read.
+"""Defines the format of the PIN key file, which commands write and nodes read.
 
-A first key is the file's bytes. Once it has a successor the file is text: a heading with the version, each key in
-hexadecimal, the oldest first, and a checksum, so that a file which broke off never passes for a shorter one.
+Until the first key rotation, the file holds the raw bytes of one key. After that it is text: a heading with the format
+version, each key in hexadecimal (oldest first), and a checksum that detects a truncated file.
 """
 
 from __future__ import annotations
@@ -11,10 +11,11 @@ import hmac
 from collections.abc import Sequence
 
 KEY_BYTES_MIN = 32
-KEYS_MAX = 32  # a wrong PIN is compared under each
+KEYS_MAX = 32  # a wrong PIN is checked against every key
 PIN_KEY_METRIC = "kibubu_pin_key_info"
 _NAME, _VERSION = b"kibubu pin keys ", b"1"
-# Nothing else that is made with the key begins so. Four bytes tell keys apart, and nobody finds 32 by them.
+# No other message that is signed with the key starts with this text. Four bytes are enough to distinguish keys, and too
+# few to reveal a 32-byte key.
 _TEXT, _FINGERPRINT_BYTES = b"kibubu: fingerprint of the key", 4
 
 
@@ -23,7 +24,7 @@ def fingerprint_of(key: bytes) -> str:
 
 
 def content_of(keys: Sequence[bytes]) -> bytes:
-    """Raises ValueError."""
+    """Return the content of a key file for these keys. Raise ValueError if there are too many."""
     if len(keys) > KEYS_MAX:
         raise ValueError(f"holds at most {KEYS_MAX} keys")
     lines = b"\n".join([_NAME + _VERSION, *(key.hex().encode() for key in keys)])
@@ -31,7 +32,10 @@ def content_of(keys: Sequence[bytes]) -> bytes:
 
 
 def keys_in(content: bytes) -> tuple[bytes, ...]:
-    """The oldest first. Raises ValueError, which shows no key."""
+    """Parse a key file and return its keys, oldest first.
+
+    Raise ValueError, which never shows a key, if it is invalid.
+    """
     keys = _listed(content) if content.startswith(_NAME) else (content,)
     if (shortest := min(map(len, keys), default=0)) < KEY_BYTES_MIN:
         raise ValueError(f"has {shortest} bytes, at least {KEY_BYTES_MIN} are needed")

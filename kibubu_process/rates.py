@@ -1,5 +1,4 @@
-"""How often a caller may ask: a bucket that fills at a steady rate, kept as the one moment when it would be full again
-(GCRA)."""
+"""Limits request rates with a token bucket, stored as the time at which the bucket is full again (GCRA)."""
 
 from __future__ import annotations
 
@@ -7,13 +6,15 @@ from collections import OrderedDict
 
 
 class RateLimit:
-    """`burst` at once, refilled within `period_s`; the least recently seen of more than `keys_max` keys are forgotten,
-    which only ever lets more through."""
+    """A rate limit for each key that allows `burst` requests at once and refills within `period_s`.
+
+    Beyond `keys_max` keys, the least recently seen key is forgotten, which can only let more requests through.
+    """
 
     def __init__(self, burst: int, period_s: float, *, keys_max: int) -> None:
         self._step_s = period_s / burst
         self._period_s = period_s
-        self._allowed_s = period_s + self._step_s / 2  # half a step more, for rounding errors
+        self._allowed_s = period_s + self._step_s / 2  # the extra half step absorbs rounding errors
         self._keys_max = keys_max
         self._full_at_s: OrderedDict[str, float] = OrderedDict()
 
@@ -25,11 +26,11 @@ class RateLimit:
         return True
 
     def wait_s(self, key: str, now_s: float) -> float:
-        """Until one more is allowed; 0 = now. It counts nothing."""
+        """Return the seconds until the next request is allowed, or 0 if it is allowed now. This counts no request."""
         return max(0.0, self._full_at_s.get(key, now_s) - now_s + self._step_s / 2 - self._period_s)
 
     def charge(self, key: str, now_s: float) -> None:
-        """Counts one that has happened already. Beyond the limit it is a debt, which makes the wait longer."""
+        """Count a request that has already happened. A request beyond the limit lengthens the wait."""
         self._keep(key, max(self._full_at_s.get(key, now_s), now_s) + self._step_s)
 
     def _keep(self, key: str, full_at_s: float) -> None:

@@ -1,4 +1,4 @@
-"""Whether an edge can do anything for its callers: it can while a leader answers it through a quorum."""
+"""Reports whether an edge is ready, which it is while a leader with a quorum responds to it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ NO_LEADER = "no leader is reachable"
 
 
 class Readiness:
-    """`probe` asks the nodes and returns the reason."""
+    """A cached readiness check. `probe` calls the nodes and returns why the edge is not ready, or "" if it is."""
 
     def __init__(self, probe: Callable[[], Awaitable[str]]) -> None:
         self._probe = probe
@@ -21,7 +21,7 @@ class Readiness:
         self._until_s = 0.0
 
     async def reason(self) -> str:
-        """Why it is not ready; "" = it is."""
+        """Return why the edge is not ready, or "" if it is ready."""
         async with self._probing:
             if time.monotonic() >= self._until_s:
                 try:

@@ -1,4 +1,4 @@
-"""The version of the running release."""
+"""Finds the version of the running release."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _PROGRAM_FOLDER = Path(__file__).resolve().parent.parent
 
 
 def version() -> str:
-    """A checkout's version comes from its pyproject.toml, which may have changed since it was installed."""
+    """Return the version. A checkout reads its pyproject.toml, which may have changed since it was installed."""
     if (_PROGRAM_FOLDER / "proto" / "gen" / "kibubu").is_dir():
         import tomllib
 

@@ -1,4 +1,7 @@
-"""Hands steps to OpenTelemetry's SDK, whose own thread sends them. Imported only where a collector is configured."""
+"""Exports the steps of traced payments as OpenTelemetry spans, which the SDK sends from its own thread.
+
+This module is imported only if a collector is configured.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 from kibubu_process.release import version
 from kibubu_process.trail import ERROR, Fields, Step
 
-QUEUED_SPANS_MAX = 4_096  # further ones are dropped
+QUEUED_SPANS_MAX = 4_096  # further spans are dropped
 SEND_EVERY_MS = 1_000
 _PATH = "/v1/traces"
 _SAMPLED = trace.TraceFlags(trace.TraceFlags.SAMPLED)
@@ -32,7 +35,10 @@ _log = logging.getLogger("kibubu.traces")
 
 
 class _IdsOfStep(IdGenerator):
-    """A span is made when its step has ended, and other processes have its id by then."""
+    """An ID generator that returns the IDs already chosen for a step.
+
+    A span is created only when its step ends, and other processes have received its ID by then.
+    """
 
     step: Step
 
@@ -44,7 +50,7 @@ class _IdsOfStep(IdGenerator):
 
 
 class _Exporter(OTLPSpanExporter):
-    """Logs an outage once. The SDK would log every attempt, with an address that may hold a password."""
+    """An exporter that logs each outage once. The SDK would log every attempt, with a URL that may hold a password."""
 
     _last_result = SpanExportResult.SUCCESS
 
@@ -60,7 +66,7 @@ class _Exporter(OTLPSpanExporter):
 
 
 class Spans:
-    """For one thread, the event loop's."""
+    """The span exporter of one process. Use it only from the event loop's thread."""
 
     def __init__(self, service: str, url: str) -> None:
         for library in ("opentelemetry", "urllib3"):
@@ -69,7 +75,7 @@ class Spans:
         resource = Resource.create(
             {"service.name": f"kibubu-{service}", "service.version": version(), "host.name": socket.gethostname()}
         )
-        # A process that stops does not wait for its collector.
+        # A stopping process does not wait for the collector.
         self.provider = TracerProvider(ALWAYS_ON, resource, shutdown_on_exit=False, id_generator=self._ids)
         exporter = _Exporter(url.rstrip("/").removesuffix(_PATH) + _PATH)
         self.provider.add_span_processor(BatchSpanProcessor(exporter, QUEUED_SPANS_MAX, SEND_EVERY_MS))

@@ -1,7 +1,9 @@
-"""The trail of a payment: each process that works on it leaves a line in its log and a span in its trace.
+"""Traces a payment across processes. Each process that handles it can write a log line and a span.
 
-A call between processes carries many payments, so a trace cannot travel in a call's headers. The payment's id is the
-trace's id and decides everywhere alike whether it is sampled; only the parent span's id travels beside the payment."""
+One call between processes carries many payments, so the trace context cannot travel in the call's headers. Instead, the
+payment ID is the trace ID, and every process derives the same sampling decision from it. Only the parent span's ID is
+sent with the payment.
+"""
 
 from __future__ import annotations
 
@@ -16,21 +18,21 @@ from msgspec import Struct
 from kibubu_process.logs import FIELDS
 
 Fields = Mapping[str, str | int | bool]
-ERROR = "error"  # the field of a step that ended without an outcome
+ERROR = "error"  # the field that marks a step which ended without an outcome
 _log = logging.getLogger("kibubu.payment")
 
 
 class Step(Struct, frozen=True, gc=False):
-    """What one process does for one payment."""
+    """The work that one process does for one payment, which becomes one span and one log line."""
 
     payment_id: bytes
     started_ns: int
-    span_id: int  # 0 = it is not traced
+    span_id: int  # 0 if the payment is not sampled
     parent_span_id: int = 0
 
 
 class Trail:
-    """Callers ask `is_on` first, so that a payment costs nothing more where nobody watches."""
+    """The process's payment tracer. Callers check `is_on` first, so that it costs nothing when it is disabled."""
 
     def __init__(self) -> None:
         self.configure()
@@ -43,7 +45,7 @@ class Trail:
         self._sampled_below = (1 << 32) // one_in if export is not None else 0
 
     def follows(self, payment_id: bytes) -> bool:
-        """Whether this process writes anything of it."""
+        """Return whether this process writes a log line or a span for this payment."""
         return self._lines or self._is_sampled(payment_id)
 
     def _is_sampled(self, payment_id: bytes) -> bool:
@@ -54,12 +56,15 @@ class Trail:
         return Step(payment_id, started_ns or time.time_ns(), span_id, parent_span_id)
 
     def end(self, name: str, step: Step, fields: Fields) -> None:
-        """`fields` are words of the program's own: never a party, an amount or anything that was typed."""
+        """Finish a step and write its span and log line.
+
+        `fields` must contain only the program's own values, never a party, an amount or user input.
+        """
         self.end_span(name, step, fields)
         if self._lines:
             seconds = round((time.time_ns() - step.started_ns) / 1e9, 3)
             extra = {FIELDS: {"payment_id": step.payment_id.hex(), **fields, "seconds": seconds}}
-            # `info` would search the stack for its caller, which no line shows.
+            # `_log.info` would walk the stack to find its caller, which the line does not show.
             _log.handle(_log.makeRecord(_log.name, logging.INFO, __file__, 0, name, (), None, extra=extra))
 
     def end_span(self, name: str, step: Step, fields: Fields) -> None:
@@ -68,8 +73,10 @@ class Trail:
 
 
 def submission_span_id(operation_id: bytes) -> int:
-    """The span in which an API edge submitted an operation. It follows from the id, because the payment may be made
-    much later and by another leader."""
+    """Return the ID of the span in which an API edge submitted this operation.
+
+    It is derived from the operation's ID, because the payment may be made much later and by another leader.
+    """
     return int.from_bytes(operation_id[-8:], "big") | 1
 
 

@@ -1,4 +1,4 @@
-"""Begins a process's log and traces, before the rest of its file is read: that may already log a warning."""
+"""Sets up a process's logging and tracing before the rest of its configuration is read, which may log warnings."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class _Watching(Table, frozen=True):
 
 
 def begin_watching(service: str, config_file: Path) -> None:
-    """Raises ConfigError."""
+    """Apply the `[log]` and `[traces]` tables of the configuration file. Raise ConfigError if they are invalid."""
     with reading(config_file, _Watching) as file:
         begin_log(service, as_json=file.log.format == "json")
     export = None

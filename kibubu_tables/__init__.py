@@ -1,1 +1,1 @@
-"""The one reader of the tables that people bring, as CSV or .xlsx. `table.read_table` is where to begin."""
+"""This package reads the tables that users upload, as CSV or .xlsx. Start at `table.read_table`."""

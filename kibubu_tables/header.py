@@ -1,4 +1,4 @@
-"""Finds the line that names the columns, and which column is which: in any order, letter case and language."""
+"""Finds a table's header line and identifies its columns, in any order, letter case or supported language."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from kibubu_client.amounts import currencies_named
 from kibubu_tables import limits
 from kibubu_tables.problems import TableError, quoted
 
-Cells = tuple[int, list[str]]  # a line's number, and what it holds
+Cells = tuple[int, list[str]]  # a line's number and its cells
 _TITLE_CHARACTERS_MAX = 80
 _UNIT = re.compile(r"(.*?)(?: ?[(\[](.*)[)\]]|[ _](?:in |en |em )?([^ _]+))")
-_HOOKED = str.maketrans("ɓɗƙƴ", "bdky")  # letters of Hausa that few keyboards have
+_HOOKED = str.maketrans("ɓɗƙƴ", "bdky")  # Hausa letters that few keyboards have
 
 
 def folded(text: str) -> str:
-    """`Numéro de Téléphone` -> `numerodetelephone`."""
+    """Reduce a title to lower-case letters and digits: `Numéro de Téléphone` becomes `numerodetelephone`."""
     plain = unicodedata.normalize("NFKD", text[:_TITLE_CHARACTERS_MAX]).casefold().translate(_HOOKED)
     return "".join(filter(str.isalnum, plain))
 
@@ -32,7 +32,7 @@ def spellings(names: str) -> frozenset[str]:
 @dataclass(frozen=True)
 class Column:
     name: str
-    other_names: str = ""  # with commas between
+    other_names: str = ""  # separated by commas
     is_needed: bool = False
 
     @cached_property
@@ -44,13 +44,13 @@ class Column:
 class Header:
     line: int
     titles: list[str]
-    places: dict[Column, list[int]]  # of the columns that are there
+    places: dict[Column, list[int]]  # the matching indexes of each column that was found
 
     def missing(self, columns: Sequence[Column]) -> list[str]:
         return [column.name for column in columns if column.is_needed and column not in self.places]
 
     def place_of(self, column: Column, *, own_name_wins: bool) -> int:
-        """Raises TableError where two columns may be meant: gross and net pay are not for us to choose between."""
+        """Return the index of a column. Raise TableError if two titles match it, such as gross pay and net pay."""
         places = self.places[column]
         if own_name_wins:
             places = [at for at in places if folded(self.titles[at]) == folded(column.name)] or places
@@ -61,7 +61,7 @@ class Header:
 
 
 def name_and_unit(title: str) -> tuple[str, str]:
-    """`Amount (KES)`, `amount_kes`."""
+    """Split a title such as `Amount (KES)` or `amount_kes` into its name and unit. The unit is "" if absent."""
     found = _UNIT.fullmatch(title.strip()[:_TITLE_CHARACTERS_MAX])
     if found is None or (found[3] and not currencies_named(found[3])):
         return title, ""
@@ -69,7 +69,7 @@ def name_and_unit(title: str) -> tuple[str, str]:
 
 
 def best_header(lines: Iterable[Cells], columns: Sequence[Column]) -> Header:
-    """The first line that has all needed columns, or else the one that comes nearest."""
+    """Return the first line that has all required columns, or else the line that matches the most columns."""
     best = Header(1, [], {})
     for number, cells in islice(lines, limits.HEADER_LINE_MAX):
         names = [{folded(title), folded(name_and_unit(title)[0])} for title in cells[: limits.COLUMNS_MAX]]

@@ -1,4 +1,4 @@
-"""What is wrong with a table, and where."""
+"""Defines the errors of a table, each with its line and column."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ class Problem(NamedTuple):
 
 
 class TableError(Exception):
-    """Each line of the message is one problem."""
+    """The table is invalid. Each line of the message describes one problem."""
 
     def __init__(self, problems: str | Sequence[Problem | str]) -> None:
         super().__init__(problems if isinstance(problems, str) else "\n".join(map(str, problems[:PROBLEMS_MAX])))
 
 
 def quoted(text: str) -> str:
-    """Short, and harmless on a terminal."""
+    """Return `text` shortened, quoted and escaped, so that it is safe to print in a terminal."""
     return repr(text[:_QUOTED_CHARACTERS_MAX])

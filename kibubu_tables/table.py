@@ -1,5 +1,7 @@
-"""A table as people bring it, read into lines whose cells are asked for by column. What is wrong with a cell is
-collected, so that all of it is told at once, and its line can be handed back."""
+"""Reads an uploaded table into lines whose cells are accessed through their columns.
+
+Errors in cells are collected, so that all of them can be reported at once and the faulty lines written to a file.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ from kibubu_tables.header import Cells, Column, Header, best_header, folded, nam
 from kibubu_tables.problems import Problem, TableError, quoted
 
 Value = TypeVar("Value")
-PROBLEM = Column("problem")  # in the copy of the errors
+PROBLEM = Column("problem")  # the extra column in the file of faulty lines
 _TOTAL = spellings("total, totals, subtotal, sum, jumla, totaux, somme, soustotal, soma, jimla, jimilla, apapo, lapapo")
 _LONG_NUMBER = re.compile(r"(\+?[0-9]{2,6})([0-9]{3})([0-9]{6})")
 _DIGIT = re.compile(r"[0-9]")
@@ -24,7 +26,7 @@ _DIGIT = re.compile(r"[0-9]")
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """What the person says of the file, where it cannot be seen."""
+    """The user's options for reading a file, for properties that cannot be detected from its content."""
 
     encoding: str = ""
     decimal_mark: str = ""
@@ -42,19 +44,22 @@ class Line(NamedTuple):
 class Table:
     def __init__(self, header: Header, lines: list[Line], separator: str, saved: Saved) -> None:
         self.header = header
-        self.lines = lines  # below the header, without empty ones
+        self.lines = lines  # the non-empty lines below the header
         self.problems: list[Problem] = []
         self.places = {column: header.place_of(column, own_name_wins=not column.is_needed) for column in header.places}
         self.separator = separator
         self._saved = saved
-        self._decimal_marks: dict[tuple[Column, str], str] = {}  # by column and currency, if its title allows that
+        self._decimal_marks: dict[tuple[Column, str], str] = {}  # cached for each column and currency
 
     def text(self, line: Line, column: Column) -> str:
         at = self.places.get(column, len(line.cells))
         return line.cells[at] if at < len(line.cells) else ""
 
     def value(self, line: Line, column: Column, read: Callable[[str], Value]) -> Value | None:
-        """None = it is a problem, or left out where it may be."""
+        """Parse a cell with `read`.
+
+        Return None if the cell is optional and empty, or invalid, which records a problem.
+        """
         text = self.text(line, column)
         try:
             return read(text) if text or column.is_needed else None
@@ -77,7 +82,7 @@ class Table:
     def _decimal_mark(self, column: Column, letters: str) -> str:
         title = self.header.titles[self.places[column]]
         unit = name_and_unit(title)[1]
-        if "%" in title or (unit and letters not in currencies_named(unit)):  # (USD), ('000), (cents)
+        if "%" in title or (unit and letters not in currencies_named(unit)):  # titles such as (USD), ('000) or (cents)
             raise ValueError(f"must be in {letters}, and the column's title is {quoted(title)}")
         cells = {self.text(line, column) for line in self.lines}
         return self._saved.decimal_mark or values.decimal_mark_of(cells, self.separator)
@@ -97,11 +102,14 @@ class Table:
             raise self.error()
 
     def unread(self) -> dict[int, str]:
-        """The titles that are none of ours, by place."""
+        """Return the titles of the unrecognised columns, by index."""
         return {at: title for at, title in enumerate(self.header.titles) if at not in self.places.values()}
 
     def write_errors(self, file: TextIO, added: Mapping[Column, Callable[[Line], str]]) -> None:
-        """The lines with a problem. What is added stands in front, so that a line with a cell too many stays one."""
+        """Write the faulty lines as CSV, with a `problem` column and the `added` columns.
+
+        The new columns come first, so that a line with too many cells still has too many.
+        """
         complaints: dict[int, list[str]] = {}
         for problem in self.problems:
             complaints.setdefault(problem.line, []).append(f"{problem.column}: {problem.rule}")
@@ -121,7 +129,7 @@ class Table:
 
 
 def for_spreadsheet(cell: str) -> str:
-    """Neither a formula, nor a phone number that would come back as 2.54712E+11."""
+    """Escape a cell so that a spreadsheet neither runs it as a formula nor rounds a phone number to 2.54712E+11."""
     long = _LONG_NUMBER.fullmatch(cell)
     return values.as_text(" ".join(long.groups()) if long else cell)
 
@@ -131,7 +139,7 @@ def says_total(cell: str) -> bool:
 
 
 def read_table(path: Path, columns: Sequence[Column], saved: Saved = AS_FOUND) -> Table:
-    """Raises TableError for what is wrong with the file as a whole."""
+    """Read a CSV or .xlsx file into a `Table`. Raise TableError if the file as a whole is unusable."""
     known = (*columns, PROBLEM)
     separator, cells = _opened(path, known, saved)
     lines = list(_cleaned(_within_limits(cells)))
@@ -168,7 +176,10 @@ def _opened(path: Path, columns: Sequence[Column], saved: Saved) -> tuple[str, I
 
 
 def _within_limits(lines: Iterable[Cells]) -> list[Cells]:
-    """Before any cell is looked at, so that what is too large is refused soon."""
+    """Return the non-empty lines, or raise TableError if there are too many lines, columns or cells.
+
+    This runs before any cell is parsed, so that an oversized file is rejected quickly.
+    """
     filled, cells_total = [], 0
     for number, cells in lines:
         cells_total += len(cells)
@@ -191,7 +202,10 @@ def _cleaned(lines: Iterable[Cells]) -> Iterator[Line]:
 
 
 def _check_above(table: Table, above: list[Line]) -> None:
-    """Titles are passed over; rows that sorting has put above the header must not vanish with them."""
+    """Raise TableError if a line above the header looks like a data row.
+
+    Lines above the header are skipped as titles, and rows that sorting has moved there must not be lost with them.
+    """
     needed = [column for column in table.places if column.is_needed]
     for line in above:
         cells = [table.text(line, column) for column in needed]
@@ -201,5 +215,5 @@ def _check_above(table: Table, above: list[Line]) -> None:
 
 
 def _shape(cells: Iterable[str]) -> list[bool]:
-    """Which are mostly digits."""
+    """Return, for each cell, whether more than a third of its characters are digits."""
     return [3 * len(_DIGIT.findall(cell)) > len(cell) for cell in cells]

@@ -1,5 +1,8 @@
-"""CSV as it is saved: which encoding, which separator. The separator is the one with which the header is understood,
-since counting characters goes wrong on titles and decimal commas."""
+"""Reads CSV files, and detects their encoding and separator.
+
+The separator is the one with which the header is recognised. Counting characters would be misled by titles and decimal
+commas.
+"""
 
 from __future__ import annotations
 
@@ -16,17 +19,18 @@ from kibubu_tables import limits
 from kibubu_tables.header import Cells, Column, Header, best_header
 from kibubu_tables.problems import TableError
 
-HEAD_BYTES = 1 << 18  # the header is looked for in these
+HEAD_BYTES = 1 << 18  # the header must be within this many bytes
 _SEPARATORS = ",;\t|"
 _SEP_LINE = re.compile(r'"?sep=([^\w\r\n" ])', re.IGNORECASE)
-# Excel's plain "CSV" is Windows-1252. Other code pages show as signs, or runs of accents, that no word of ours has.
+# Excel's plain "CSV" is Windows-1252. Text in another code page decodes to symbols or runs of accented letters that
+# occur in none of the supported languages.
 _NOT_WESTERN = re.compile(
     r"[^\x00-\x7fàáâãäçèéêëìíîïñòóôõöùúûüœÀÁÂÇÈÉÊÍÓÔÚÃÕ\xa0€£¢°ºª«»‘’“”–—…]|[À-ÿ]{3}|[a-z][À-Þ]|[a-z][‘“][a-z]"
 )
 
 
 def decoded(saved: bytes, encoding: str = "") -> str:
-    """Raises TableError where the encoding would be a guess."""
+    """Decode a file's bytes. Raise TableError if the encoding is wrong or cannot be determined safely."""
     try:
         return saved.decode(encoding or unicode_encoding(saved)).removeprefix("\ufeff")
     except LookupError as error:
@@ -43,7 +47,7 @@ def decoded(saved: bytes, encoding: str = "") -> str:
 
 
 def layout_of(head: str, columns: Sequence[Column]) -> tuple[str, Header]:
-    """The separator and the header, from a file's beginning."""
+    """Detect and return the separator and the header from the start of a file."""
     named = _SEP_LINE.match(head)
     headers = {
         separator: best_header(first_lines(head, separator), columns)
@@ -53,13 +57,13 @@ def layout_of(head: str, columns: Sequence[Column]) -> tuple[str, Header]:
 
 
 def first_lines(head: str, separator: str) -> Iterator[Cells]:
-    """As far as they can be read: the beginning of a file may end anywhere."""
+    """Yield the lines of `head` until the first parse error, because `head` may be cut off anywhere."""
     with suppress(TableError):
         yield from lines_of(head, separator)
 
 
 def lines_of(text: str, separator: str) -> Iterator[Cells]:
-    """Raises TableError."""
+    """Yield the number and cells of each CSV line. Raise TableError if the text is malformed."""
     file = io.StringIO(text, newline="")
     reader = csv.reader(_bounded(file, separator), delimiter=separator, skipinitialspace=True, strict=True)
     line = 1
@@ -75,5 +79,6 @@ def _bounded(file: TextIO, separator: str) -> Iterator[str]:
     for number, line in enumerate(iter(lambda: file.readline(limits.LINE_CHARACTERS_MAX + 1), ""), 1):
         if len(line) > limits.LINE_CHARACTERS_MAX:
             raise TableError(f"line {number}: at most {limits.LINE_CHARACTERS_MAX:,} characters")
-        is_empty = not line.strip(separator + "\r\n\x1a") or line.startswith("```")  # the latter: copied from a chat
+        # ``` comes from pasting out of a chat
+        is_empty = not line.strip(separator + "\r\n\x1a") or line.startswith("```")
         yield "\n" if is_empty else line

@@ -1,4 +1,7 @@
-"""What a cell means. Each reader raises ValueError with the value and the way out; none guesses."""
+"""Parses the values in table cells.
+
+No parser guesses. An invalid or ambiguous value raises ValueError, whose message shows the value and how to correct it.
+"""
 
 from __future__ import annotations
 
@@ -18,19 +21,19 @@ AMOUNT_MINOR_MAX = 10**14
 EXPONENT = re.compile(r"[0-9]+(?:[.,][0-9]+)?[Ee][+-]?[0-9]{1,2}")
 _DIGITS = re.compile(r"[0-9](?:[0-9.,' ]*[0-9])?")
 _INVISIBLE = re.compile(r"[\x00\xad\u200b-\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]")
-_CLEAN = re.compile(r"(?!['=])[!-~]+(?: [!-~]+)*")  # nearly every cell
-_WHOLE = re.compile(r"[0-9]{1,9}")  # and most amounts
+_CLEAN = re.compile(r"(?!['=])[!-~]+(?: [!-~]+)*")  # matches nearly every cell
+_WHOLE = re.compile(r"[0-9]{1,9}")  # matches most amounts
 _KEPT_AS_TEXT = re.compile(r"""'([=+@-].*|[0-9]+)|="([^"]*)\"""")
 _DATE = re.compile(r"(\w+)[-/. ]+(\w+)[-/., ]+([0-9]{1,4})(?:[T ]0?0:00(?::00)?)?", re.ASCII)
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 
 
 class AmbiguousError(ValueError):
-    """The text has two meanings."""
+    """The text has two possible meanings."""
 
 
 def cleaned(cell: str) -> str:
-    """One form for what looks the same, without the marks that keep a spreadsheet from calculating."""
+    """Normalise a cell's spaces and Unicode, and remove the escapes that make a spreadsheet treat it as text."""
     if _CLEAN.fullmatch(cell):
         return cell
     text = " ".join(unicodedata.normalize("NFC", _INVISIBLE.sub("", cell)).split())
@@ -39,13 +42,16 @@ def cleaned(cell: str) -> str:
 
 
 def as_text(cell: str) -> str:
-    """For a CSV that we write: never a formula. `cleaned` takes the mark off again."""
+    """Escape a cell for CSV output so that it cannot run as a formula. `cleaned` removes the escape again."""
     return f"'{cell}" if cell.startswith(("=", "+", "-", "@")) else cell
 
 
 def decimal_mark_of(cells: Iterable[str], separator: str) -> str:
-    """What the numbers with only one reading agree on; "" = unknown. Without any, commas between the cells say that
-    the mark is a point: a spreadsheet with decimal commas writes semicolons."""
+    """Return the decimal mark on which a column's unambiguous numbers agree, or "" if it is unknown.
+
+    If there are no such numbers, a comma separator implies a decimal point, because spreadsheets with decimal commas
+    write semicolons.
+    """
     marked = (cell for cell in cells if not cell.isdecimal())
     numbers = (found[0] for cell in marked if (found := _DIGITS.search(cell[:AMOUNT_CHARACTERS_MAX])))
     marks = {mark for found in map(readings, numbers) if len(found) == 1 for mark in found}
@@ -55,13 +61,13 @@ def decimal_mark_of(cells: Iterable[str], separator: str) -> str:
 
 
 def number(text: str, decimal_mark: str) -> Decimal | None:
-    """None = it is no number. Raises AmbiguousError."""
+    """Parse a number, or return None if `text` is not one. Raise AmbiguousError if it has two readings."""
     if len(text) <= AMOUNT_CHARACTERS_MAX and EXPONENT.fullmatch(text):
         return Decimal(text.replace(",", "."))
     found = readings(text)
     if len(set(found.values())) < 2:
         return next(iter(found.values()), None)
-    # Money has no three decimals, so 5.000 among amounts like 49.50 is a question, and never five shillings.
+    # No currency has three decimals, so 5.000 among amounts like 49.50 is reported as ambiguous, not read as five.
     if decimal_mark and decimal_mark not in text:
         return found[decimal_mark]
     small, large = sorted(found.values())
@@ -101,7 +107,7 @@ def currency(text: str) -> str:
 
 
 def choice(text: str, choices: dict[str, frozenset[str]]) -> str:
-    """`choices`: each with its other spellings."""
+    """Return the choice that `text` names, or raise ValueError. `choices` maps each choice to its other spellings."""
     word = folded(text)
     for name, others in choices.items():
         if word == folded(name) or word in others:

@@ -1,5 +1,7 @@
-"""A sheet of an .xlsx file as lines of text. openpyxl streams it, so a cell far out costs no memory, and parses it with
-defusedxml."""
+"""Reads one sheet of an .xlsx file as lines of text.
+
+openpyxl streams the sheet, so a distant cell costs no memory, and parses it with defusedxml.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ from kibubu_tables.header import Cells, Column, best_header
 from kibubu_tables.problems import TableError, quoted
 
 ZIP, _OLD_EXCEL = b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
-# A program wrote the formula, and no spreadsheet has worked it out: openpyxl would call the cell empty.
+# Matches a formula that a program wrote and no spreadsheet has calculated. openpyxl would report an empty cell.
 _NO_VALUE = re.compile(rb'<c r="(\w+)"(?: s="\d+"| t="n")*><f[^<]*</f>(?:<v ?/>|<v></v>)?</c>')
 _READ_WHOLE = ("xl/styles.xml", "xl/workbook.xml", "[Content_Types].xml")
 _SHOWN_CURRENCY = re.compile(r'\[\$([A-Z]{3})[\]-]|"([A-Z]{3}) ?"')
@@ -34,17 +36,17 @@ def is_bomb(packed_bytes: int, unpacked_bytes: int) -> bool:
 def sheet_lines(
     path: Path, columns: Sequence[Column], sheet: str = "", filled_max: int = limits.LINES_MAX
 ) -> Iterator[Cells]:
-    """Of the sheet that is named, or else of the one that has the columns. Raises TableError."""
+    """Yield the lines of the named sheet, or else of the sheet that has the columns. Raise TableError on failure."""
     import openpyxl  # slow to import, and most tables are text
 
     try:
         _check_archive(path, filled_max)
-        with path.open("rb") as file, warnings.catch_warnings(action="ignore"):  # of styles that it does not know
+        with path.open("rb") as file, warnings.catch_warnings(action="ignore"):  # warnings about unknown styles
             book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
             yield from _lines(_chosen(book.worksheets, columns, sheet))
     except TableError:
         raise
-    except Exception as error:  # openpyxl passes on whatever a damaged file causes
+    except Exception as error:  # a damaged file can make openpyxl raise anything
         raise TableError(
             f"{path.name}: is no .xlsx that can be read: save it as .xlsx or CSV, without a password;"
             " if it is a ZIP archive: unpack it first"
@@ -52,7 +54,7 @@ def sheet_lines(
 
 
 def _check_archive(path: Path, filled_max: int) -> None:
-    """zipfile never unpacks more than the sizes that are checked here."""
+    """Raise TableError if the workbook unpacks to too much. zipfile never unpacks more than the sizes checked here."""
     with zipfile.ZipFile(path) as archive:
         members = archive.infolist()
         unpacked_bytes = sum(member.file_size for member in members)
@@ -67,7 +69,10 @@ def _check_archive(path: Path, filled_max: int) -> None:
 
 
 def _check_sheet(xml: bytes, filled_max: int) -> None:
-    """Counting takes a hundredth of the time of parsing, and openpyxl builds a whole row before it shows it."""
+    """Raise TableError if a sheet is too large or has an uncalculated formula.
+
+    Counting tags takes a hundredth of the time of parsing, and openpyxl builds a whole row before it returns it.
+    """
     cells = xml.count(b"<c ") + xml.count(b"<c>") + xml.count(b"<c/")
     if xml.count(b"</c></row>") > filled_max or cells > min(limits.CELLS_MAX, limits.COLUMNS_MAX * xml.count(b"<row")):
         raise TableError(
@@ -106,10 +111,10 @@ def _text(cell: Any) -> str:
         return value.isoformat(" ").removesuffix(" 00:00:00")
     if isinstance(value, bool) or not isinstance(value, int | float):
         return "" if value is None else str(value)
-    number = Decimal(f"{value:.15g}")  # the digits that a spreadsheet keeps: 0.1 + 0.2 is 0.3 there
+    number = Decimal(f"{value:.15g}")  # a spreadsheet keeps 15 digits, so 0.1 + 0.2 is 0.3 there
     if "%" in cell.number_format:
         return f"{number.scaleb(2):f}%"
-    # A fourth decimal says that the point in 1.234 groups no thousands.
+    # A fourth decimal shows that the point in 1.234 is not a thousands separator.
     text = f"{number:f}0" if number.as_tuple().exponent == -3 else f"{number:f}"
     currency = _SHOWN_CURRENCY.search(cell.number_format)
     return f"{currency[1] or currency[2]} {text}" if currency else text

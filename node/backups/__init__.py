@@ -1,1 +1,1 @@
-"""Backups by timer: kept in a repository of restic, and each checked by restoring it."""
+"""This package makes scheduled backups in a restic repository, and verifies each backup by restoring it."""

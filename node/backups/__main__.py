@@ -1,5 +1,8 @@
-"""`python -m node.backups --config FILE --work FOLDER store`: what the timer runs. `kibubu backups` calls the other
-actions, as the node's user, and reads their JSON."""
+"""Makes, checks and restores backups in a restic repository.
+
+The timer runs the action `store`. `kibubu backups` runs the other actions as the node's user, and reads their JSON
+output.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ def main() -> int:
     parser.add_argument("action", choices=("store", "init", "list", "check", "repair", "plan", "restore"))
     arguments = parser.parse_args()
     try:
-        if arguments.action == "store":  # by the timer; the other actions answer a command
+        if arguments.action == "store":  # run by the timer; the other actions print JSON for a command
             begin_watching("backup", arguments.config)
         config = load_config(arguments.config)
         site = Site(store_config(config), config.data_dir, arguments.work.absolute(), Restic())
@@ -66,7 +69,7 @@ def _count_in(environment: Mapping[str, str], variable: str, default: int) -> in
 
 
 def run_timed_backup(site: Site, environment: Mapping[str, str]) -> None:
-    """Stores a copy, checks the store if that is due, and removes old copies."""
+    """Store a backup copy, check the repository if a check is due, and remove old copies."""
     retention = retention_in(environment)
     is_due = is_check_due(site, _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS))
     try:
@@ -85,8 +88,8 @@ def run_timed_backup(site: Site, environment: Mapping[str, str]) -> None:
 
 
 def _diagnose(site: Site, *, is_check_due: bool) -> str:
-    """Looks for damage after restic has failed, and returns advice for the operator."""
-    with suppress(ResticError):  # The store may be out of reach, and then the first error says more.
+    """Look for damage after restic has failed, and return advice for the operator."""
+    with suppress(ResticError):  # If the store is unreachable, the original error is more useful.
         catalog = report_damage(site)
         if is_check_due or not catalog.damaged:
             catalog = check_store(site)

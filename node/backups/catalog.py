@@ -1,7 +1,7 @@
-"""What a store holds of one cluster, read from the tags of its snapshots; which copy is the newest, and which may go.
+"""Builds the catalogue of one cluster's backups from restic's snapshot tags, and applies the retention policy.
 
-A copy is as old as the ledger in it. When it was uploaded plays no part: a node that is cut off uploads yesterday's
-ledger every hour.
+A copy's age is that of the ledger in it. The upload time is ignored, because a node that is cut off from its cluster
+uploads yesterday's ledger every hour.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ from node.storage.manifest import BackupError
 FORMAT = 1
 LATEST = "latest"
 REPAIR_ADVICE = "run `kibubu backups repair` (docs/operate/hosts/backups.md)"
-NEWEST_KEPT = 3  # however close they are to each other
-RIVAL_S = 86_400  # A ledger that ran on after a restore gave it up counts until the restored one is so much further.
+NEWEST_KEPT = 3  # this many of the newest copies are kept, however close together
+# If the old cluster kept running after a restore, `latest` is ambiguous until the restored ledger is this far ahead.
+RIVAL_S = 86_400
 
 
 class _Record(msgspec.Struct, frozen=True, tag_field="kibubu"):
@@ -32,14 +33,14 @@ class _Record(msgspec.Struct, frozen=True, tag_field="kibubu"):
 
 
 class Upload(_Record, frozen=True, tag="upload"):
-    """The snapshot holds a ledger. It counts only once a Copy names it."""
+    """The tag of a snapshot that holds a ledger. It counts as a backup only once a `Copy` refers to it."""
 
 
 class Copy(_Record, frozen=True, tag="checked"):
-    """The upload with this id was fetched, restored and verified."""
+    """The record that the upload with this ID was downloaded, restored and verified."""
 
     id: str
-    origin: str  # the chain hash of the first entry, which tells two clusters of one name apart
+    origin: str  # the first entry's chain hash, which distinguishes clusters of the same name
     generation: str
     generation_behind: int
     position: int
@@ -52,7 +53,7 @@ class Copy(_Record, frozen=True, tag="checked"):
 
 
 class Restore(_Record, frozen=True, tag="restore"):
-    """The node began this generation with that copy."""
+    """The record that a node restored this copy and thereby began this generation."""
 
     copy_id: str
     generation: str
@@ -64,7 +65,10 @@ Record = Upload | Copy | Restore
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """The last copy of so many hours, days and months in UTC is kept. Those without a copy do not count."""
+    """A retention policy: keep the last copy of this many hours, days and months in UTC.
+
+    Periods without a copy are not counted.
+    """
 
     hours: int = 24
     days: int = 30
@@ -76,8 +80,11 @@ def tag_of(record: Record) -> str:
 
 
 def damage_tag_of(cluster: str, copy_id: str) -> str:
-    """The tag of a note that marks a copy as damaged. Release 0.2.0 refuses a store with a record of an unknown kind,
-    so this tag has no field `kibubu`, and that release ignores it."""
+    """Return the tag of a note that marks a copy as damaged.
+
+    Release 0.2.0 refuses a store with a record of an unknown kind. This tag has no `kibubu` field, so that release
+    ignores it.
+    """
     return urlencode({"kibubu_damaged": copy_id, "cluster": cluster})
 
 
@@ -96,7 +103,7 @@ class Catalog:
         self.generations = sorted((parse_generation(*one) for one in begun if one[0]), reverse=True)
 
     def given_up_by(self, copy: Copy) -> Generation | None:
-        """The restore that went back to before this copy, if today's ledger descends from it."""
+        """Return the restore, in the current ledger's history, that discarded payments in this copy, or None."""
         reach = None
         for generation in self.generations:
             if reach is None or generation.position <= reach:
@@ -106,7 +113,10 @@ class Catalog:
         return None
 
     def find(self, copy_id: str) -> Copy:
-        """`latest` skips damaged copies. A damaged copy can still be tried by its ID."""
+        """Return the copy with this ID, or the newest for `latest`. Raise BackupError if it is missing or ambiguous.
+
+        `latest` skips damaged copies. A damaged copy can still be tried by its ID.
+        """
         candidates = [one for one in self.copies if copy_id != LATEST or one.id not in self.damaged]
         found = next((one for one in candidates if copy_id in (LATEST, one.id)), None)
         if found is None:
@@ -117,7 +127,7 @@ class Catalog:
         return found
 
     def youngest(self) -> Copy:
-        """By the time of its last entry, in whichever generation."""
+        """Return the copy whose last entry has the latest time, in any generation."""
         return max(self.copies, key=lambda one: one.timestamp_ns)
 
     def _doubt_of_newest(self, newest: Copy) -> str:
@@ -136,10 +146,13 @@ class Catalog:
         return ""
 
     def outdated(self, retention: Retention, node: str) -> list[str]:
-        """Ids of the snapshots that may go. An unchecked upload of another node stays: its check may be under way."""
-        if self.unreadable:  # It may be the note by which a good copy counts, or is kept.
+        """Return the IDs of the snapshots that can be deleted.
+
+        Another node's unverified upload is kept, because its verification may be in progress.
+        """
+        if self.unreadable:  # It may be the note that verifies a good copy, or protects it from deletion.
             raise BackupError(f"no old copy is removed while snapshot {self.unreadable} cannot be read")
-        if self.damaged:  # A damaged copy must not take the place of a good one among those that are kept.
+        if self.damaged:  # A damaged copy must not displace a good one from those that are kept.
             raise BackupError(f"no old copy is removed while {self.describe_damage()}")
         dropped = {one.id for one in self.copies} - self._kept(retention)
         unchecked = {key for key, one in self.records.items() if one == Upload(self._cluster, node)}
@@ -152,7 +165,7 @@ class Catalog:
 
     def _kept(self, retention: Retention) -> set[str]:
         kept = self._newest_of_each([one.position for one in self.copies], NEWEST_KEPT)
-        # The last copy before a restore may be the only record of the payments that were given up.
+        # The last copy before a restore may be the only record of the payments that the restore discarded.
         kept |= self._newest_of_each([one.generation for one in self.copies], len(self.copies))
         times = [datetime.fromtimestamp(one.timestamp_ns // 1_000_000_000, UTC) for one in self.copies]
         for period, count in (("%F %H", retention.hours), ("%F", retention.days), ("%Y-%m", retention.months)):
@@ -172,7 +185,7 @@ def _damaged_copy_in(snapshot: Snapshot, cluster: str) -> str | None:
 
 
 def _record_in(snapshot: Snapshot, cluster: str) -> Record | None:
-    """None = the snapshot is another cluster's, or another program's."""
+    """Parse a snapshot's tag. Return None if the snapshot belongs to another cluster or program."""
     fields = dict(parse_qsl(snapshot.tag, keep_blank_values=True))
     if "kibubu" not in fields or fields.get("cluster") != cluster:
         return None

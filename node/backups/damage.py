@@ -30,7 +30,7 @@ def is_check_due(site: Site, interval_hours: int) -> bool:
 
 
 def check_store(site: Site) -> Catalog:
-    """Reads the whole store, marks the copies that cannot be read, and unmarks those that can be read again."""
+    """Read the whole store and return the catalogue. Mark unreadable copies as damaged, and unmark readable ones."""
     with site.scratch():
         catalog = site.catalog()
         unreadable: set[str] = set()
@@ -43,7 +43,7 @@ def check_store(site: Site) -> Catalog:
 
 
 def _mark_damaged(site: Site, catalog: Catalog, copy_ids: set[str]) -> Catalog:
-    """Marks exactly these copies as damaged, and returns the catalog after that."""
+    """Mark exactly these copies as damaged, and return the updated catalogue."""
     for copy_id in sorted(copy_ids - catalog.damaged):
         site.store.note(damage_tag_of(site.config.cluster_id, copy_id))
     if obsolete := [key for key, copy_id in catalog.damage_notes.items() if copy_id not in copy_ids]:
@@ -52,7 +52,7 @@ def _mark_damaged(site: Site, catalog: Catalog, copy_ids: set[str]) -> Catalog:
 
 
 def report_damage(site: Site) -> Catalog:
-    """Passes on to the node's metrics whether any host has marked a copy as damaged."""
+    """Set the node's metric for whether any host has marked a copy as damaged, and return the catalogue."""
     catalog, flag = site.catalog(), site.data_folder / STORE_DAMAGED
     if catalog.damaged:
         if site.data_folder.exists():  # A new host checks the store before it has any data.
@@ -63,9 +63,9 @@ def report_damage(site: Site) -> Catalog:
 
 
 def repair_store(site: Site) -> list[str]:
-    """Deletes the snapshots that cannot be read and prunes their chunks. Returns the IDs of the deleted copies.
+    """Delete the unreadable snapshots and prune their chunks. Return the IDs of the deleted copies.
 
-    A copy is only deleted if it was already marked as damaged, and only while this host's node runs.
+    A copy is deleted only if it was already marked as damaged, and only while this host's node is running.
     """
     store = site.store
     with site.scratch():
@@ -77,7 +77,7 @@ def repair_store(site: Site) -> list[str]:
             )
         store.rebuild_index()
         suspects = [key for key in catalog.records if not store.can_read(key)]
-        # The second attempt keeps a passing network fault from costing a good copy.
+        # The second attempt prevents a brief network fault from causing a good copy to be deleted.
         unreadable = {key for key in suspects if not store.can_read(key)}
         lost = [one.id for one in catalog.copies if one.id in unreadable]
         if reason := _reason_to_keep(site, catalog, set(lost)):
@@ -86,7 +86,7 @@ def repair_store(site: Site) -> list[str]:
         # The note of a deleted copy stays, because it may be the store's only record of that copy's generation.
         for key in sorted(unreadable):
             if not isinstance(record := catalog.records[key], Upload):
-                store.note(tag_of(record))  # A note's facts are in its tag, which is still intact.
+                store.note(tag_of(record))  # A note's data is in its tag, which is still intact.
         if doomed := sorted(unreadable | set(catalog.damage_notes)):
             store.forget(doomed)
         store.prune_fully()
@@ -95,7 +95,7 @@ def repair_store(site: Site) -> list[str]:
 
 
 def _reason_to_keep(site: Site, catalog: Catalog, lost: set[str]) -> str:
-    """Returns why the unreadable copies must not be deleted yet, or "" if they may."""
+    """Return why the unreadable copies must not be deleted yet, or "" if they may be."""
     if lost and not is_running(site.data_folder):
         return (
             f"{site.config.node_id} is not running, so the damaged copies ({', '.join(sorted(lost))}) may be the only "

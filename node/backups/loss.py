@@ -1,4 +1,4 @@
-"""What a restore gives up, as far as any ledger that is left can tell."""
+"""Describes which payments a restore will lose, as far as the remaining ledgers show."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def age_of(end: LedgerEnd, now_s: float) -> str:
 
 
 def loss_of(backup: LedgerEnd, others: Mapping[str, LedgerEnd], now_s: float) -> str:
-    """`others` are the ledgers that are known besides, by what a sentence calls them."""
+    """Return a warning about what restoring `backup` loses. `others` maps a display name to each other known ledger."""
     lines = [f"The backup ends at {backup.time}, {age_of(backup, now_s)} ago. Every later payment is lost."]
     for name, end in others.items():
         if end.timestamp_ns > backup.timestamp_ns:

@@ -1,5 +1,8 @@
-"""The store of backups: a repository of restic, which encrypts, sends only what has changed, and reaches folders and
-S3-like stores alike. restic's own variables say where it is."""
+"""Runs restic, which stores the backups.
+
+restic encrypts, uploads only what has changed, and supports both folders and S3-compatible stores. Its own environment
+variables select the repository.
+"""
 
 from __future__ import annotations
 
@@ -15,18 +18,18 @@ from pathlib import Path
 from node.storage.manifest import BackupError
 
 LOCKED_PAUSE_S = 10.0
-LOCKED_TRIES_MAX = 180  # for half an hour, while another host removes old copies
-UNREADABLE = "kibubu-unreadable"  # in the place of a tag
-_LOCKED_EXIT_CODE = 11  # since restic 0.17; earlier versions say it only in words
+LOCKED_TRIES_MAX = 180  # half an hour, for another host to finish removing old copies
+UNREADABLE = "kibubu-unreadable"  # replaces the tag of a snapshot that cannot be loaded
+_LOCKED_EXIT_CODE = 11  # since restic 0.17; earlier versions report a lock only in their message
 _SKIPPED = re.compile(r'(?:could not load snapshot |Ignoring ")([0-9a-f]{8})')
 
 
 class StoreLockedError(BackupError):
-    """Another host works in the store."""
+    """Another host has locked the restic repository."""
 
 
 class ResticError(BackupError):
-    """restic ran and failed, for another reason than a lock."""
+    """restic failed for a reason other than a lock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,19 +43,19 @@ class Restic:
         _run("init")
 
     def snapshots(self) -> list[Snapshot]:
-        """restic leaves out a snapshot that it cannot load, with a warning, and still succeeds."""
+        """List the snapshots. One that restic skips with a warning is returned with the tag `UNREADABLE`."""
         done = _run("snapshots", "--json", "--no-lock")
         listed = json.loads(done.stdout) or ()
         skipped = [Snapshot(one, UNREADABLE) for one in _SKIPPED.findall(done.stderr)]
         return [Snapshot(one["short_id"], tag) for one in listed for tag in one.get("tags") or ()] + skipped
 
     def upload(self, folder: Path, tag: str) -> str:
-        """Returns the id of the new snapshot."""
+        """Upload a folder as a new snapshot with this tag, and return the snapshot's ID."""
         lines = _run_in_turn("backup", "--json", "--quiet", "--force", "--tag", tag, ".", folder=folder)
         return str(json.loads(lines.splitlines()[-1])["snapshot_id"])[:8]
 
     def note(self, tag: str) -> None:
-        """A snapshot of its own, because changing the tags of another one would lock out the other hosts."""
+        """Store `tag` on a small snapshot of its own. Retagging an existing snapshot would lock out the other hosts."""
         text = f"{tag}\n{secrets.token_hex(8)}"  # A note that replaces a damaged one must not share its chunk.
         _run_in_turn("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "note", "--tag", tag, text=text)
 
@@ -60,12 +63,15 @@ class Restic:
         _run_in_turn("restore", snapshot_id, "--target", str(folder))
 
     def remove(self, snapshot_ids: Sequence[str]) -> None:
-        """Raises StoreLockedError rather than wait."""
+        """Delete these snapshots and prune their data. Raise StoreLockedError instead of waiting long for a lock."""
         _run_in_turn("forget", "--prune", *snapshot_ids, tries=2)
 
     def check(self) -> str:
-        """Reads every pack once, and returns restic's errors, if any. It takes no lock, so that other hosts can go on
-        storing copies; their work can cause errors that are no damage."""
+        """Read every pack file once, and return restic's errors, or "" on success.
+
+        The check takes no lock, so that other hosts can keep storing copies. Their work can cause errors that do not
+        mean damage.
+        """
         try:
             _run("check", "--read-data", "--quiet", "--no-lock")
         except ResticError as error:
@@ -80,15 +86,15 @@ class Restic:
         return True
 
     def forget(self, snapshot_ids: Sequence[str]) -> None:
-        """Deletes the snapshots and leaves their chunks."""
+        """Delete the snapshots without pruning their chunks."""
         _run_in_turn("forget", *snapshot_ids)
 
     def rebuild_index(self) -> None:
-        """Replaces damaged index files, and drops missing and truncated packs from the index."""
+        """Replace damaged index files, and drop missing and truncated packs from the index."""
         _run_in_turn("rebuild-index")
 
     def prune_fully(self) -> None:
-        """Deletes every unused chunk. An ordinary prune leaves some, and later copies would use them."""
+        """Delete every unused chunk. An ordinary prune leaves some, and later copies would reuse them."""
         _run_in_turn("prune", "--max-unused", "0")
 
 
@@ -111,7 +117,7 @@ def _run_in_turn(
 def _run(
     *words: str, folder: Path | None = None, text: str = "", output: int = subprocess.PIPE
 ) -> subprocess.CompletedProcess[str]:
-    # Without a cache, all that a check reads comes from the store.
+    # Without a cache, everything that a check reads comes from the repository.
     command = ["restic", "--no-cache", *words]
     try:
         done = subprocess.run(

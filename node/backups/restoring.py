@@ -1,5 +1,8 @@
-"""Restores a node from the store. The store remembers each restore, so that new hosts, which know nothing else, never
-begin a generation twice or before an earlier one: either would give receipts again."""
+"""Restores a node from the backup store.
+
+The store records each restore, because a new host has no other way to learn of earlier ones. Starting a generation
+twice, or before an earlier one, would issue the same receipt codes again.
+"""
 
 from __future__ import annotations
 
@@ -19,20 +22,23 @@ from node.storage.disk.files import sync_path
 from node.storage.ledger_end import LedgerEnd, end_of
 from node.storage.manifest import BackupError
 
-BEFORE, PREPARED = "before-restore", "restored.partial"  # in the data folder, which may be a disk of its own
+BEFORE, PREPARED = "before-restore", "restored.partial"  # inside the data folder, which may be a separate disk
 _STAYS = (BEFORE, PREPARED, RESTORING, "compiled", "lost+found")
 
 
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
     copy: Copy
-    begun: Generation | None  # by another node
-    known: tuple[LedgerEnd, ...]  # how far logs of this cluster have been
+    begun: Generation | None  # the generation that another node began, if this node joins it
+    known: tuple[LedgerEnd, ...]  # the furthest known ends of this cluster's logs
     loss: str
 
 
 def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
-    """`joins`: with the copy and the generation of the restore that another node has begun."""
+    """Choose the copy to restore and describe what will be lost, without changing anything.
+
+    With `joins`, use the copy and generation of the restore that another node has begun.
+    """
     _refuse_running(site)
     catalog = site.catalog()
     begun = None
@@ -63,7 +69,10 @@ def _open_restore(catalog: Catalog, node: str) -> tuple[str, Generation]:
 
 
 def restore_copy(site: Site, plan: RestorePlan) -> tuple[Generation, Path]:
-    """Returns the generation, and where the data of before is. That is not touched until the new data is ready."""
+    """Restore the planned copy, and return the new generation and the folder that holds the previous data.
+
+    The previous data is not touched until the new data is ready.
+    """
     config, prepared = site.config, site.data_folder / PREPARED
     with site.scratch() as scratch:
         shutil.rmtree(prepared, ignore_errors=True)
@@ -83,7 +92,7 @@ def _refuse_running(site: Site) -> None:
 
 
 def _take_place(prepared: Path, folder: Path) -> Path:
-    (folder / RESTORING).mkdir(exist_ok=True)  # No node starts while this is there.
+    (folder / RESTORING).mkdir(exist_ok=True)  # No node starts while this marker exists.
     aside = next(path for number in itertools.count(1) if not (path := folder / BEFORE / str(number)).exists())
     aside.mkdir(mode=0o700, parents=True)
     sync_path(folder)

@@ -1,4 +1,7 @@
-"""What the timer does: copy the ledger, upload it, fetch it again, restore and verify it, and only then count it."""
+"""Makes a scheduled backup: copies the ledger, uploads it, downloads it again, and restores and verifies it.
+
+A copy counts as a backup only after all of these steps have succeeded.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from node.storage.manifest import BackupError, Manifest
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A node, a folder for copies on their way, and the store."""
+    """The places that a backup uses: the node's data folder, a work folder and the restic repository."""
 
     config: StoreConfig
     data_folder: Path
@@ -33,7 +36,7 @@ class Site:
 
     @contextmanager
     def scratch(self) -> Iterator[Path]:
-        """An empty folder, for one backup or restore at a time."""
+        """Lock the work folder and yield an empty scratch folder, so that only one backup or restore runs at a time."""
         release, folder = own_folder(self.work_folder), self.work_folder / "scratch"
         try:
             shutil.rmtree(folder, ignore_errors=True)
@@ -45,7 +48,7 @@ class Site:
 
 
 def store_copy(site: Site) -> Copy:
-    # A stopped node's journal may hold entries that never counted, and copying it would keep the node from starting.
+    # A stopped node's journal may hold uncommitted entries, and copying it would prevent the node from starting.
     if not is_running(site.data_folder):
         raise BackupError(f"{site.config.node_id} does not run, so its ledger is not today's: no copy is stored")
     with site.scratch() as scratch:
@@ -68,7 +71,7 @@ def store_copy(site: Site) -> Copy:
 
 
 def remove_outdated(site: Site, retention: Retention) -> bool:
-    """False = another host works in the store, and a later run does it."""
+    """Delete the copies that the retention policy does not keep. Return False if another host has locked the store."""
     with site.scratch():
         try:
             if outdated := site.catalog().outdated(retention, site.config.node_id):
@@ -79,7 +82,7 @@ def remove_outdated(site: Site, retention: Retention) -> bool:
 
 
 def _check(site: Site, copy_id: str, taken: Manifest, scratch: Path) -> Copy:
-    """The steps of a real restore and of a node's start, then those of `kibubu verify`."""
+    """Download an upload, restore and open it as a node would, verify its ledger, and return its record."""
     site.store.download(copy_id, scratch / "fetched")
     trial = restore(scratch / "fetched", scratch / "restored", site.config)
     shutil.rmtree(scratch / "fetched")

@@ -1,0 +1,1 @@
+"""This package implements Raft consensus on top of pysyncobj. `contract.py` defines its interface."""

@@ -1,4 +1,4 @@
-"""What pysyncobj's constructor wants: a transport, a journal, settings, each reduced to what SafeRaft leaves to it."""
+"""Provides the transport, journal and settings that pysyncobj requires, reduced to what `SafeRaft` leaves to it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
 
 class CoreTransport(Transport):  # type: ignore[misc]  # the library has no types
-    """Translates the two messages that pysyncobj still sends. Incoming ones arrive through SafeRaft.step."""
+    """A transport for the two vote messages that pysyncobj still sends. Incoming messages go to `SafeRaft.step`."""
 
     ready = True
 
@@ -33,7 +33,7 @@ class CoreTransport(Transport):  # type: ignore[misc]  # the library has no type
 
 
 class JournalView(Journal):  # type: ignore[misc]  # the library has no types
-    """The few journal calls that are left to pysyncobj, on our log."""
+    """An adapter that serves pysyncobj's few remaining journal calls from Kibubu's Raft log."""
 
     def __init__(self, log: RaftLog) -> None:
         self._log = log
@@ -65,7 +65,7 @@ def conf_of(config: ConsensusConfig, log: RaftLog) -> SyncObjConf:
         appendEntriesPeriod=config.heartbeat_s,
         leaderFallbackTimeout=config.quorum_timeout_s,
         connectionTimeout=max(3.5, config.election_timeout_max_s),
-        appendEntriesUseBatch=True,  # the other setting makes a pipe per engine that nobody closes
+        appendEntriesUseBatch=True,  # False would open a pipe for each engine that is never closed
         commandsWaitLeader=False,
         dynamicMembershipChange=False,
         useFork=False,
@@ -74,7 +74,10 @@ def conf_of(config: ConsensusConfig, log: RaftLog) -> SyncObjConf:
 
 
 def check_members(config: ConsensusConfig, log: RaftLog) -> None:
-    """Two nodes that count majorities of different clusters could both be right, and pay the same money twice."""
+    """Store the cluster's membership at the first start, and raise FatalRaftError if it later differs.
+
+    Nodes that count majorities of different memberships could both commit, and pay the same money twice.
+    """
     configured, stored = tuple(sorted({config.node_id, *config.peers})), log.member.cluster
     if stored and stored != configured:
         raise FatalRaftError(

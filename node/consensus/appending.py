@@ -1,4 +1,4 @@
-"""The follower's side of replication: what an Append does to the log, and what the reply may claim."""
+"""Implements the follower's side of log replication: how an Append changes the log, and what the reply reports."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ from node.consensus.seams import FatalRaftError, RaftLog
 
 
 def first_new(log: RaftLog, first: int, entries: Sequence[tuple[int, bytes]]) -> int:
-    """How many of the entries the log has already. Only the first one that differs may truncate anything: a late or
-    repeated message, shorter than the log, must not take back what was acknowledged since."""
+    """Return how many of the entries the log already has.
+
+    Only an entry that differs may cause truncation. A late or repeated message that is shorter than the log must not
+    remove entries that have been acknowledged since.
+    """
     for offset, (term, _) in enumerate(entries):
         if log.term_at(first + offset) != term:
             return offset
@@ -18,16 +21,18 @@ def first_new(log: RaftLog, first: int, entries: Sequence[tuple[int, bytes]]) ->
 
 
 def verified_commit(commit_index: int, match_index: int, last_index: int) -> int:
-    """The leader's commit says nothing about entries after those that this very message verified: our tail may be of
-    an older term, so `last_index` must not count."""
+    """Return the leader's commit index, capped at the last entry that this message verified.
+
+    The rest of this node's log may be from an older term, so `last_index` is deliberately ignored.
+    """
     return min(commit_index, match_index)
 
 
 def append_entries(log: RaftLog, message: Append, commit_index: int) -> tuple[bool, int]:
-    """Compare, truncate on conflict only, append. Returns `success` and `match_index` of the AppendReply."""
+    """Append the message's entries, truncating only on a conflict. Return `success` and `match_index` for the reply."""
     prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
     match_index = prev_index + len(entries)
-    if prev_index < log.base_index:  # everything up to the base is committed, hence the same
+    if prev_index < log.base_index:  # entries up to the base are committed, so they match
         entries = entries[log.base_index - prev_index :]
         prev_index, prev_term = log.base_index, log.term_at(log.base_index) or 0
     if log.term_at(prev_index) != prev_term:
@@ -45,8 +50,11 @@ def append_entries(log: RaftLog, message: Append, commit_index: int) -> tuple[bo
 
 
 def _hint(log: RaftLog, prev_index: int, commit_index: int) -> int:
-    """Where the logs may agree: our end, or before the whole run of the term that differs; never below what is
-    committed, which the leader surely has. So a divergent follower is found in few round trips."""
+    """Return the index at which the leader should next look for a match, so that it needs few round trips.
+
+    That is the end of this log, or the index before the whole conflicting term. It is never below the commit index,
+    because the leader certainly has those entries.
+    """
     if prev_index > log.last_index:
         return log.last_index
     return max(commit_index, log.first_index_of_term(prev_index) - 1)

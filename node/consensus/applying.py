@@ -1,4 +1,4 @@
-"""Hands entries to the state machine once they are committed and on this disk, and the results to the callers."""
+"""Applies entries to the state machine once they are committed and on this node's disk, and returns the results."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
 APPLY_ENTRIES_MAX = 256
 APPLY_TOGETHER = 32
-APPLY_S_MAX = 0.02  # in one round: a node that replays hours of log must keep in contact with its peers
+APPLY_S_MAX = 0.02  # for each loop iteration: a node that replays hours of log must stay in contact with its peers
 
 
 class Applier:
@@ -29,7 +29,7 @@ class Applier:
         self._state_machine, self._proposals, self._on_commit = state_machine, proposals, on_commit
 
     def backlog(self) -> int:
-        """How many entries could be applied now; none unless positive."""
+        """Return how many entries can be applied now. Zero or less means none."""
         return min(self._raft.commit_index(), self._log.durable_index) - self._raft.applied_index()
 
     def apply_committed(self) -> None:

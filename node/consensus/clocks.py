@@ -1,9 +1,9 @@
-"""The wall-clock time that most nodes agree on.
+"""Estimates the wall-clock time on which most nodes agree.
 
-Entries carry the leader's time, and the ledger's never goes back. So one entry of a leader whose clock is a year ahead
-would end every reservation, and keep all daily limits in one day for a year. Nodes therefore exchange their wall
-clocks, and one whose own is far from the median uses the median. A reading is late by its time in transit, which is the
-harmless direction: the ledger's time only stands still for a moment.
+Entries carry the leader's time, and ledger time never goes back. One entry from a leader whose clock is a year ahead
+would therefore expire every reservation, and stop daily limits from resetting for a year. Nodes exchange their wall
+clocks, and a node whose clock is far from the median uses the median. A reading is late by its transit time, which is
+harmless: ledger time only stands still for a moment.
 """
 
 from __future__ import annotations
@@ -18,11 +18,15 @@ BROADCAST_EVERY_S = 1.0
 
 
 class Clocks:
-    """Belongs to the engine's thread; `time_ns` and `ahead_ns` may be called from any."""
+    """The clock readings of this node's peers.
+
+    Only `time_ns` and `ahead_ns` may be called outside the engine thread.
+    """
 
     def __init__(self, clock: Clock, peers: Iterable[str], send: Send) -> None:
         self._clock, self._peers, self._send = clock, tuple(peers), send
-        # Each peer's wall clock minus our monotonic one. Replaced, never changed: other threads read it.
+        # Each peer's wall clock minus this node's monotonic clock. Other threads read the dictionary, so it is replaced
+        # instead of mutated.
         self._offsets_ns: dict[str, int] = {}
         self._broadcast_at = 0.0
 
@@ -37,7 +41,7 @@ class Clocks:
                 self.send_to(peer, term)
 
     def on_wall_clock(self, peer: str, time_ns: int) -> None:
-        """Stored as an offset, so the reading stays usable when the peer goes away."""
+        """Record a peer's wall clock as an offset, so that the reading stays usable after the peer disconnects."""
         self._offsets_ns = {**self._offsets_ns, peer: time_ns - self._monotonic_ns()}
 
     def time_ns(self) -> int:
@@ -46,12 +50,15 @@ class Clocks:
         return own_ns if abs(own_ns - agreed_ns) <= APART_NS_MAX else agreed_ns
 
     def ahead_ns(self) -> int:
-        """How far this node's own clock is ahead of what most nodes have."""
+        """Return how far this node's clock is ahead of the median of all nodes."""
         own_ns = self._clock.time_ns()
         return own_ns - self._agreed_ns(own_ns)
 
     def _agreed_ns(self, own_ns: int) -> int:
-        """The median; of two the earlier, because the ledger's time cannot be set back."""
+        """Return the median of the nodes' clocks.
+
+        Of two middle values, take the earlier: ledger time cannot go back.
+        """
         now_ns = self._monotonic_ns()
         times = sorted([own_ns, *[now_ns + offset_ns for offset_ns in self._offsets_ns.values()]])
         return times[(len(times) - 1) // 2]

@@ -1,4 +1,4 @@
-"""Cuts off the start of the log: only what this node's state holds durably and, within bounds, no peer still needs."""
+"""Compacts the Raft log. It removes only entries that are durably applied and, within limits, that no peer needs."""
 
 from __future__ import annotations
 
@@ -38,8 +38,10 @@ class Compactor:
         return min(self._config.log_trailing_entries, self._config.log_trailing_bytes_max // max(1, average_bytes))
 
     def _needed_from(self, now: float) -> int:
-        """Entries after this position are kept for a peer that is away or is receiving a snapshot, unless the log has
-        grown too large for that."""
+        """Return the position after which entries must be kept for peers that are offline or receiving a snapshot.
+
+        Those peers are ignored once the log has grown too large.
+        """
         needed = self._raft.commit_index()
         if self._snapshots is None or self._log.bytes_total < self._config.log_kept_bytes_max:
             needed = min(needed, self._replicator.safe_index)

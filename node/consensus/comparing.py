@@ -1,8 +1,8 @@
-"""Running nodes compare their ledgers, so that a node that diverges is found while a majority is still right.
+"""Compares the ledgers of running nodes, so that a node which diverges is detected while the majority is correct.
 
-About every thousandth position each node keeps a hash of its state and history, and broadcasts the newest. A node that
-a majority contradicts stops, and stays down until an operator has looked. If only two hashes are known and they differ,
-either may be wrong: both nodes report it and go on.
+About every thousand log positions, each node stores a hash of its state and history, and it broadcasts the newest hash.
+A node that a majority contradicts stops, and stays down until an operator has investigated. If only two hashes are
+known and they differ, either may be wrong, so both nodes report the mismatch and keep running.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from node.consensus.messages import Send, StateHash
 from node.consensus.seams import ConsensusConfig, StateDiffersError
 
 BROADCAST_EVERY_S = 1.0
-KEPT_MAX = 4  # hashes of each peer
+KEPT_MAX = 4  # hashes kept for each peer
 DISPUTED_MAX = 16
 
 KeptHash = Callable[[int], tuple[int, bytes]]
@@ -24,8 +24,11 @@ _log = logging.getLogger("kibubu.consensus")
 
 
 class StateComparison:
-    """Belongs to the engine's thread. `kept(position)` returns this node's newest (position, hash) up to that position,
-    or (0, b""). A hash's first byte names its method; hashes of different methods are not compared."""
+    """The state hashes received from peers, and their comparison with this node's. Use it only on the engine thread.
+
+    `kept(position)` returns this node's newest (position, hash) up to that position, or (0, b""). A hash's first byte
+    identifies its algorithm, and hashes of different algorithms are not compared.
+    """
 
     def __init__(self, config: ConsensusConfig, clock: Clock, send: Send, kept: KeptHash) -> None:
         self._peers, self._clock, self._send = tuple(config.other_peers()), clock, send
@@ -38,7 +41,7 @@ class StateComparison:
         self.differing: dict[str, int] = {}  # peer: the position at which its hash differed
 
     def connected(self, peer: str) -> None:
-        """The peer may have a new disk, so its earlier hashes no longer count."""
+        """Forget a reconnected peer's earlier hashes, because it may have a new disk."""
         self._peer_hashes[peer].clear()
         self.differing = {other: at for other, at in self.differing.items() if other != peer}
         self._sent_position = 0
@@ -70,7 +73,7 @@ class StateComparison:
     def _compare(self, term: int, position: int) -> None:
         at, mine = self.kept(position)
         if at != position:
-            return  # not there yet, or not since this process began
+            return  # this node has not reached that position, or passed it before it started
         reported = {peer: hashes.get(position, b"") for peer, hashes in self._peer_hashes.items()}
         others = {peer: state for peer, state in reported.items() if state[:1] == mine[:1]}
         differing = [peer for peer, state in others.items() if state != mine]
@@ -78,7 +81,7 @@ class StateComparison:
             self._note(peer, position, differs=peer in differing)
         if not differing:
             return
-        if position not in self._disputed:  # the diverged node needs our hash to see that it is outvoted
+        if position not in self._disputed:  # the diverged node needs this hash to see that it is outvoted
             self._disputed.append(position)
             self._broadcast(StateHash(term, position, mine))
         state, count = Counter(others.values()).most_common(1)[0]

@@ -1,8 +1,11 @@
-"""What the consensus engine needs and what it promises: the seams of time, network, disk and state machine.
+"""Defines the consensus engine's interface, and the interfaces of the clock and state machine that it uses.
 
-Outcomes speak only of what is certain. APPLIED carries the state machine's result. REFUSED: surely not proposed (not
-the leader, queue full, stopping). DISCARDED: another entry was applied at that index, so this one never will be.
-UNKNOWN: leadership was lost or the node is stopping; the entry may still be applied, so ask again with the same id.
+A proposal's outcome states only what is certain:
+
+- APPLIED: the entry was applied, and the outcome carries the state machine's result.
+- REFUSED_*: the entry was definitely not proposed (not the leader, queue full, disk full or stopping).
+- DISCARDED: another entry was applied at that index, so this one never will be.
+- UNKNOWN: leadership was lost or the node is stopping. The entry may still be applied, so retry with the same ID.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from typing import NamedTuple, Protocol
 
 from msgspec import Struct
 
-STUCK = "stuck"  # the role of an engine whose round does not end
+STUCK = "stuck"  # the role reported while the engine hangs in a step
 
 
 class ProposalStatus(Enum):
@@ -36,26 +39,32 @@ class ProposalOutcome(Struct, frozen=True):
 class LogEntry(Struct, frozen=True, gc=False):
     position: int
     term: int
-    data: bytes  # b"" = a leader's no-op
+    data: bytes  # b"" is a leader's no-op entry
 
 
 class StateMachine(Protocol):
-    """Called only within the engine's rounds, so by one thread at a time. An exception stops the node."""
+    """The replicated state to which committed entries are applied.
+
+    The engine calls it from one thread at a time. An exception stops the node.
+    """
 
     @property
     def applied_position(self) -> int: ...
 
     @property
     def durable_position(self) -> int:
-        """Everything up to here survives a crash without the log: the log may be compacted up to it."""
+        """Return the position up to which the state is on disk, so that the log may be compacted to there."""
         ...
 
     def apply(self, entries: Sequence[LogEntry]) -> list[object]:
-        """Apply a contiguous range in order; one result each. Entries at or below applied_position never come."""
+        """Apply consecutive entries in order and return one result for each. All are above `applied_position`."""
         ...
 
     def tick(self, now_ns: int) -> None:
-        """Called by the engine about ten times a second; may start a background checkpoint."""
+        """Do periodic work, such as starting a background checkpoint.
+
+        The engine calls this about ten times a second.
+        """
         ...
 
 
@@ -66,25 +75,28 @@ class Clock(Protocol):
 
 
 class EngineStatus(NamedTuple):
-    """A named tuple because one is built in each round, in half the time of a frozen dataclass."""
+    """A consistent view of the engine's state.
+
+    One is built in every full step, and a named tuple takes half the time of a frozen dataclass.
+    """
 
     node_id: str
     role: str  # leader | follower | candidate | stuck
     term: int
-    leader_id: str  # "" = unknown
+    leader_id: str  # "" if unknown
     last_index: int
     commit_position: int
     applied_position: int
     durable_position: int
     peers_connected: int
     match_position: dict[str, int]  # on the leader: peer -> verified log index
-    ready: bool  # leader: an entry of its own term is applied; only then may it admit
-    voter: bool = True  # False: its disk was lost, and it has not caught up yet
-    room: str = "ok"  # of the disk: ok, low (no new work), full (takes nothing)
+    ready: bool  # the leader has applied an entry of its own term, and may accept proposals
+    voter: bool = True  # False if the node lost its disk and has not caught up yet
+    room: str = "ok"  # free disk space: ok, low (no new proposals) or full (no entries at all)
     log_first_index: int = 1
     log_bytes: int = 0
-    snapshot_progress: tuple[int, int] = (0, 0)  # bytes received, bytes in all
-    differing: int = 0  # other nodes that are known to have another ledger than this one
+    snapshot_progress: tuple[int, int] = (0, 0)  # bytes received, and total bytes
+    differing: int = 0  # how many peers are known to have a different ledger
     # The monotonic time as of which this node has applied everything that its leader had committed. It ignores a
     # message's time in transit, and a deposed leader counts until it steps down.
     current_at: float = -math.inf
@@ -95,22 +107,34 @@ ReadCallback = Callable[[int | None], None]
 
 
 class Consensus(Protocol):
-    """What the service uses. All methods are thread-safe; callbacks run on the engine's thread and must be short."""
+    """The interface through which the service uses consensus.
+
+    All methods are thread-safe. Callbacks run on the engine thread and must return quickly.
+    """
 
     def propose(self, data: bytes, callback: ProposalCallback) -> None: ...
 
     def read_index(self, callback: ReadCallback) -> None:
-        """One quorum round shared by all reads that wait: callback(position) once this node is proven leader of its
-        term and has applied `position`; callback(None) when that could not be proven."""
+        """Prepare a linearizable read. All waiting reads share one quorum round.
+
+        Call `callback(position)` once a majority has confirmed this node as leader and it has applied `position`. Call
+        `callback(None)` if leadership could not be confirmed.
+        """
         ...
 
     def transfer_leadership(self, target: str, callback: Callable[[bool], None]) -> None:
-        """Have `target` lead ("" = whoever has most of the log); callback(True) once this node no longer does. What is
-        proposed meanwhile waits, half a second at most."""
+        """Transfer leadership to `target`, or to the peer with the longest log if it is "".
+
+        Call `callback(True)` once this node is no longer the leader. Proposals made meanwhile wait for at most half a
+        second.
+        """
         ...
 
     def begin(self) -> None:
-        """Take a vote as a node of a new cluster. Only if, while this process ran, no node had a ledger."""
+        """Make this node a voter of a new cluster.
+
+        This is allowed only if no node has had a ledger while this process ran.
+        """
         ...
 
     def status(self) -> EngineStatus: ...

@@ -1,12 +1,13 @@
-"""SafeRaft: pysyncobj's roles, elections, vote rule and commit rule, with everything replaced that loses money.
+"""Defines `SafeRaft`, which keeps pysyncobj's roles, elections, vote rule and commit rule, and replaces the rest.
 
-This file wires the parts together and drives them; docs/internals/consensus.md has a table of them.
-One round (`step`) does, in this order:
-receive, append what was proposed, send it to the peers, sync the log, and only then send what promises
-durability (votes, acknowledgements) and let pysyncobj's tick count this node itself.
+As shipped, the replaced parts could lose acknowledged entries. This module connects the new parts and drives them;
+docs/internals/consensus.md lists them.
 
-A round that only adds entries to the log is short: it ends once they are synced and sent or acknowledged. Nothing can
-be committed by such a round on the leader, and a follower applies its entries faster in groups than one by one.
+One step receives messages, appends proposals, sends them to the peers and syncs the log. Only after the sync does it
+send votes and acknowledgements, and let pysyncobj's tick count this node's own log.
+
+A step that only appends entries is a short step: it ends once they are synced, and sent or acknowledged. On the leader,
+such a step cannot commit anything. A follower applies entries faster in groups than one by one.
 """
 
 from __future__ import annotations
@@ -56,11 +57,11 @@ from node.consensus.seams import ConsensusConfig, RaftLog, Snapshots
 from node.consensus.snapshots import SnapshotReceiver, SnapshotSender
 from node.consensus.sync_counts import SyncCounts
 
-SHORT_ROUNDS_S_MAX = 0.02  # after a full round; the longest that a follower puts off applying an entry
+SHORT_ROUNDS_S_MAX = 0.02  # after a full step; the longest that a follower delays applying an entry
 
 
 class Parts(NamedTuple):
-    """The classes that a test may replace, to watch a part or to take a guard out of it."""
+    """The component classes of `SafeRaft`. A test can replace one to observe it or to remove a safety check."""
 
     raft: type[RaftState] = RaftState
     disk: type[DiskHealth] = DiskHealth
@@ -91,7 +92,7 @@ class SafeRaft:
         check_members(config, log)
         parts, self._clock = self.parts, clock
         self._short_until = 0.0
-        self._was_short = self._is_unfinished = False  # of the last round
+        self._was_short = self._is_unfinished = False  # these describe the last step
         self.raft = raft = parts.raft(config, log, clock, randomness, state_machine.applied_position)
         self.disk = parts.disk()
         self.promises = parts.promises(log, clock, send, self.disk)
@@ -135,10 +136,10 @@ class SafeRaft:
         *,
         is_receiver: bool = False,
     ) -> bool:
-        """Runs one round. Returns False if it ended after the sync.
+        """Run one step of the Raft loop. Return True for a full step, and False if it ended after the sync.
 
-        `is_receiver`: the calling thread is the one that receives frames. A follower never applies entries on it:
-        applying can wait for a checkpoint, and the leader's heartbeats must arrive meanwhile, or an election begins.
+        `is_receiver` means that the calling thread is the one that receives frames. A follower never applies entries on
+        that thread: applying can wait for a checkpoint, and missed heartbeats would start an election.
         """
         raft, leader = self.raft, self.leader
         raft.bind_thread()
@@ -170,7 +171,10 @@ class SafeRaft:
         return True
 
     def _only_appends(self, messages: Sequence[tuple[str, Message]], proposals: list[Proposal]) -> bool:
-        """On a follower, the round must bring an uncommitted entry: then another Append is sure to follow."""
+        """Return whether this step only appends entries.
+
+        On a follower, the message must contain an uncommitted entry, because then another Append is certain to follow.
+        """
         if self.raft.is_leader():
             return bool(proposals) and not messages
         if len(messages) != 1:
@@ -184,7 +188,7 @@ class SafeRaft:
         )
 
     def next_deadline(self) -> float:
-        """When the next round is due if nothing arrives."""
+        """Return the monotonic time at which the next step is due if nothing arrives."""
         raft = self.raft
         if self._is_unfinished or (not self._was_short and self.applier.backlog() > 0):
             return 0.0
@@ -200,7 +204,7 @@ class SafeRaft:
         self.raft.bind_thread()
         self._short_until = 0.0
         self.elections.connected(peer)
-        self.clocks.send_to(peer, self.raft.term())  # the peer needs it before this node helps it to lead
+        self.clocks.send_to(peer, self.raft.term())  # the peer needs this reading before it can be elected
         self.replicator.connected(peer)
         self.states.connected(peer)
         self.sync_counts.connected()
@@ -212,7 +216,7 @@ class SafeRaft:
         self.replicator.disconnected(peer)
 
     def _receive(self, peer: str, message: Message) -> None:
-        if isinstance(message, Syncs):  # these three are true in any term
+        if isinstance(message, Syncs):  # these three messages are valid in any term
             self.sync_counts.on_syncs(message)
         elif isinstance(message, WallClock):
             self.clocks.on_wall_clock(peer, message.time_ns)
@@ -224,7 +228,10 @@ class SafeRaft:
             self.promises.add(peer, TermHint(self.raft.term()))
 
     def _is_stale(self, message: Message) -> bool:
-        """Votes, acknowledgements and orders of an older term do not count. A pre-vote names its sender's next term."""
+        """Return whether a message is from an older term and must be ignored.
+
+        A pre-vote carries its sender's next term.
+        """
         term = self.raft.term()
         return message.term <= term if isinstance(message, PreVote) else message.term < term
 

@@ -1,6 +1,9 @@
-"""How old a node's data is: its generation (node/ledger/generation.py) and the time of its last entry. Both ends of a
-link send it as metadata. When two generations meet, the older node stops. The restored one never does, because it holds
-the data that the operators chose to continue with."""
+"""Compares the age of two nodes' data, so that a node with data from before a restore cannot rejoin the cluster.
+
+Both ends of a peer link send their generation (node/ledger/generation.py) and the time of their last entry as metadata.
+When two generations meet, the node with the older one stops. The restored node never stops, because it holds the data
+that the operators chose to continue with.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,8 @@ Metadata = Iterable[tuple[str, str | bytes]]
 @dataclass(frozen=True, slots=True)
 class DataAge:
     generation: Generation = field(default_factory=Generation)
-    ends_at_s: int = 0  # the time of the last entry, 0 = unknown
-    knows_generations: bool = True  # False: the peer's release predates generations
+    ends_at_s: int = 0  # the time of the last entry; 0 if unknown
+    knows_generations: bool = True  # False if the peer's release predates generations
 
     def metadata(self) -> tuple[tuple[str, str], ...]:
         return (_GENERATION, str(self.generation)), (_ENDS, str(self.ends_at_s))
@@ -40,7 +43,7 @@ def age_in(metadata: Metadata | None) -> DataAge:
 
 
 def must_stop(peer: str, theirs: DataAge, mine: DataAge) -> str:
-    """Why a peer that votes must not go on with its data; "" = it may."""
+    """Return why a voting peer must stop because its data predates a restore, or "" if it may continue."""
     restored = mine.generation
     if theirs.generation >= restored:
         return ""
@@ -52,8 +55,10 @@ def must_stop(peer: str, theirs: DataAge, mine: DataAge) -> str:
 
 
 def must_wait(peer: str, theirs: DataAge, mine: DataAge, *, joins: bool) -> str:
-    """Why a peer is refused for now, though its data is valid; "" = it is not. `joins`: this node has no vote, and
-    adopts the others' data."""
+    """Return why a peer with valid data is refused for now, or "" if it is accepted.
+
+    `joins` means that this node has no vote and will adopt the other nodes' data.
+    """
     if theirs.generation > mine.generation and not joins:
         return f"the data of this node is of before the restore of {theirs.generation.time}, with which {peer} comes"
     if not theirs.knows_generations and mine.generation != Generation():

@@ -1,8 +1,9 @@
-"""Messages into and out of running streams of gRPC on the threads that have them anyway, which gRPC's public interface
-does not offer: it hands each one to another thread, which for a small message costs more than sending it.
+"""Sends and receives messages on open gRPC streams without switching threads, by using gRPC's private interface.
 
-gRPC forgets a call when the last operation in its `due` set has ended, but closing a channel or a server waits for
-every operation that was started. So one started here must be entered in `due`, or a stopping node waits for ever.
+The public interface passes each message to another thread, which costs more than sending a small message.
+
+gRPC releases a call when the last operation in its `due` set has ended, but closing a channel or server waits for every
+operation that was started. Each operation started here must therefore be added to `due`, or a stopping node hangs.
 """
 
 from __future__ import annotations
@@ -19,8 +20,11 @@ _RECEIVED = served._RECEIVE_MESSAGE_TOKEN
 
 
 class DirectReceiver:
-    """Receives on one server stream whose iterator is no longer read. `on_message` runs on the thread that reads the
-    server's sockets, so it must not raise; it returns whether to go on. `on_end` is called after the last message."""
+    """A receiver for one server stream whose request iterator is no longer read.
+
+    `on_message` runs on the thread that reads the server's sockets, so it must not raise. It returns whether to keep
+    receiving. `on_end` is called after the last message.
+    """
 
     def __init__(
         self, context: grpc.ServicerContext, on_message: Callable[[bytes], bool], on_end: Callable[[], None]
@@ -38,34 +42,39 @@ class DirectReceiver:
             self._on_end()
 
     def _begin(self) -> bool:
-        """False = the call is over. The caller has the condition."""
+        """Start receiving the next message. Return False if the call has ended. The caller must hold the condition."""
         if served._is_rpc_state_active(self._state):
             self._call.start_server_batch((cygrpc.ReceiveMessageOperation(0),), self._received)
             return True
         return False
 
     def _received(self, event: Any) -> Any:
-        """Returns what gRPC's server expects: (state, callbacks) of a finished call, otherwise (None, ())."""
+        """Deliver a message.
+
+        Return what gRPC's server expects: (state, callbacks) of a finished call, else (None, ()).
+        """
         message = event.batch_operations[0].message()
         more = message is not None and self._on_message(message)
         with self._state.condition:
             if more and self._begin():
-                return None, ()  # the next one is due instead
+                return None, ()  # the next receive takes this one's place in `due`
             ended = served._possibly_finish_call(self._state, _RECEIVED)
         self._on_end()
         return ended
 
 
 class DirectSender:
-    """Sends on one client stream. gRPC takes one message at a time, so the caller must wait for `on_sent`, which
-    runs on the channel's thread."""
+    """A sender for one client stream.
+
+    gRPC accepts one message at a time, so the caller must wait for `on_sent`, which runs on the channel's thread.
+    """
 
     def __init__(self, call: Any, on_sent: Callable[[], None]) -> None:
         self._call, self._state = call._call, call._state
         self._on_sent = on_sent
 
     def send(self, message: bytes) -> bool:
-        """False = the call is over, and `on_sent` will not be called."""
+        """Start sending a message. Return False if the call has ended, in which case `on_sent` is not called."""
         with self._state.condition:
             if self._state.code is not None:
                 return False
@@ -81,8 +90,11 @@ class DirectSender:
         return begun
 
     def _sent(self, event: object) -> bool:
-        """Whether the call is over. No lock is needed: `due` cannot be empty until this same thread has handled the
-        call's end, and after that no operation is started."""
+        """Handle a completed send, and return whether the call has ended.
+
+        No lock is needed: `due` cannot be empty until this same thread has handled the call's end, and no operation is
+        started after that.
+        """
         self._state.due.remove(_SEND)
         is_over = not self._state.due
         self._on_sent()

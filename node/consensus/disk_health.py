@@ -1,10 +1,13 @@
-"""How full and how fast this node's disk is. Followers report it to the leader, which hands over if its own is bad."""
+"""Tracks the free space and sync time of this node's disk.
+
+Followers report both to the leader, which transfers leadership if its own disk is nearly full or slow.
+"""
 
 from __future__ import annotations
 
 from node.consensus.seams import Room
 
-SYNC_WEIGHT = 0.2  # of the newest sync in the moving average
+SYNC_WEIGHT = 0.2  # the weight of the newest sync in the moving average
 SYNC_US_MAX = 0xFFFF_FFFF
 
 

@@ -1,8 +1,8 @@
-"""When this node may stand for election, and which requests for its vote reach pysyncobj's vote rule.
+"""Decides when this node starts an election, and which vote requests reach pysyncobj's vote rule.
 
-A node first asks whether a majority would vote for it (pre-vote), and a node in contact with a leader votes for nobody
-(stickiness). So a node that was cut off or paused neither deposes the leader nor drives up terms. The exception is an
-election that the leader itself orders, to hand over.
+A node first asks whether a majority would vote for it (pre-vote), and a node that is in contact with a leader votes for
+nobody (leader stickiness). A node that was partitioned or paused therefore neither deposes the leader nor drives up the
+term. The exception is an election that the leader orders to transfer leadership.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from node.consensus.promises import Promises
 from node.consensus.raft_state import RaftState
 from node.consensus.seams import ConsensusConfig, RaftLog
 
-PRE_VOTE_RETRY_SHARE = 0.4  # of an election time-out: the first pre-vote may have come a moment too early
-LEADER_LOST_SHARE = 0.3  # of an election time-out: a leader that is alive makes contact sooner
+PRE_VOTE_RETRY_SHARE = 0.4  # a fraction of the election time-out; the first pre-vote may have been just too early
+LEADER_LOST_SHARE = 0.3  # a fraction of the election time-out; a live leader reconnects sooner
 CROSSING_S = 0.05  # pre-votes of two nodes that start this close together count as simultaneous
 
 
@@ -36,7 +36,7 @@ class Elections:
         self._raft, self._log, self._clock, self._send, self._promises = raft, log, clock, send, promises
         self._leader_contact_at = -math.inf
         self._pre_vote: _PreVoteRound | None = None
-        self._handover_term = 0  # the term whose leader ordered this node to stand
+        self._handover_term = 0  # the term whose leader ordered this node to start an election
 
     def connected(self, peer: str) -> None:
         if self._raft.is_isolated():  # give a leader time to make contact
@@ -60,14 +60,14 @@ class Elections:
             message = replace(message, handed_over=self._is_successor(message.term - 1))
         self._promises.add(peer, message)
 
-    # Standing
+    # Starting an election
 
     def is_eligible(self) -> bool:
-        """If not, the election deadline passes without effect, and must not wake the engine."""
+        """Return whether this node may start an election. If not, the election deadline must not wake the engine."""
         return not self._raft.is_leader() and self._raft.is_voter() and not self._raft.is_isolated()
 
     def campaign(self) -> bool:
-        """Start a pre-vote if one is due. True: a majority or the leader agrees that this node stands now."""
+        """Start a pre-vote if one is due. Return True if a majority or the leader agrees to a real election now."""
         raft = self._raft
         if not self.is_eligible():
             return False
@@ -101,8 +101,11 @@ class Elections:
     # Voting
 
     def on_pre_vote(self, peer: str, request: PreVote) -> None:
-        """A grant promises nothing, so it needs no sync and may go to several nodes. Of two nodes that ask at once, one
-        gives way: otherwise each would vote for itself, and the cluster would wait for another time-out."""
+        """Grant or ignore a pre-vote request.
+
+        A grant is not binding, so it needs no sync and may go to several nodes. If two nodes ask at the same time, one
+        gives way. Otherwise each would vote for itself, and the cluster would wait for another time-out.
+        """
         mine, theirs = (self._log.last_term, self._log.last_index), (request.last_term, request.last_index)
         if not self._raft.is_voter() or self._is_sticky() or theirs < mine:
             return
@@ -113,7 +116,7 @@ class Elections:
         self._send(peer, PreVoteGrant(request.term))
 
     def on_request_vote(self, peer: str, request: RequestVote) -> None:
-        """The term of an ignored request is ignored too, so the leader stays in office."""
+        """Pass a vote request to the vote rule, or ignore it and its term, so that the leader is not deposed."""
         if self._raft.is_voter() and (request.handed_over or not self._is_sticky()):
             self._raft.decide_vote(peer, request)
 
@@ -122,7 +125,7 @@ class Elections:
         return own is not None and own.term == request.term and self._clock.monotonic() - own.started_at < CROSSING_S
 
     def _is_sticky(self) -> bool:
-        """This node is in contact with a leader, or leads and is in contact with a majority."""
+        """Return whether this node is in contact with a leader, or is the leader and in contact with a majority."""
         now = self._clock.monotonic()
         if self._raft.is_leader():
             return self._raft.majority_replied_since(now - self._sticky_s)

@@ -1,14 +1,14 @@
-"""RaftEngine: SafeRaft's thread, its queues, and its end.
+"""Defines `RaftEngine`, which runs `SafeRaft` on a thread, queues its input and stops it.
 
-Everything that comes from other threads (proposals, reads, frames, connections) is queued and wakes the engine; all
-that waits is handled in one round with one append and one sync. Any error stops the node at once: after it nothing is
-acknowledged. Without start() the same engine is driven step by step, on any clock.
+Proposals, reads, frames and connection events from other threads are queued and wake the engine. One step handles
+everything that is queued, with one append and one sync. Any error stops the node at once, and nothing is acknowledged
+after it. Without `start()`, the same engine can be driven step by step on any clock.
 
-A small frame is handled on the thread that received it, if no round is running: waking the engine's thread would cost
-as much as the round. One lock keeps the rounds apart, and "the engine's thread" is whichever thread holds it.
+If no step is running, a small frame is handled on the thread that received it, because waking the engine's own thread
+would cost as much as the step. One lock serialises the steps, and "the engine thread" means whichever thread holds it.
 
-The log is kept for a node that is away up to ConsensusConfig.log_kept_bytes_max, then it gets a snapshot. At
-log_bytes_max (the state falls behind: its checkpoints fail), proposals are REFUSED_QUEUE_FULL.
+The log is kept for an offline node up to `ConsensusConfig.log_kept_bytes_max`; after that, the node gets a snapshot. If
+checkpoints fail and the log reaches `log_bytes_max`, proposals are refused with REFUSED_QUEUE_FULL.
 """
 
 from __future__ import annotations
@@ -53,26 +53,26 @@ from node.ledger.entry import ENTRY_BYTES_MAX
 from node.storage.journal.member import Member, Seen
 
 INBOX_BYTES_MAX = 128 * MEBIBYTE
-ROUND_BYTES_MAX = 16 * MEBIBYTE  # of proposals appended in one round
-INLINE_BYTES_MAX = 16 << 10  # of the frames that the receiving thread handles itself
+ROUND_BYTES_MAX = 16 * MEBIBYTE  # the most proposal bytes appended in one step
+INLINE_BYTES_MAX = 16 << 10  # the most frame bytes that the receiving thread handles itself
 INLINE_SYNC_US_MAX = 2_000  # on a slower disk, frames must be able to queue up during a sync and share the next one
 IDLE_S = 0.1
 TIMER_SLACK_S = 0.001
 EXIT_FATAL = 70
 _ROOM_NAMES = {room: room.name.lower() for room in Room}
 _log = logging.getLogger("kibubu.consensus")
-_Event = tuple[str, bytes] | Callable[[], None]  # a peer's frame, or something to do within a round
+_Event = tuple[str, bytes] | Callable[[], None]  # a peer's frame, or a function to run within a step
 
 
 def exit_at_once(reason: str) -> None:
-    """No clean-up: a broken node must not send anything more."""
+    """Log the reason and exit with code 70. There is no clean-up, because a broken node must not send anything more."""
     with contextlib.suppress(Exception):
         _log.critical(f"fatal: {reason}")
     os._exit(EXIT_FATAL)
 
 
 class _Wakeup:
-    """A threading.Event for one waiter, made of a single lock because it is set in every round."""
+    """A cheaper `threading.Event` for one waiter. It is a single lock, because it is set in every step."""
 
     def __init__(self) -> None:
         self._unset = threading.Lock()
@@ -85,13 +85,16 @@ class _Wakeup:
                 pass
 
     def wait(self, timeout_s: float) -> None:
-        """Also clears it."""
+        """Wait until the event is set or the time-out passes, and clear it."""
         self._unset.acquire(timeout=timeout_s)
 
 
 class RaftEngine:
-    """Implements contract.Consensus. Callbacks run on the engine's thread and must not raise: an error there is as
-    fatal as any other. After stop() they run on the thread that calls."""
+    """The implementation of `contract.Consensus`.
+
+    Callbacks run on the engine thread, and an exception in one stops the node. After `stop()`, they run on the calling
+    thread.
+    """
 
     def __init__(
         self,
@@ -118,19 +121,19 @@ class RaftEngine:
         self._on_fatal_error, self._room = on_fatal_error, room
         self._rules_in_force = rules
         self.data_age = data_age
-        self._rules_known: dict[str, int] = {}  # by each peer that is connected
+        self._rules_known: dict[str, int] = {}  # the newest rules version of each connected peer
         self._lock = threading.Lock()
-        self._stepping = threading.Lock()  # held during a round, once the engine is started
+        self._stepping = threading.Lock()  # held during a step, once the engine is started
         self._wakeup = _Wakeup()
-        self._wakes_at = 0.0  # when the engine's thread runs its next round at the latest
+        self._wakes_at = 0.0  # the latest time at which the engine thread runs its next step
         self._queue: deque[Proposal] = deque()
         self._refused: list[tuple[ProposalCallback, ProposalStatus]] = []
         self._reads: list[ReadCallback] = []
         self._inbox: list[_Event] = []
         self._inbox_bytes = 0
-        self._admitted_count = self._admitted_bytes = 0  # of all time, like the counters of Proposals
+        self._admitted_count = self._admitted_bytes = 0  # running totals, like the counters of Proposals
         self._tick_at = 0.0
-        self._round_at = clock.monotonic()  # when the last round ended
+        self._round_at = clock.monotonic()  # when the last step ended
         self._stopping = self._stopped = False
         self._thread: threading.Thread | None = None
         self.malformed_frames = 0
@@ -140,7 +143,7 @@ class RaftEngine:
         )
         self._status = self._make_status()
 
-    # For the service, from any thread
+    # Called by the service, from any thread
 
     def propose(self, data: bytes, callback: ProposalCallback) -> None:
         if not 0 < len(data) <= ENTRY_BYTES_MAX:
@@ -168,37 +171,40 @@ class RaftEngine:
         callback(None)
 
     def transfer_leadership(self, target: str, callback: Callable[[bool], None]) -> None:
-        """See Handovers.start; the callback runs on the engine's thread."""
+        """Start a leadership transfer (see `Handovers.start`). The callback runs on the engine thread."""
         self._deliver(lambda: self.core.handovers.start(target, callback))
 
     def begin(self) -> None:
         self._deliver(self.core.follower.begin)
 
     def status(self) -> EngineStatus:
-        """As of the last round. If a round hangs (on the disk), another node may lead by now, so the role is STUCK. In
-        a cluster of one nobody else can lead, so callers keep waiting."""
+        """Return the status as of the last full step.
+
+        If a step hangs on the disk, another node may be the leader by now, so the role is STUCK. In a single-node
+        cluster no other node can lead, so the status is unchanged and callers keep waiting.
+        """
         if not self.core.raft.peers or self._clock.monotonic() - self._round_at <= self._config.quorum_timeout_s:
             return self._status
         return self._status._replace(role=STUCK, leader_id="", ready=False)
 
     def time_ns(self) -> int:
-        """The time that entries are to carry: see clocks.py."""
+        """Return the wall-clock time to put into new entries (see clocks.py)."""
         return self.core.clocks.time_ns()
 
     def clock_ahead_s(self) -> float:
         return self.core.clocks.ahead_ns() / 1e9
 
     def rules_known(self) -> int:
-        """The newest version of the ledger's rules that every node knows, 0 = not all are connected."""
+        """Return the newest ledger rules version that every node supports, or 0 if a node is not connected."""
         known = self._rules_known
         peers = self._config.other_peers()
         return min([ruleset.NEWEST, *(known.get(peer, 0) for peer in peers)])
 
     def queue_length(self) -> int:
-        """Proposals that have no outcome yet."""
+        """Return the number of proposals that have no outcome yet."""
         return self._admitted_count - self.core.proposals.finished_count
 
-    # For the transport, from any thread
+    # Called by the transport, from any thread
 
     def connected(self, peer_id: str) -> None:
         self._deliver(lambda: self.core.connected(peer_id))
@@ -216,7 +222,7 @@ class RaftEngine:
     def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
         if not voter:
             self._deliver(lambda: self.core.joining.non_voter_connected(peer_id))
-            return ""  # a non-voter claims no earlier promises, so it cannot be outdated
+            return ""  # a non-voter relies on no earlier votes or acknowledgements, so it cannot be outdated
         if self._log.member.is_outdated(peer_id, seen):
             return (
                 f"{peer_id} comes with a data folder older than one that it had before, so it may have forgotten votes "
@@ -265,7 +271,7 @@ class RaftEngine:
         finally:
             self._stepping.release()
 
-    # The thread
+    # The engine thread
 
     def start(self) -> None:
         if self._thread is not None:
@@ -275,7 +281,10 @@ class RaftEngine:
         self._thread.start()
 
     def stop(self) -> None:
-        """Idempotent. Queued proposals are refused, appended ones unknown; the log is closed last."""
+        """Stop the engine and then close the log. Calling this again does nothing.
+
+        Queued proposals are refused. Proposals that are already in the log get the outcome UNKNOWN.
+        """
         with self._lock:
             if self._stopping:
                 return
@@ -288,7 +297,10 @@ class RaftEngine:
             self._finish()
 
     def step(self, *, is_receiver: bool = False) -> None:
-        """One round. Errors are the caller's; a started engine makes them fatal."""
+        """Run one step with everything that is queued.
+
+        Exceptions reach the caller; a started engine treats them as fatal.
+        """
         events, proposals, reads = self._take()
         messages: list[tuple[str, Message]] = []
         for event in events:
@@ -314,7 +326,7 @@ class RaftEngine:
             self.core.disk.room = self._room()
 
     def wait_s(self) -> float:
-        """How long the next step may wait when nothing arrives."""
+        """Return how long the engine may sleep before its next step if nothing arrives."""
         if self._queue or self._inbox or self._reads or self._refused:
             return 0.0
         return max(0.0, min(self.core.next_deadline() - self._clock.monotonic(), IDLE_S))
@@ -327,7 +339,7 @@ class RaftEngine:
             self._wakeup.wait(wait_s)
 
     def _step_or_stop(self, *, is_receiver: bool = False) -> float:
-        """Runs a round unless the engine has stopped, and returns wait_s(). The caller holds `_stepping`."""
+        """Run a step unless the engine has stopped, and return `wait_s()`. The caller must hold `_stepping`."""
         if self._stopping or self._stopped:
             return 0.0
         try:
@@ -391,8 +403,10 @@ class RaftEngine:
         self._log.close()
 
     def _make_status(self) -> EngineStatus:
-        """Built in each full round, not on demand, so that other threads see a consistent one. By position, because
-        keywords take twice as long."""
+        """Build the status. This happens in each full step, so that other threads always see a consistent one.
+
+        The arguments are positional because keywords take twice as long.
+        """
         core, raft = self.core, self.core.raft
         is_ready = core.leader.is_ready()
         return EngineStatus(

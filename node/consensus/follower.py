@@ -1,4 +1,4 @@
-"""What a node does with its leader's messages: entries, snapshots, and the return of its vote."""
+"""Handles a leader's messages on a follower: log entries, snapshots and promotion to voter."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Follower:
         self._leader_commit = (0, -math.inf)  # the leader's commit index in its newest Append, and when that arrived
 
     def current_at(self) -> float:
-        """Returns the arrival time of the newest Append whose commit index this node has applied."""
+        """Return the arrival time of the newest Append whose commit index this node has applied."""
         commit_index, arrived_at = self._leader_commit
         if self._raft.applied_index() >= commit_index:
             self._current_at = arrived_at

@@ -1,5 +1,7 @@
-"""What nodes say to each other (messages.py), as packed little-endian frames: fixed structs and raw bytes, nothing that
-executes."""
+"""Encodes and decodes the messages between nodes (messages.py) as packed little-endian frames.
+
+Frames contain only fixed structs and raw bytes, so decoding one can never execute code.
+"""
 
 from __future__ import annotations
 
@@ -37,29 +39,30 @@ ID_BYTES_MAX = 64
 
 
 class MalformedFrameError(Exception):
-    """A peer sent bytes that are no frame of this protocol."""
+    """A peer sent bytes that are not a valid frame of this protocol."""
 
 
 _HELLO, _REQUEST_VOTE, _VOTE, _TERM_HINT, _APPEND, _APPEND_REPLY = range(1, 7)
 _PRE_VOTE, _PRE_VOTE_GRANT, _TIMEOUT_NOW, _PROMOTE = range(7, 11)
 _SNAPSHOT_OFFER, _SNAPSHOT_REQUEST, _SNAPSHOT_CHUNK, _SYNCS, _WALL_CLOCK, _STATE_HASH = range(11, 17)
-_HELLO_FORM = struct.Struct("<BHQQQQ?BBBB")  # then the three names, then what each start found
+_HELLO_FORM = struct.Struct("<BHQQQQ?BBBB")  # followed by the three names and the `began` pairs
 _BEGAN_FORM = struct.Struct("<QQ")
 _PRE_VOTE_FORM = struct.Struct("<BQQQ")
 _REQUEST_VOTE_FORM = struct.Struct("<BQQQ?")
 _TERM_FORM = struct.Struct("<BQ")
 _APPEND_FORM = struct.Struct("<BQQQQQQI")
 _ENTRY_FORM = struct.Struct("<QI")
-_APPEND_REPLY_FORM = struct.Struct("<BQQQBQI")  # flags: success 1, no voter 2; room from bit 2 on
+# flags: 1 is success, 2 is non-voter; bits 2 and up are the free-space level
+_APPEND_REPLY_FORM = struct.Struct("<BQQQBQI")
 _PROMOTE_FORM = struct.Struct("<BQQ")
 _WALL_CLOCK_FORM = struct.Struct("<BQq")
 _STATE_HASH_FORM = struct.Struct("<BQQ32s")
 _SYNCS_FORM = struct.Struct("<BQB")
-_COUNT_FORM = struct.Struct("<BQQQ")  # length of the node's id, which follows; since and starts of its life; syncs
+_COUNT_FORM = struct.Struct("<BQQQ")  # length of the node ID, which follows; `Life.since`, `Life.starts`; syncs
 _SNAPSHOT_OFFER_FORM = struct.Struct("<BQQQQ32s")
 _SNAPSHOT_REQUEST_FORM = struct.Struct("<BQ32sQ")
-_SNAPSHOT_CHUNK_FORM = struct.Struct("<BQ32sQI")  # the last: crc32 of the data behind it
-_PLAIN: dict[int, tuple[Callable[..., Message], struct.Struct]] = {  # fixed forms, field after field
+_SNAPSHOT_CHUNK_FORM = struct.Struct("<BQ32sQI")  # the last field is the CRC-32 of the data that follows
+_PLAIN: dict[int, tuple[Callable[..., Message], struct.Struct]] = {  # messages whose fields are packed in order
     _REQUEST_VOTE: (RequestVote, _REQUEST_VOTE_FORM),
     _VOTE: (Vote, _TERM_FORM),
     _TERM_HINT: (TermHint, _TERM_FORM),

@@ -1,7 +1,8 @@
-"""A leader gives up its lead to another node without a gap that callers would feel.
+"""Transfers leadership to another node without a gap that clients would notice.
 
-What is proposed meanwhile is held, not refused: the other node needs a few milliseconds to get the last entries and to
-be elected, and then the callers are sent there at once. If it does not take over in time, this node goes on leading.
+Proposals made during the transfer are held instead of refused. The target needs a few milliseconds to receive the last
+entries and win the election, and the clients are then redirected to it. If it does not take over in time, this node
+remains the leader.
 """
 
 from __future__ import annotations
@@ -44,7 +45,10 @@ class Handovers:
         self.current: Handover | None = None
 
     def start(self, target: str, callback: HandoverCallback) -> None:
-        """Have `target` lead ("" = the peer with most of the log). callback(True) once this node no longer leads."""
+        """Start transferring leadership to `target`, or to the peer with the longest log if it is "".
+
+        The callback receives True once this node is no longer the leader, and False if the transfer fails.
+        """
         target = self._replicator.successor(target) if self._raft.is_leader() and self.current is None else ""
         if not target:
             callback(False)
@@ -52,7 +56,7 @@ class Handovers:
         self.current = Handover(target, self._clock.monotonic() + HANDOVER_S_MAX, callback)
 
     def start_if_unfit(self, now: float) -> None:
-        """A leader whose disk is nearly full, or far slower than another node's, gives up its lead."""
+        """Start a leadership transfer if this node's disk is nearly full, or far slower than another node's."""
         if self.current is not None or now < self._retry_at:
             return
         sync_us = self._disk.sync_us
@@ -62,7 +66,10 @@ class Handovers:
             self.start(self._replicator.fastest() if is_slow else "", lambda done: None)
 
     def advance(self, now: float) -> Handover | None:
-        """Returns the handover once it has succeeded or timed out; its proposals and callback are then the caller's."""
+        """Advance the transfer, and return it once it has succeeded or timed out.
+
+        The caller must then handle its held proposals and its callback.
+        """
         handover, raft = self.current, self._raft
         if handover is None:
             return None

@@ -1,8 +1,9 @@
-"""On the leader: nodes whose disk was lost, and when each of them may vote again.
+"""Decides, on the leader, when a node that lost its disk may vote again.
 
-Such a node has forgotten its votes and acknowledgements, so it does not count until it has everything that may have
-been committed before it joined. The leader first waits for a reply of every other node in this term, which proves that
-the forgotten promises can no longer elect or commit anything. Then it appends an entry that the node must have.
+Such a node has forgotten its votes and acknowledgements, so it does not count until it has every entry that may have
+been committed before it joined. The leader first waits for a reply from every other node in this term. That proves that
+the forgotten votes and acknowledgements can no longer elect a leader or commit an entry. The leader then appends an
+entry that the node must receive.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from node.consensus.seams import RaftLog
 
 @dataclass(slots=True)
 class Join:
-    read_round: int  # that every other node must have replied to
-    target: int = 0  # position that the node must have; 0 = not proven yet
+    read_round: int  # the quorum round to which every other node must have replied
+    target: int = 0  # the position that the node must reach; 0 until the others have replied
 
 
 class Joining:
@@ -31,7 +32,7 @@ class Joining:
         self._joins.clear()
 
     def non_voter_connected(self, peer: str) -> None:
-        """Since the last proof it may have voted, acknowledged and lost its disk again, so the proof starts over."""
+        """Restart a non-voter's join, because it may have voted, acknowledged and lost its disk again meanwhile."""
         self._joins.pop(peer, None)
         self._replicator.forget(peer)
         self._raft.forget_acknowledgements(peer)
@@ -42,11 +43,11 @@ class Joining:
             return
         if peer not in self._joins:
             self._joins[peer] = Join(self._reads.round + 1)
-            self._reads.request([lambda position: None])  # starts that round
+            self._reads.request([lambda position: None])  # starts that quorum round
         self._promote(peer, noop_index)
 
     def _promote(self, peer: str, noop_index: int) -> None:
-        """A non-voter gets its vote back once it has a committed entry that was appended after the proof."""
+        """Make a non-voter a voter once it has a committed entry that was appended after all other nodes replied."""
         join, raft = self._joins[peer], self._raft
         if join.target:
             if min(self._replicator.peers[peer].match_index, raft.commit_index()) >= join.target:
@@ -55,6 +56,6 @@ class Joining:
             join.target = self._log.append(raft.term(), b"")
 
     def _is_proven(self, peer: str, join: Join) -> bool:
-        """Whether every other node is a voter and has replied since `peer` joined."""
+        """Return whether every other node is a voter and has replied since `peer` joined."""
         others = (progress for other, progress in self._replicator.peers.items() if other != peer)
         return all(progress.voter and progress.read_round >= join.read_round for progress in others)

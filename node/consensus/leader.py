@@ -1,4 +1,4 @@
-"""What a node does while it leads: it admits proposals, replicates them, counts acknowledgements and proves reads."""
+"""Implements the leader's role: it accepts and replicates proposals, counts acknowledgements and confirms reads."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ class Leader:
         self._proposals, self._reads, self._replicator = proposals, reads, replicator
         self._joining, self._handovers, self._snapshots = joining, handovers, snapshots
         self._noop_index = 0  # the first entry of this node's term
-        self.commit_notice_at = 0.0  # 0 = none is due
+        self.commit_notice_at = 0.0  # when to send the commit index; 0 if that is not needed
 
     def take_office(self) -> None:
         self._replicator.lead(self._log.last_index)
         self._joining.lead()
         self._noop_index = self._log.append(self._raft.term(), b"")
-        self._log.sync()  # the tick goes on to the commit rule, which counts this node
+        self._log.sync()  # the commit rule runs next in this tick, and counts this node's log
         self.heartbeat()
 
     def leave_office(self) -> None:
@@ -51,7 +51,7 @@ class Leader:
         self._reads.fail()
 
     def is_ready(self) -> bool:
-        """Everything that earlier leaders may have acknowledged is applied here."""
+        """Return whether this node leads and has applied all that earlier leaders may have acknowledged."""
         return self._raft.is_leader() and self._raft.applied_index() >= self._noop_index
 
     def admit(self, proposals: list[Proposal]) -> None:
@@ -103,17 +103,23 @@ class Leader:
             self._snapshots.on_request(peer, request, self._clock.monotonic())
 
     def on_commit(self) -> None:
-        """Called before what is committed is applied. A notice that an Append has made needless is put off."""
+        """Schedule sending the new commit index to the followers. This is called before committed entries are applied.
+
+        A scheduled notice is postponed if an Append has already carried the previous commit index.
+        """
         raft = self._raft
         if raft.is_leader() and (not self.commit_notice_at or self._replicator.all_know(raft.applied_index())):
             self.commit_notice_at = self._clock.monotonic() + COMMIT_NOTICE_S
 
     def settle(self) -> None:
-        """After commit and apply. It runs in every role, because a former leader still owes its callers outcomes."""
+        """Finish a step after commit and apply: expire proposals, advance a leadership transfer and release reads.
+
+        This runs in every role, because a former leader must still give its callers their outcomes.
+        """
         raft, reads, now = self._raft, self._reads, self._clock.monotonic()
         self._proposals.expire(now)
         if ended := self._handovers.advance(now):
-            self.admit(ended.held)  # refused if another node leads now, which sends the callers there
+            self.admit(ended.held)  # refused if another node leads now, which redirects the clients
             ended.callback(not raft.is_leader())
         if not raft.is_leader():
             self.commit_notice_at = 0.0
@@ -137,7 +143,11 @@ class Leader:
         return reply.voter
 
     def _read_floor(self) -> int:
-        """A new leader does not know what its predecessors committed until an entry of its own is committed."""
+        """Return the position that a linearizable read must wait for.
+
+        It includes this term's first entry, because a new leader does not know what its predecessors committed until
+        that entry is committed.
+        """
         return max(self._raft.commit_index(), self._noop_index)
 
     def _view(self) -> LeaderView:

@@ -1,4 +1,4 @@
-"""The receiving end of node links. It lets in only a configured peer of this cluster whose certificate says so."""
+"""Accepts links from other nodes. Only a configured peer of this cluster with a matching certificate may connect."""
 
 from __future__ import annotations
 
@@ -23,37 +23,37 @@ from node.consensus.seams import ConsensusConfig, TlsFiles, TransportEvents
 from node.ledger import ruleset
 from node.storage.journal.member import Life, Seen
 
-WITHDRAWN_CHECK_S = 1.0  # between checks whether the certificate of an open stream was withdrawn
+WITHDRAWN_CHECK_S = 1.0  # how often an open stream's certificate is checked for revocation
 LINK_METHOD = "/kibubu.raft.v1.RaftService/Link"
 SPIFFE_PREFIX = "spiffe://kibubu/node/"
-OUTDATED = "outdated data folder"  # prefix of the one refusal that makes the caller stop for good
+OUTDATED = "outdated data folder"  # prefix of the only refusal that makes the calling node stop permanently
 SERVER_OPTIONS = (
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX + 64),
     ("grpc.max_send_message_length", 4_096),
-    ("grpc.max_concurrent_streams", 8),  # of one connection; a peer needs one
+    ("grpc.max_concurrent_streams", 8),  # for each connection; a peer needs one
     ("grpc.http2.min_ping_interval_without_data_ms", 500),
     ("grpc.http2.max_ping_strikes", 0),
     ("grpc.so_reuseport", 0),
 )
 
 
-RULES_KEY = "kibubu-rules"  # in the metadata of both directions: the newest version of the ledger's rules that is known
+RULES_KEY = "kibubu-rules"  # metadata in both directions: the newest ledger rules version supported
 RULES_KNOWN = ((RULES_KEY, str(ruleset.NEWEST)),)
 _log = logging.getLogger("kibubu.consensus")
 
 
 def rules_known(metadata: Iterable[tuple[str, str | bytes]] | None) -> int:
-    """A release that sends no version knows only the first."""
+    """Return the newest rules version that a peer supports. A release that sends none supports only the first."""
     version = str(dict(metadata or ()).get(RULES_KEY, ""))
     return int(version) if version.isdigit() else ruleset.FIRST
 
 
 class LinkRefusedError(Exception):
-    """Why a caller may not speak to this node; sent to the caller and written to stderr."""
+    """A peer may not open a link to this node. The message is sent to the peer and logged."""
 
 
 def node_of_certificate(auth_context: Mapping[str, bytes | Iterable[bytes]]) -> str:
-    """The node id that a certificate proves, by its only URI name."""
+    """Return the node ID in a certificate's only URI name. Raise LinkRefusedError if it is not a node's certificate."""
     named = auth_context.get("peer_uri", ())
     uris = [named] if isinstance(named, bytes) else list(named)
     if len(uris) != 1:
@@ -92,7 +92,7 @@ def check_life(hello: Hello, theirs: DataAge, events: TransportEvents) -> None:
         raise LinkRefusedError(f"{OUTDATED}: {reason}. Its log {theirs}, that of this node {mine}")
 
 
-_End = tuple[grpc.StatusCode, str]  # why a stream must not go on
+_End = tuple[grpc.StatusCode, str]  # why a stream must be closed
 
 
 class LinkServer(grpc.GenericRpcHandler):
@@ -100,7 +100,7 @@ class LinkServer(grpc.GenericRpcHandler):
         self._config, self._is_refused, self._tls = config, is_refused, source_of(tls)
         self._events: TransportEvents | None = None
         self._lock = threading.Lock()
-        self._newest: dict[str, tuple[int, int]] = {}  # peer -> incarnation, epoch of its current stream
+        self._newest: dict[str, tuple[int, int]] = {}  # peer -> (incarnation, epoch) of its current stream
         self._calls: dict[str, grpc.ServicerContext] = {}  # peer -> that stream
         self._logged: set[str] = set()
         workers = ThreadPoolExecutor(2 * len(config.peers) + 4, thread_name_prefix="link-server")
@@ -127,7 +127,7 @@ class LinkServer(grpc.GenericRpcHandler):
     ) -> Iterator[raft_pb2.LinkFrame]:
         events = self._events
         try:
-            # The certificate comes first: a caller of another role must not hold a thread by keeping silent.
+            # Check the certificate first, so that a caller with another role cannot occupy a thread by sending nothing.
             certified_id = node_of_certificate(context.auth_context())
             if self._is_withdrawn(context.auth_context()):
                 raise LinkRefusedError(f"the certificate of {certified_id!r} was withdrawn")
@@ -141,7 +141,8 @@ class LinkServer(grpc.GenericRpcHandler):
         except (LinkRefusedError, MalformedFrameError) as error:
             self._log_once(f"node link refused: {error}")
             if events is not None:
-                context.set_trailing_metadata(events.data_age().metadata())  # the peer ignores older generations
+                # the peer ignores refusals from older generations
+                context.set_trailing_metadata(events.data_age().metadata())
             context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         if events is None:
             context.abort(grpc.StatusCode.UNAVAILABLE, "this node is starting")
@@ -155,7 +156,7 @@ class LinkServer(grpc.GenericRpcHandler):
         return self._is_refused(auth_context) or self._tls.distrusts(auth_context)
 
     def _receive(self, events: TransportEvents, hello: Hello, context: grpc.ServicerContext) -> _End | None:
-        """Until the stream ends: its frames go to the engine on the thread that reads the socket."""
+        """Deliver the stream's frames to the engine, on the thread that reads the socket, until the stream ends."""
         ends: list[_End] = []
         ended = threading.Event()
 
@@ -186,8 +187,11 @@ class LinkServer(grpc.GenericRpcHandler):
         return None
 
     def _open(self, hello: Hello, events: TransportEvents | None, call: grpc.ServicerContext) -> None:
-        """Only a peer's newest stream counts; within one process epochs only grow. The previous stream is cancelled: if
-        the peer lost power or network it would never end by itself, and it holds a thread."""
+        """Register a peer's new stream and cancel its previous one. Raise LinkRefusedError if it is outdated.
+
+        Only a peer's newest stream counts, and epochs only grow within one process. If the peer lost power or network,
+        the previous stream would never end by itself and would keep a thread busy.
+        """
         with self._lock:
             incarnation, epoch = self._newest.get(hello.node_id, (0, 0))
             if hello.incarnation == incarnation and hello.epoch <= epoch:
@@ -203,7 +207,7 @@ class LinkServer(grpc.GenericRpcHandler):
         return Hello(hello.cluster_id, self._config.node_id, hello.node_id, hello.incarnation, hello.epoch)
 
     def _log_once(self, line: str) -> None:
-        """Once per reason: a misconfigured peer calls again and again."""
+        """Log each distinct reason only once, because a misconfigured peer reconnects continuously."""
         if line not in self._logged and len(self._logged) < 100:
             self._logged.add(line)
             _log.warning(line)

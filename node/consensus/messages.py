@@ -1,5 +1,8 @@
-"""What nodes say to each other. Every message carries its term, and every answer says which question it answers, so
-that late, duplicated or foreign ones can be told apart and dropped. node/consensus/frames.py packs them."""
+"""Defines the messages that nodes exchange. frames.py encodes them.
+
+Every message carries its term, and every reply identifies its request, so that late, duplicated and unrelated messages
+can be recognised and dropped.
+"""
 
 from __future__ import annotations
 
@@ -9,14 +12,14 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """First frame of a stream, in both directions."""
+    """The first frame of a stream in each direction, which identifies the sender."""
 
     cluster_id: str
     node_id: str
     target_id: str
-    incarnation: int  # of the sending process
-    epoch: int  # of the stream, within the process
-    since: int = 0  # this and the next: node.storage.journal.member.Life of the sender
+    incarnation: int  # identifies the sending process
+    epoch: int  # numbers the streams of that process
+    since: int = 0  # `since` and `starts` are the sender's node.storage.journal.member.Life
     starts: int = 0
     voter: bool = True
     began: tuple[tuple[int, int], ...] = ()  # node.storage.journal.member.Member.began
@@ -24,7 +27,7 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class PreVote:
-    """Would you vote for me in this term? Changes nothing at either end."""
+    """A request that asks whether the receiver would vote for the sender. It changes no state at either end."""
 
     term: int  # one above the sender's own
     last_index: int
@@ -33,12 +36,12 @@ class PreVote:
 
 @dataclass(frozen=True, slots=True)
 class PreVoteGrant:
-    term: int  # of the PreVote that is answered
+    term: int  # the term of the PreVote that this answers
 
 
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
-    """The leader of this term has the receiver stand for election at once."""
+    """The leader's order to start an election at once, which transfers leadership to the receiver."""
 
     term: int
 
@@ -58,12 +61,13 @@ class Vote:
 
 @dataclass(frozen=True, slots=True)
 class TermHint:
-    """The answer to a message of an older term, so that its sender does not go on in vain."""
+    """The reply to a message from an older term, which informs its sender of the current term."""
 
     term: int
 
 
-@dataclass(slots=True)  # this and its reply are made in every round, and a frozen one takes five times as long to make
+# not frozen: this and its reply are created in every step, and that would take five times as long
+@dataclass(slots=True)
 class Append:
     term: int
     read_round: int
@@ -77,18 +81,18 @@ class Append:
 @dataclass(slots=True)
 class AppendReply:
     term: int
-    read_round: int  # of the Append that is answered
-    prev_index: int  # of the Append that is answered
+    read_round: int  # copied from the Append
+    prev_index: int  # copied from the Append
     success: bool
-    match_index: int  # success: verified up to here; otherwise a hint where the logs may still agree
-    voter: bool = True  # False: its disk was lost and it has not caught up, so this acknowledgement must not count
-    room: int = 0  # seams.Room of its disk
-    sync_us: int = 0  # its usual time of a sync
+    match_index: int  # on success, the last verified index; otherwise a hint where the logs may still match
+    voter: bool = True  # False if the sender lost its disk and has not caught up, so this reply must not count
+    room: int = 0  # the free-space level of the sender's disk
+    sync_us: int = 0  # the sender's average sync time
 
 
 @dataclass(frozen=True, slots=True)
 class Promote:
-    """The receiver may vote again: it has everything that was committed when it joined."""
+    """The leader's notice that the receiver may vote again, because it has everything committed before it joined."""
 
     term: int
     position: int
@@ -96,15 +100,15 @@ class Promote:
 
 @dataclass(frozen=True, slots=True)
 class Syncs:
-    """So many syncs of each node's journal have returned, as far as the sender knows. A fact, whatever the term."""
+    """How many journal syncs each node has completed, as far as the sender knows. This is valid in any term."""
 
     term: int
-    counts: tuple[tuple[str, int, int, int], ...]  # node, since and starts of its life, syncs
+    counts: tuple[tuple[str, int, int, int], ...]  # node ID, `Life.since`, `Life.starts`, syncs
 
 
 @dataclass(frozen=True, slots=True)
 class WallClock:
-    """What the sender's wall clock says, whatever the term."""
+    """A reading of the sender's wall clock. This is valid in any term."""
 
     term: int
     time_ns: int
@@ -112,22 +116,22 @@ class WallClock:
 
 @dataclass(frozen=True, slots=True)
 class StateHash:
-    """Of the sender's ledger at a position, whatever the term (comparing.py). Release 0.1.0 drops it unread."""
+    """The hash of the sender's ledger at a position. This is valid in any term, and release 0.1.0 ignores it."""
 
     term: int
     position: int
-    state: bytes  # 32
+    state: bytes  # 32 bytes
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOffer:
-    """The leader no longer has the entries that the receiver lacks, but the state that they led to."""
+    """The leader's offer of a snapshot, because it no longer has the entries that the receiver lacks."""
 
     term: int
     position: int
-    position_term: int  # of the entry at that position
+    position_term: int  # the term of the entry at that position
     size: int
-    digest: bytes  # 32: names the snapshot, and proves its bytes
+    digest: bytes  # 32 bytes that identify the snapshot and verify its content
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,4 +166,4 @@ Message = (
     | SnapshotRequest
     | SnapshotChunk
 )
-Send = Callable[[str, Message], bool]  # to a peer; False = dropped
+Send = Callable[[str, Message], bool]  # sends to a peer, and returns False if the message was dropped

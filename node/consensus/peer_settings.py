@@ -1,5 +1,8 @@
-"""Settings that must be the same on all nodes. Each node sends a digest of every such setting in the metadata of its
-links. Older releases send none, and are not counted as different."""
+"""Compares the settings that must be the same on all nodes.
+
+Each node sends a digest of every such setting in the metadata of its links. Older releases send none, and are not
+counted as different.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +12,10 @@ KEY = "kibubu-settings"
 
 
 class PeerSettings:
-    """Thread-safe: a peer's digests are replaced as a whole."""
+    """The setting digests of this node and its peers. It is thread-safe, because a peer's are replaced as a whole."""
 
     def __init__(self, own: Mapping[str, str] | None = None) -> None:
-        """`own`: digests by the settings' names, neither with a comma or an equals sign."""
+        """Store this node's digests by setting name. Names and digests must contain no comma or equals sign."""
         self.own = dict(own or {})
         self._peer_digests: dict[str, dict[str, str]] = {}
 
@@ -27,11 +30,11 @@ class PeerSettings:
         self._peer_digests[peer_id] = {name: digest for name, _, digest in pairs}
 
     def all_have(self, name: str, peers: Iterable[str]) -> bool:
-        """Whether each of the peers has sent the same digest as this node."""
+        """Return whether each of the peers has sent the same digest for this setting as this node has."""
         return all(self._peer_digests.get(peer, {}).get(name) == self.own[name] for peer in peers)
 
     def compared(self) -> dict[tuple[str, str], bool]:
-        """(setting, peer) -> whether it differs there, of all that both know."""
+        """Return whether each (setting, peer) differs from this node, for the settings that both nodes know."""
         return {
             (name, peer): digests[name] != digest
             for peer, digests in sorted(self._peer_digests.items())

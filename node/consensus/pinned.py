@@ -1,6 +1,8 @@
-"""The pinned pysyncobj. raft_state.py overrides its private names, so only the source that was studied may run: each
-file is checked before it is imported. Its module globals for time, randomness, journal and poller are bound to the
-engine that steps on the calling thread, so that several engines (a simulator) can live in one process.
+"""Imports the pinned version of pysyncobj, after checking the hash of each of its source files.
+
+raft_state.py overrides the library's private names, so only the reviewed source may run. The library's globals for
+time, randomness, journal and poller are bound to the engine on the calling thread, so that a simulator can run several
+engines in one process.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ SOURCES_SHA256 = {
 
 
 class UnexpectedEngineError(ImportError):
-    """The installed pysyncobj is not the one whose hazards are guarded against."""
+    """The installed pysyncobj is not the version for which Kibubu's overrides were written."""
 
 
 def check_sources(folder: Path) -> None:
@@ -58,7 +60,7 @@ from pysyncobj.syncobj import _RAFT_STATE as RAFT_STATE  # noqa: E402
 from pysyncobj.syncobj import SyncObj  # noqa: E402
 from pysyncobj.transport import Transport  # noqa: E402
 
-socket.inet_ntop = _socket.inet_ntop  # importing pysyncobj replaces it by one that works only on Windows
+socket.inet_ntop = _socket.inet_ntop  # importing pysyncobj replaces it with a version that works only on Windows
 
 __all__ = ["RAFT_STATE", "Journal", "Node", "SyncObj", "SyncObjConf", "Transport", "bind"]
 
@@ -72,7 +74,7 @@ _stepping = _Stepping()
 
 
 def bind(clock: Clock, randomness: random.Random) -> None:
-    """From here on, pysyncobj code on this thread sees this clock and this randomness."""
+    """Make pysyncobj code on the calling thread use this clock and this random number generator."""
     _stepping.clock = clock
     _stepping.randomness = randomness
 
@@ -83,7 +85,7 @@ class _Randomness:
 
 
 class _NoPoller:
-    """The engine waits by itself; pysyncobj must never."""
+    """A poller that returns at once, because the engine does all waiting and pysyncobj must never block."""
 
     def poll(self, timeout: float) -> None:
         return None

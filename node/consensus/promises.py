@@ -1,4 +1,4 @@
-"""Votes and acknowledgements promise that something is on disk, so they wait here until the log is synced."""
+"""Holds back votes and acknowledgements until the log is synced, because each asserts that something is on disk."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ class Promises:
         self._waiting.append((peer, message))
 
     def flush(self, term: int) -> None:
-        """The only way out of the node for a promise: one sync for all of them, then the messages. Acknowledgements of
-        an earlier term are dropped, because a newer leader may have replaced those entries since."""
+        """Sync the log once, and then send all held messages. This is the only way for them to leave the node.
+
+        Acknowledgements from an earlier term are dropped, because a newer leader may have replaced those entries since.
+        """
         if self._log.dirty:
             started_at = self._clock.monotonic()
             self._log.sync()

@@ -1,7 +1,7 @@
-"""Each proposal gets exactly one outcome, which claims only what is certain.
+"""Tracks proposals, and gives each exactly one outcome, which states only what is certain.
 
-A proposal is DISCARDED only when another entry was applied at its index. Losing the lead proves nothing: callers wait a
-moment longer for a sure outcome, then get UNKNOWN.
+A proposal is DISCARDED only when another entry was applied at its index. Losing leadership proves nothing, so callers
+wait a little longer for a definite outcome and then receive UNKNOWN.
 """
 
 from __future__ import annotations
@@ -18,14 +18,17 @@ class Proposal:
     callback: ProposalCallback
     size: int
     term: int = 0
-    deadline: float = 0.0  # 0 = none: this node leads
+    deadline: float = 0.0  # when the outcome becomes UNKNOWN; 0 while this node leads
 
     def finish(self, status: ProposalStatus, position: int = 0, result: object = None) -> None:
         self.callback(ProposalOutcome(status, position, result))
 
 
 class Proposals:
-    """Appended and not yet decided, by log index. One index may hold several: of an older lead and of this one."""
+    """The proposals that are in the log and have no outcome yet, by log index.
+
+    One index can hold several proposals from different terms of this node.
+    """
 
     def __init__(self, unknown_after_s: float) -> None:
         self._unknown_after_s = unknown_after_s
@@ -36,7 +39,7 @@ class Proposals:
 
     @property
     def deadline(self) -> float:
-        """When the next proposal becomes UNKNOWN; 0 = none."""
+        """Return when the next proposal's outcome becomes UNKNOWN, or 0 if none is due."""
         return self._deadline
 
     def appended(self, proposal: Proposal, index: int, term: int) -> None:
@@ -59,7 +62,7 @@ class Proposals:
                     self._finish(proposal, ProposalStatus.DISCARDED)
 
     def lead_lost(self, now: float) -> None:
-        """Nothing is decided by this: the entries may be committed by the next leader, or not."""
+        """Start the UNKNOWN deadline of pending proposals, which the next leader may or may not commit."""
         deadline = now + self._unknown_after_s
         for proposals in self._pending.values():
             for proposal in proposals:

@@ -1,7 +1,8 @@
-"""The one subclass of pysyncobj's SyncObj, and the only place that knows its private names (`_SyncObj__...`).
+"""Defines the only subclass of pysyncobj's `SyncObj`. No other module uses its private `_SyncObj__` names.
 
-The library keeps term, role and commit index, and decides votes and commits. This class names those for the other parts
-and turns the steps that we replace into hooks. pinned.py checks that the library's source is the one that was studied.
+The library keeps the term, role and commit index, and decides votes and commits. The subclass exposes those to the
+other components, and turns the library steps that Kibubu replaces into hooks. pinned.py checks that the library's
+source is the reviewed one.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _LEADER: int = RAFT_STATE.LEADER
 
 @dataclass(frozen=True, slots=True)
 class Hooks:
-    """What runs in place of the library's own steps."""
+    """The functions that run in place of pysyncobj's own steps."""
 
     send: Callable[[str, RequestVote | Vote], None]
     lead_won: Callable[[], None]
@@ -35,7 +36,7 @@ class Hooks:
 
 
 class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
-    hooks: Hooks  # set before the first round: the parts that provide them need this object first
+    hooks: Hooks  # set before the first step, because the components that provide them need this object
 
     _SyncObj__raftCurrentTerm: int
     _SyncObj__raftState: int
@@ -58,11 +59,14 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         self._SyncObj__raftCommitIndex = max(log.commit_index, applied_index)
 
     def bind_thread(self) -> None:
-        """From now on, the library uses this node's clock and randomness on the calling thread."""
+        """Make the library use this node's clock and random number generator on the calling thread."""
         bind(self._clock, self._randomness)
 
     def tick(self, *, may_stand: bool) -> None:
-        """The library stands for election once its deadline has passed, so it is shown one that says `may_stand`."""
+        """Run the library's tick, which starts an election only if `may_stand` is true.
+
+        The library starts an election when its deadline has passed, so the deadline is replaced during the tick.
+        """
         deadline = self._SyncObj__raftElectionDeadline
         self._SyncObj__raftElectionDeadline = 0.0 if may_stand else math.inf
         self._onTick(0.0)
@@ -109,7 +113,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         self._SyncObj__onMessageReceived(self._nodes[peer], message)
 
     def count_vote(self, peer: str, term: int) -> None:
-        """Once for each peer: the library would count a repeated message again."""
+        """Count a peer's vote, at most once in a term. The library would count a repeated message again."""
         self.follow_term(term)
         if peer not in self._votes:
             self._votes.add(peer)
@@ -150,14 +154,14 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         self._SyncObj__onNodeDisconnected(self._nodes[peer])
 
     def is_isolated(self) -> bool:
-        """It has peers, and is connected to none."""
+        """Return whether this node has peers and is connected to none of them."""
         return not self._SyncObj__connectedNodes and bool(self.peers)
 
     def election_deadline(self) -> float:
         return self._SyncObj__raftElectionDeadline
 
     def postpone_election(self, share: float = 1.0) -> None:
-        """By `share` of a random election time-out, so that two nodes seldom stand together."""
+        """Set the election deadline to `share` of a random time-out, so that two nodes rarely start together."""
         self._SyncObj__raftElectionDeadline = self._clock.monotonic() + share * self._SyncObj__generateRaftTimeout()
 
     def heartbeat_deadline(self) -> float:
@@ -166,7 +170,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
     def postpone_heartbeat(self, seconds: float) -> None:
         self._SyncObj__newAppendEntriesTime = self._clock.monotonic() + seconds
 
-    # The library's methods, overridden
+    # Overrides of the library's methods
 
     def _SyncObj__setCurrentTerm(self, term: int, voted_for: str | None) -> None:  # noqa: N802
         if term > self.term():
@@ -184,7 +188,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         self._SyncObj__raftLeader = self._SyncObj__selfNode
         self._SyncObj__setState(_LEADER)
         for peer in self.peers:
-            self.count_acknowledgement(peer, 0)  # the quorum time-out starts now
+            self.count_acknowledgement(peer, 0)  # starts the quorum time-out
         self.hooks.lead_won()
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802
@@ -192,7 +196,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
 
     def _SyncObj__applyLogEntries(self) -> bool:  # noqa: N802
         self.hooks.apply()
-        return False  # True would ask for a heartbeat
+        return False  # True would request a heartbeat
 
     def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
         self.hooks.compact()
@@ -200,7 +204,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
     def _SyncObj__getEntries(  # noqa: N802
         self, first: int, count: int | None = None, bytes_max: int | None = None
     ) -> list[tuple[None, int, int]]:
-        """Only the commit rule calls this, for the term of one entry at a time."""
+        """Return the term of one entry, which is all that the commit rule, the only caller, needs."""
         term = self._log.term_at(first)
         return [] if term is None else [(None, first, term)]
 
@@ -214,4 +218,4 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         raise FatalRaftError("dump files are never used")
 
     def _checkCommandsToApply(self) -> None:  # noqa: N802
-        """Leader.admit appends proposals before the sync; the library's own queue stays empty."""
+        """Do nothing. `Leader.admit` appends proposals before the sync, so the library's own queue stays empty."""

@@ -1,7 +1,8 @@
-"""Linearizable reads without the log: one quorum round proves that this node still leads, for all reads that wait.
+"""Implements linearizable reads without writing to the log (Raft's ReadIndex).
 
-A read may be served at the commit index of its arrival, and not before the leader's own no-op is applied (until then
-it does not know what its predecessors committed), once a majority has answered a message sent after the arrival.
+One quorum round confirms, for all waiting reads, that this node is still the leader. A read is served at the commit
+index of its arrival, once a majority has answered a message that was sent after the arrival. It also waits until the
+leader's own no-op entry is applied, because until then the leader does not know what its predecessors committed.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class _Waiting:
 
 class ReadRounds:
     def __init__(self) -> None:
-        self.round = 0  # never goes back within the process; answers of older terms are dropped by their term
+        self.round = 0  # never decreases within a process; replies from older terms are dropped anyway
         self._arrived: list[ReadCallback] = []
         self._in_flight: deque[_Waiting] = deque()
         self._proven: deque[_Waiting] = deque()
@@ -33,7 +34,10 @@ class ReadRounds:
         return bool(self._arrived or self._in_flight or self._proven)
 
     def begin(self, index: int) -> bool:
-        """Start a round for everything that arrived, unless one is on its way; True when the peers must be asked."""
+        """Start a quorum round for the new reads, unless one is in flight.
+
+        Return True if the peers must be contacted.
+        """
         if not self._arrived or self._in_flight:
             return False
         self.round += 1
@@ -42,7 +46,7 @@ class ReadRounds:
         return True
 
     def confirm(self, read_round: int) -> None:
-        """A majority, this node included, has answered this round in the current term."""
+        """Record that a majority, including this node, has answered this quorum round in the current term."""
         while self._in_flight and self._in_flight[0].read_round <= read_round:
             self._proven.append(self._in_flight.popleft())
 
@@ -53,7 +57,7 @@ class ReadRounds:
                 callback(waiting.index)
 
     def fail(self) -> None:
-        """The lead is lost or was never held: nothing can be proven."""
+        """Fail all waiting reads, because this node is not the leader."""
         if not self.are_waiting():
             return
         arrived, self._arrived = self._arrived, []

@@ -1,12 +1,15 @@
-"""The leader's side of replication: one small machine per peer, which either looks for the last entry that both logs
-share (probing: one question at a time) or streams ahead of the answers (a window bounded in bytes).
+"""Implements the leader's side of log replication.
 
-What is in memory goes out before the round's sync. A node that comes back after hours lacks what only the disk has:
-that is read a little at a time, at the end of each round, so that heartbeats, syncs and all other answers go on.
+Each peer is in one of two states. While probing, the leader looks for the last entry that both logs share, with one
+request at a time. While streaming, it sends entries ahead of the replies, within a window that is limited in bytes.
 
-A commit needs only a majority, and an Append costs a follower about as much for one entry as for fifty. So only the
-fastest peers that make a majority get each entry at once. A spare peer gets the entries of SPARE_HOLD_S in one Append,
-or at once while an acknowledgement of a faster peer is overdue."""
+Entries in memory are sent before the step's sync. A node that returns after hours needs entries that are only on disk.
+Those are read a few at a time at the end of each step, so that heartbeats, syncs and replies continue.
+
+A commit needs only a majority, and an Append costs a follower about as much for one entry as for fifty. Therefore only
+the fastest peers that form a majority receive each entry at once. The other, spare peers receive one Append every
+SPARE_HOLD_S, or at once while a faster peer's acknowledgement is overdue.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +25,11 @@ from node.consensus.messages import Append, AppendReply
 from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog, Room
 
 IN_FLIGHT_MAX = 256
-ROUND_TRIP_WEIGHT = 0.25  # of the newest one in the average
+ROUND_TRIP_WEIGHT = 0.25  # the weight of the newest round trip in the moving average
 SPARE_HOLD_S = 0.04
 OVERDUE_S, OVERDUE_ROUND_TRIPS = 0.01, 3  # an acknowledgement is overdue once it has taken longer than both
-ROUND_ENTRIES_MAX = 8_192  # to one peer, from memory
-DISK_ENTRIES_MAX, DISK_BYTES_MAX = 128, 1 << 20  # to one peer in a round, from the disk: some three milliseconds
+ROUND_ENTRIES_MAX = 8_192  # the most entries sent from memory to one peer in a step
+DISK_ENTRIES_MAX, DISK_BYTES_MAX = 128, 1 << 20  # the same from disk, which takes about 3 ms
 _NEXT_INDEX = attrgetter("next_index")
 _ROOMS = {int(room): room for room in Room}
 
@@ -38,17 +41,17 @@ class Progress:
     next_index: int = 1
     probing: bool = True
     probe_sent: bool = False
-    read_round: int = 0  # newest round that this peer answered in this term
+    read_round: int = 0  # the newest quorum round that this peer answered in this term
     commit_sent: int = 0
-    voter: bool = True  # from its last reply; what a non-voter acknowledges counts for nothing
+    voter: bool = True  # from its last reply; a non-voter's acknowledgements do not count
     room: Room = Room.OK
     sync_us: int = 0
-    needs_snapshot: bool = False  # what it lacks was compacted away
+    needs_snapshot: bool = False  # the entries that it lacks have been compacted
     in_flight: deque[tuple[int, int, float]] = field(default_factory=deque)  # (last index, bytes, time sent)
     in_flight_bytes: int = 0
     round_trip_s: float = 0.0  # from sending entries to their acknowledgement, as a moving average
     sent_all_at: float = -math.inf  # when it was last sent entries up to the end of the log
-    held_until: float = 0.0  # as a spare peer, it is sent no entries before this time; 0 = it is not spare
+    held_until: float = 0.0  # a spare peer receives no entries before this time; 0 if it is not spare
 
     def probe(self, next_index: int) -> None:
         self.next_index = max(next_index, self.match_index + 1)
@@ -58,13 +61,16 @@ class Progress:
 
 
 def _rank(item: tuple[str, Progress]) -> float:
-    """A spare peer takes over only if it is twice as fast, because each change of places costs an Append."""
+    """Return the sort key that puts the fastest peers first.
+
+    A spare peer moves up only if it is twice as fast, because each swap costs an Append.
+    """
     _, progress = item
     return progress.round_trip_s * (2 if progress.held_until else 1)
 
 
 class LeaderView(NamedTuple):
-    """What goes into every Append of one round."""
+    """The leader's state that every Append of one step carries."""
 
     term: int
     commit_index: int
@@ -90,16 +96,16 @@ class Replicator:
     def connected(self, peer: str) -> None:
         progress = self.peers[peer]
         progress.connected = True
-        # Of a peer that has not answered in this term nothing is known: the search begins at the end of the log.
+        # Nothing is known about a peer that has not replied in this term, so its probe starts at the end of the log.
         progress.probe(progress.match_index + 1 if progress.match_index else progress.next_index)
 
     def disconnected(self, peer: str) -> None:
         self.peers[peer].connected = False
 
     def replicate(self, view: LeaderView, *, everyone: bool) -> None:
-        """Send what each peer lacks and its window allows; with `everyone`, at least an empty Append."""
+        """Send each peer the entries that it lacks, within its window. With `everyone`, send at least a heartbeat."""
         now, last_index = self._clock.monotonic(), self._log.last_index
-        missing, overdue_at = (len(self.peers) + 1) // 2, math.inf  # `missing`: acknowledgements for a majority
+        missing, overdue_at = (len(self.peers) + 1) // 2, math.inf  # `missing`: peers still needed for a majority
         for peer, progress in self._fastest_first:
             if not progress.connected:
                 continue
@@ -119,17 +125,17 @@ class Replicator:
                     overdue_at = min(overdue_at, progress.in_flight[0][2] + patience_s)
 
     def catch_up(self, view: LeaderView) -> None:
-        """At the end of a round: the next of what is no longer in memory, to whoever lacks it."""
+        """Send lagging peers their next batch of entries from disk. This runs at the end of a step."""
         for peer, progress in self.peers.items():
             if progress.next_index < self._log.memory_first and self._has_more(progress):
                 self._send_batch(peer, progress, view, DISK_ENTRIES_MAX, DISK_BYTES_MAX)
 
     def needs_disk(self) -> bool:
-        """Whether a peer lacks entries that are no longer in memory."""
+        """Return whether a peer lacks entries that are no longer in memory."""
         return min(map(_NEXT_INDEX, self.peers.values()), default=math.inf) < self._log.memory_first
 
     def next_send_at(self) -> float:
-        """Returns when a peer is due to be sent more entries, if nothing arrives before."""
+        """Return when a peer is next due to be sent entries, if nothing arrives before then."""
         due = math.inf
         for progress in self.peers.values():
             if progress.held_until < due and self._has_more(progress):
@@ -147,16 +153,16 @@ class Replicator:
         )
 
     def all_know(self, commit_index: int) -> bool:
-        """Whether every peer that would get a notice was sent this commit index."""
+        """Return whether every up-to-date peer has already been sent this commit index."""
         return not self._lacking_commit(commit_index)
 
     def send_commit(self, view: LeaderView) -> None:
-        """Followers of a quiet leader learn at once what is committed, not at the next heartbeat."""
+        """Send the commit index to up-to-date followers now, so that they need not wait for the next heartbeat."""
         for peer in self._lacking_commit(view.commit_index):
             self._send(peer, self.peers[peer], view, [])
 
     def _lacking_commit(self, commit_index: int) -> list[str]:
-        """Leaves out peers that still lack entries, because the Append with those carries the commit index."""
+        """Return the up-to-date peers that lack this commit index. The others will receive it with their entries."""
         last_index = self._log.last_index
         return [
             peer
@@ -165,13 +171,15 @@ class Replicator:
         ]
 
     def _skip_compacted(self, progress: Progress) -> None:
-        """The log may be compacted while a peer is probed or streamed to. A peer that is behind the base rejects the
-        probe, and needs a snapshot."""
+        """Restart the probe at the log's base if the peer's next entry has been compacted meanwhile.
+
+        A peer that is behind the base rejects that probe, and then gets a snapshot.
+        """
         if progress.next_index <= self._log.base_index:
             progress.probe(self._log.base_index + 1)
 
     def on_reply(self, peer: str, reply: AppendReply) -> None:
-        """The caller has checked that the reply is of this very term of office."""
+        """Update a peer's progress from its reply. The caller has checked that the reply is from the current term."""
         progress = self.peers[peer]
         if progress.voter and not reply.voter:
             self.forget(peer)
@@ -181,25 +189,28 @@ class Replicator:
             progress.needs_snapshot = False
             self._matched(peer, progress, reply.match_index)
             if progress.room is Room.FULL:
-                progress.probe(progress.match_index + 1)  # it took nothing of what was sent after that
+                progress.probe(progress.match_index + 1)  # a full peer dropped everything after that
         elif progress.probing:
             progress.needs_snapshot = reply.match_index < self._log.base_index
-            if not reply.voter:  # an acknowledgement of the lost disk may have come late
+            if not reply.voter:  # an acknowledgement from before the disk loss may have arrived late
                 progress.match_index = min(progress.match_index, reply.match_index)
-            if reply.prev_index == progress.next_index - 1:  # an answer to an older question must not move the search
+            if reply.prev_index == progress.next_index - 1:  # a reply to an older probe must not move the search
                 progress.probe(min(reply.match_index + 1, reply.prev_index))
         elif reply.prev_index > progress.match_index:
             progress.probe(min(reply.match_index + 1, reply.prev_index))
 
     def forget(self, peer: str) -> None:
-        """The peer lost its disk, and with it everything that it acknowledged."""
+        """Discard a peer's progress, because it has lost its disk and everything that it acknowledged."""
         progress = self.peers[peer]
         progress.voter = False
         progress.match_index = progress.read_round = 0
         progress.probe(self._log.last_index + 1)
 
     def majority_round(self, own_round: int) -> int:
-        """The newest round that a majority, this node included, has answered. Answers of non-voters are none."""
+        """Return the newest quorum round that a majority, including this node, has answered.
+
+        Non-voters do not count.
+        """
         answered = (progress.read_round if progress.voter else 0 for progress in self.peers.values())
         rounds = sorted([own_round, *answered], reverse=True)
         return rounds[len(rounds) // 2]
@@ -214,7 +225,10 @@ class Replicator:
         return {peer: progress.match_index for peer, progress in self.peers.items()}
 
     def successor(self, wanted: str) -> str:
-        """Who may take over: `wanted`, or of those that keep up the one with most of the log; "" = nobody."""
+        """Return the peer that can take over leadership, or "" if no peer can.
+
+        That is `wanted` if it is given, and otherwise the healthy peer with the longest log.
+        """
         able = {
             peer: p.match_index
             for peer, p in self.peers.items()
@@ -225,7 +239,7 @@ class Replicator:
         return max(able, key=lambda peer: able[peer], default="")
 
     def fastest(self) -> str:
-        """The node that may take over and whose disk is the fastest; "" = nobody."""
+        """Return the peer with the fastest disk among those that can take over leadership, or ""."""
         able = [peer for peer in self.peers if self.successor(peer)]
         return min(able, key=lambda peer: self.peers[peer].sync_us, default="")
 

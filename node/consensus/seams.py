@@ -1,4 +1,7 @@
-"""The engine's seams to disk, network and time, and its settings. Tests drive the same engine over virtual ones."""
+"""Defines the consensus engine's settings, and its interfaces to the log, snapshots, network and clock.
+
+Tests run the same engine over simulated implementations of these interfaces.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,11 @@ MEBIBYTE = 1 << 20
 
 
 class FatalRaftError(Exception):
-    """An invariant that protects money is broken: the node must stop before it promises anything more."""
+    """A Raft safety invariant is broken. The node must stop before it votes or acknowledges anything more."""
 
 
 class StateDiffersError(FatalRaftError):
-    """Most other nodes have another ledger than this one, by the same entries."""
+    """This node's ledger differs from that of a majority of nodes, although all applied the same entries."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,32 +41,33 @@ class TlsFiles:
 class ConsensusConfig:
     node_id: str
     cluster_id: str
-    peers: Mapping[str, str] = field(default_factory=dict)  # node id -> address; this node's own id is passed over
+    peers: Mapping[str, str] = field(default_factory=dict)  # node ID -> address; this node's own ID is ignored
     listen_address: str = "127.0.0.1:0"
     tls: TlsFiles | None = None
-    tls_server_name: str = ""  # that every peer's certificate has; "" = the name of a node's role, once all have theirs
+    # the name required in peers' certificates; "" uses the node role's name, once all have it
+    tls_server_name: str = ""
     heartbeat_s: float = 0.08
     election_timeout_min_s: float = 0.35
     election_timeout_max_s: float = 0.7
-    quorum_timeout_s: float = 1.2  # a leader that hears from no majority for so long steps down
-    unknown_after_s: float = 0.5  # after losing the lead, how long callers may still learn a sure outcome
-    queue_length_max: int = 10_000  # proposals without an outcome
+    quorum_timeout_s: float = 1.2  # a leader steps down after this long without replies from a majority
+    unknown_after_s: float = 0.5  # how long a former leader waits for a definite outcome of its proposals
+    queue_length_max: int = 10_000  # the most proposals without an outcome
     queue_bytes_max: int = 256 * MEBIBYTE
-    window_bytes: int = 16 * MEBIBYTE  # sent to a peer and not yet acknowledged
-    batch_bytes: int = 4 * MEBIBYTE  # of one AppendEntries; a single larger entry travels alone
+    window_bytes: int = 16 * MEBIBYTE  # the most bytes sent to a peer and not yet acknowledged
+    batch_bytes: int = 4 * MEBIBYTE  # for one Append; a larger entry is sent alone
     batch_entries_max: int = 4_096
     send_queue_bytes_max: int = 64 * MEBIBYTE
-    apply_bytes_max: int = 4 * MEBIBYTE  # of one apply call, so that heartbeats go on during a replay
+    apply_bytes_max: int = 4 * MEBIBYTE  # for one apply call, so that heartbeats continue during a replay
     log_bytes_max: int = 4_096 * MEBIBYTE
     log_trailing_entries: int = 1_000
-    log_trailing_bytes_max: int = 64 * MEBIBYTE  # of these, by their average size
+    log_trailing_bytes_max: int = 64 * MEBIBYTE  # limits the trailing entries, by their average size
     compact_every_s: float = 1.0
-    compact_entries_min: int = 256  # fewer are not worth it
-    log_kept_bytes_max: int = 512 * MEBIBYTE  # for a node that is away; then it needs a snapshot
+    compact_entries_min: int = 256  # compacting fewer entries is not worthwhile
+    log_kept_bytes_max: int = 512 * MEBIBYTE  # the most log kept for an offline node, which then needs a snapshot
     snapshot_chunk_bytes: int = 256 << 10
-    snapshot_window_bytes: int = 2 * MEBIBYTE  # asked for and not yet received
-    snapshot_bytes_per_s: int = 48 * MEBIBYTE  # so that payments go on beside it
-    snapshot_stalled_s: float = 0.5  # without a byte: ask again
+    snapshot_window_bytes: int = 2 * MEBIBYTE  # the most bytes requested and not yet received
+    snapshot_bytes_per_s: int = 48 * MEBIBYTE  # limited so that payments can continue
+    snapshot_stalled_s: float = 0.5  # repeat the request after this long without progress
     tick_s: float = 0.1
     settings: PeerSettings = field(default_factory=PeerSettings)
 
@@ -76,43 +80,48 @@ def room_enough() -> Room:
 
 
 class InstallSnapshotNow(Exception):  # noqa: N818  # no error: the way out of the round
-    """A snapshot is here, whole and durable: the node must start anew, which installs it."""
+    """A snapshot has been received completely and durably. The node must restart to install it."""
 
 
 class Snapshots(Protocol):
-    """Copies of the state at one position: made for a node that is too far behind, or received by such a node."""
+    """The store of state snapshots, which a leader makes for a node that is too far behind, and that node receives."""
 
     def newest(self) -> SnapshotInfo | None:
-        """The newest that is complete and can be read."""
+        """Return the newest snapshot that is complete and readable, or None."""
         ...
 
     def prepare(self) -> None:
-        """Have a new one made, unless one is being made; returns at once."""
+        """Start making a snapshot in the background, unless one is already being made."""
         ...
 
     def read(self, info: SnapshotInfo, offset: int, size: int) -> bytes:
-        """b"" when it is no longer there."""
+        """Return a chunk of the snapshot, or b"" if the snapshot no longer exists."""
         ...
 
     def fits(self, info: SnapshotInfo) -> bool:
-        """Whether there is room to receive it."""
+        """Return whether there is enough free disk space to receive this snapshot."""
         ...
 
     def received(self, info: SnapshotInfo) -> int:
-        """How many bytes of it are here from before; all other ones that were being received are forgotten."""
+        """Return how many bytes of this snapshot were received earlier, and discard any other partial snapshot."""
         ...
 
     def write(self, info: SnapshotInfo, offset: int, data: bytes) -> None: ...
 
     def complete(self, info: SnapshotInfo, term: int) -> bool | None:
-        """Make it durable together with the mark that it is to be installed. False: its bytes are wrong, and gone.
-        None: they are still being read; ask again."""
+        """Verify a received snapshot, and make it durable together with the marker that it must be installed.
+
+        Return True on success, and False if it was corrupt and has been deleted. Return None if verification is still
+        running; the caller must then call again.
+        """
         ...
 
 
 class RaftLog(Protocol):
-    """Entries are numbered from 1; everything at or below base_index was compacted away. Changes are visible at once
-    and durable after sync(), all of them in one step: entries, truncation, term and vote."""
+    """The durable Raft log. Entries are numbered from 1, and those up to `base_index` have been compacted.
+
+    Changes are visible at once. `sync()` makes them durable together: entries, truncation, term and vote.
+    """
 
     @property
     def base_index(self) -> int: ...
@@ -132,43 +141,46 @@ class RaftLog(Protocol):
     def bytes_total(self) -> int: ...
     @property
     def dirty(self) -> bool:
-        """Whether the next sync has something to write."""
+        """Return whether the next sync has something to write."""
         ...
 
     @property
     def memory_first(self) -> int:
-        """Entries from here on are at hand; to read earlier ones takes time."""
+        """Return the index of the first entry in memory. Earlier entries must be read from disk."""
         ...
 
     @property
     def member(self) -> Member: ...
     @property
     def syncs(self) -> int:
-        """How many syncs have returned, over all processes that ever opened this journal."""
+        """Return how many syncs have completed, over all processes that ever opened this journal."""
         ...
 
     def term_at(self, index: int) -> int | None:
-        """None when the entry is compacted away or not there yet; base_index itself still has its term."""
+        """Return an entry's term, or None if it is compacted or does not exist yet. `base_index` still has its term."""
         ...
 
     def first_index_of_term(self, index: int) -> int:
-        """The lowest index known to have the same term as the entry at index."""
+        """Return the lowest index that is known to have the same term as the entry at `index`."""
         ...
 
     def read(self, first: int, count_max: int, bytes_max: int) -> list[tuple[int, bytes]]:
-        """(term, data) from `first` on; at least one when there is one, however large."""
+        """Return (term, data) of the entries from `first` on.
+
+        An existing first entry is returned however large it is.
+        """
         ...
 
     def append(self, term: int, data: bytes) -> int: ...
     def truncate(self, first: int) -> None: ...
     def set_term(self, term: int, voted_for: str) -> None: ...
     def set_commit(self, index: int) -> None:
-        """A hint for the next start; need not be durable by itself."""
+        """Record the commit index as a hint for the next start. This alone does not require a sync."""
         ...
 
     def set_member(self, member: Member) -> None: ...
     def remember(self, member: Member) -> None:
-        """What is known of peers: need not be durable by itself."""
+        """Record what is known about the peers. This alone does not require a sync."""
         ...
 
     def compact(self, index: int) -> None: ...
@@ -177,50 +189,50 @@ class RaftLog(Protocol):
 
 
 class TransportEvents(Protocol):
-    """What a transport tells the engine, and asks it; every method may be called from any thread."""
+    """The engine's methods that a transport calls. Each may be called from any thread."""
 
     def introduction(self) -> Member:
-        """This node's membership for its Hello; `voter` is the engine's view, not the journal's."""
+        """Return this node's membership for its Hello. `voter` is the engine's view, not the journal's."""
         ...
 
     def data_age(self) -> DataAge:
-        """The age of this node's data."""
+        """Return the generation of this node's data and the time of its last entry."""
         ...
 
     def restored_since(self) -> None:
-        """This node joins peers that come from a restore: what it remembers of their disks is obsolete."""
+        """Forget what is known about the peers' disks, because this node is joining peers that were restored."""
         ...
 
     def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
-        """Why a peer is refused; "" = it is accepted."""
+        """Check a connecting peer's history. Return why the peer is refused, or "" if it is accepted."""
         ...
 
     def knows_rules(self, peer_id: str, newest: int) -> str:
-        """The newest rules of the ledger that a peer's program knows; why it must not take part, "" = it may."""
+        """Record the newest ledger rules that a peer supports. Return why the peer is refused, or "" if it is not."""
         ...
 
     def outdated(self, reason: str) -> None:
-        """A peer has met a later life of this node: its data folder went back in time, so it must stop."""
+        """Stop this node, because a peer has seen a later state of its data folder, which must be an old copy."""
         ...
 
     def connected(self, peer_id: str) -> None: ...
     def disconnected(self, peer_id: str) -> None: ...
     def received(self, peer_id: str, frame: bytes) -> bool:
-        """Queues a frame. False: the engine is full; the transport drops the connection (dropping is always safe)."""
+        """Queue a frame. Return False if the engine is full; the transport then drops the connection, which is safe."""
         ...
 
     def handle_received(self) -> None:
-        """Must follow `received`, with no lock held: the engine may run a round on the calling thread."""
+        """Process the queued frames. Call this after `received`, with no lock held, because it may run a step."""
         ...
 
 
 class PeerTransport(Protocol):
-    """Ordered frames to named peers while connected. It may lose frames, but says so by disconnected()."""
+    """Ordered delivery of frames to connected peers. It may lose frames, and then reports `disconnected()`."""
 
     def start(self, events: TransportEvents) -> None: ...
     def send(self, peer_id: str, frame: bytes) -> bool: ...
     def renew(self) -> None:
-        """Connect anew, so that the peers hear what this node has become."""
+        """Reconnect to all peers, so that they receive this node's current membership status."""
         ...
 
     def stop(self) -> None: ...

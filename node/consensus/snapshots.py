@@ -1,7 +1,7 @@
-"""How a node that is too far behind gets the state itself: the leader offers, the follower asks for piece after piece.
+"""Transfers a state snapshot to a node that is too far behind. The leader offers it, and the follower pulls chunks.
 
-The follower sets the pace (a window, and a rate), resumes where it was, and drops what does not fit; the leader only
-reads what it is asked for. Both work from messages and a clock alone.
+The follower sets the pace with a window and a rate limit, resumes an interrupted transfer, and drops unexpected chunks.
+The leader reads only what is requested. Both sides are driven only by messages and a clock.
 """
 
 from __future__ import annotations
@@ -10,12 +10,12 @@ from node.consensus.contract import StateMachine
 from node.consensus.messages import Send, SnapshotChunk, SnapshotOffer, SnapshotRequest
 from node.consensus.seams import ConsensusConfig, RaftLog, SnapshotInfo, Snapshots
 
-RENEW_ENTRIES = 100_000  # a snapshot that is so far behind is made anew for the next one that needs it
-WAIT_S = 600.0  # for a peer that was sent a snapshot and has made no contact since
+RENEW_ENTRIES = 100_000  # a snapshot that is this far behind is rebuilt for the next peer that needs one
+WAIT_S = 600.0  # how long to wait for a peer that was sent a snapshot and has not made contact since
 
 
 class SnapshotSender:
-    """On the leader."""
+    """The leader's side of a snapshot transfer."""
 
     def __init__(
         self, config: ConsensusConfig, log: RaftLog, state_machine: StateMachine, snapshots: Snapshots, send: Send
@@ -27,7 +27,7 @@ class SnapshotSender:
         self._waiting: dict[str, float] = {}  # peer -> when it was last offered or sent something
 
     def offer(self, peer: str, term: int, now: float) -> None:
-        """At every heartbeat to a peer whose next entry is gone."""
+        """Offer the peer a snapshot, or start making one. This runs at each heartbeat while the peer needs one."""
         self._waiting[peer] = now
         durable_position = self._state_machine.durable_position
         info = self._snapshots.newest()
@@ -42,7 +42,7 @@ class SnapshotSender:
         self._send(peer, SnapshotOffer(term, info.position, position_term, info.size, info.digest))
 
     def _prepare(self, before: SnapshotInfo | None, durable_position: int) -> None:
-        """The new snapshot will be at `durable_position` or later, so the log is kept from there."""
+        """Start making a snapshot, and keep the log from `durable_position`, the earliest position that it can have."""
         if self._floor is None or (before is not None and self._floor <= before.position):
             self._floor = durable_position
         self._snapshots.prepare()
@@ -50,15 +50,18 @@ class SnapshotSender:
     def on_request(self, peer: str, request: SnapshotRequest, now: float) -> None:
         info = self._snapshots.newest()
         if info is None or info.digest != request.digest or request.offset >= info.size:
-            return  # the next offer names the right one
+            return  # the next offer names the current snapshot
         self._served, self._waiting[peer] = info, now
         data = self._snapshots.read(info, request.offset, self._config.snapshot_chunk_bytes)
         if data:
             self._send(peer, SnapshotChunk(request.term, info.digest, request.offset, data))
 
     def floor(self, now: float) -> int | None:
-        """Entries after this position are needed by a peer that gets a snapshot; None = none does. It takes minutes to
-        make a large one, and to start with it: without these entries, it would be of no use by then."""
+        """Return the position after which a snapshot's receiver needs the log, or None if there is no receiver.
+
+        Making and installing a large snapshot takes minutes, and it would be useless if these entries were gone by
+        then.
+        """
         if all(now - at > WAIT_S for at in self._waiting.values()):
             self._floor = None
             self._waiting.clear()
@@ -69,24 +72,24 @@ class SnapshotSender:
 
 
 class SnapshotReceiver:
-    """On the follower."""
+    """The follower's side of a snapshot transfer."""
 
     def __init__(self, config: ConsensusConfig, snapshots: Snapshots, send: Send) -> None:
         self._config, self._snapshots, self._send = config, snapshots, send
         self._info: SnapshotInfo | None = None
         self._leader, self._term, self._position_term = "", 0, 0
-        self._early: dict[int, bytes] = {}  # pieces that overtook one before them
+        self._early: dict[int, bytes] = {}  # chunks that arrived out of order
         self._received = self._requested = 0  # bytes
         self._progress_at = self._paced_at = 0.0
-        self._credit = 0.0  # bytes that the rate allows to ask for
+        self._credit = 0.0  # bytes that the rate limit allows to be requested
 
     @property
     def progress(self) -> tuple[int, int]:
-        """(bytes here, bytes in all); (0, 0) = none is being received."""
+        """Return (bytes received, total bytes), or (0, 0) if no snapshot is being received."""
         return (self._received, self._info.size) if self._info is not None else (0, 0)
 
     def on_offer(self, leader: str, offer: SnapshotOffer, now: float) -> bool:
-        """True = it is complete, durable, and to be installed: all of its bytes had arrived before this offer."""
+        """Start or resume a transfer. Return True if the snapshot was already received in full and can be installed."""
         info = SnapshotInfo(offer.position, offer.size, offer.digest)
         if info != self._info:
             if not self._snapshots.fits(info):
@@ -104,10 +107,10 @@ class SnapshotReceiver:
         return False
 
     def on_chunk(self, chunk: SnapshotChunk, now: float) -> bool:
-        """True = it is complete, durable, and to be installed."""
+        """Store a chunk and request more. Return True once the snapshot is complete, durable and ready to install."""
         info = self._info
         if info is None or chunk.digest != info.digest or not self._received <= chunk.offset < self._requested:
-            return False  # of another one, or not asked for
+            return False  # from another snapshot, or not requested
         self._early[chunk.offset] = chunk.data  # never more than the window
         while data := self._early.pop(self._received, b""):
             self._snapshots.write(info, self._received, data)
@@ -119,10 +122,13 @@ class SnapshotReceiver:
         return self._finish(info)
 
     def _finish(self, info: SnapshotInfo) -> bool:
-        """Verifying takes time, so this is called again at each offer until there is a result."""
+        """Return whether the snapshot is verified.
+
+        That takes time, so each offer calls this until there is a result.
+        """
         is_complete = self._snapshots.complete(info, self._position_term)
         if is_complete is False:
-            self._info = None  # the next offer begins anew
+            self._info = None  # the next offer starts again
         return is_complete is True
 
     @property
@@ -135,7 +141,7 @@ class SnapshotReceiver:
         self._credit = min(window, self._credit + (now - self._paced_at) * config.snapshot_bytes_per_s)
         self._paced_at = now
         if self._requested == self._received:
-            self._credit = max(self._credit, config.snapshot_chunk_bytes)  # one piece is always on its way
+            self._credit = max(self._credit, config.snapshot_chunk_bytes)  # always keep one chunk in flight
         while self._info is not None and self._requested < size and self._requested - self._received < window:
             if self._credit < config.snapshot_chunk_bytes:
                 return

@@ -1,7 +1,7 @@
-"""Nodes remember how far each other's journals have come, so that they recognise an older copy of a data folder.
+"""Exchanges each node's count of journal syncs, so that nodes can recognise an old copy of a peer's data folder.
 
-Each node broadcasts how many syncs of its journal have returned, and the counts that it knows of the others. A count is
-sent only after its sync has returned, so no crash can take it back. Receivers store it with their next sync.
+Each node broadcasts its own count and the counts that it knows of the others. A count is sent only after its sync has
+completed, so no crash can undo it. Receivers store it with their next sync.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class SyncCounts:
         self._sent: tuple[tuple[str, int, int, int], ...] = ()
 
     def connected(self) -> None:
-        """The peer may have missed the last broadcast."""
+        """Schedule another broadcast, because a newly connected peer may have missed the last one."""
         self._sent = ()
 
     def record_life(self, peer: str, seen: Seen) -> None:
@@ -29,7 +29,7 @@ class SyncCounts:
             self._log.set_member(updated)
 
     def broadcast_if_due(self, term: int) -> None:
-        """At most once in a heartbeat, and only if a count has changed."""
+        """Broadcast the counts if one has changed, at most once in each heartbeat interval."""
         now = self._clock.monotonic()
         if now < self._broadcast_at or (counts := self._counts()) == self._sent:
             return
@@ -48,6 +48,6 @@ class SyncCounts:
         member = self._log.member
         counts = [(peer, seen.life.since, seen.life.starts, seen.syncs) for peer, seen in member.peers.items()]
         counts.sort()
-        if member.voter:  # a disk that is still joining has no life of its own yet
+        if member.voter:  # a joining node has no `Life` of its own yet
             counts.append((self._config.node_id, member.life.since, member.life.starts, self._log.syncs))
         return tuple(counts)

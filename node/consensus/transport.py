@@ -1,7 +1,8 @@
-"""gRPC links between nodes: one ordered stream for each direction of a pair, over mutual TLS.
+"""Implements the links between nodes: one ordered gRPC stream in each direction of a pair, over mutual TLS.
 
-The caller of a stream sends, the callee only says hello; so no bytes that steer the log ever come from a server whose
-certificate was not checked by name. Send queues are bounded in bytes: a full one is thrown away and the link made anew.
+The client side of a stream sends the messages, and the server side sends only a Hello. Messages that affect the log
+therefore always come from a node whose certificate was checked by name. Send queues are limited in bytes. A full queue
+is discarded and its link reconnects.
 """
 
 from __future__ import annotations
@@ -26,18 +27,18 @@ from node.consensus.seams import ConsensusConfig, TlsFiles, TransportEvents
 
 DIRECT_BYTES_MAX = 16 << 10
 RETRY_MIN_S, RETRY_MAX_S = 0.05, 0.5
-HANDSHAKE_S_MAX = 3.0  # for a new channel, while the stream on the former one goes on
+HANDSHAKE_S_MAX = 3.0  # for a new channel, while the stream on the old one continues
 _NO_METHOD = "/kibubu.raft.v1.RaftService/None"
-OUTDATED_CHECK_S = 0.25  # between checks whether a stream was opened with another certificate or other settings
+OUTDATED_CHECK_S = 0.25  # how often a stream is checked for a changed certificate or settings
 
 
 class GrpcTransport:
-    """Implements seams.PeerTransport."""
+    """The gRPC implementation of `PeerTransport`."""
 
     def __init__(
         self, config: ConsensusConfig, is_refused: Callable[[Mapping[str, Any]], bool] = lambda certificate: False
     ) -> None:
-        """`is_refused`: whether a peer's certificate, as gRPC tells it, was withdrawn."""
+        """Bind the listening port. `is_refused` takes gRPC's auth context and returns whether it is revoked."""
         if config.tls is None:
             raise ValueError("node links need TLS files")
         self._config, self._tls = config, config.tls
@@ -47,7 +48,7 @@ class GrpcTransport:
 
     @property
     def port(self) -> int:
-        """Where this node listens; bound as soon as the transport exists."""
+        """Return the port on which this node listens. It is bound when the transport is created."""
         return self._server.port
 
     def start(self, events: TransportEvents) -> None:
@@ -72,9 +73,12 @@ class GrpcTransport:
 
 
 class _Outbox:
-    """Frames of one stream, from the engine's thread to gRPC's. A small frame with none ahead of it is sent on the
-    engine's own thread: handing it to another one costs more than sending it, and a wake-up of latency. All others are
-    taken by the stream's thread, so that no frame of a megabyte is encrypted while the engine could sync."""
+    """The queue of one stream's outgoing frames, from the engine thread to gRPC's.
+
+    A small frame with none ahead of it is sent on the engine thread, because passing it to another thread costs more
+    CPU and latency than sending it. The stream's thread sends all other frames, so that the engine does not encrypt
+    megabytes while it could be syncing.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -83,7 +87,7 @@ class _Outbox:
         self._lock = threading.Lock()
         self._change = threading.Condition(self._lock)
         self._closed = False
-        self._busy = True  # a frame is being sent, the hello first; gRPC takes one at a time
+        self._busy = True  # a frame is being sent, starting with the Hello; gRPC takes one at a time
         self._sender: DirectSender | None = None
 
     def send_through(self, call: grpc.Call) -> None:
@@ -131,7 +135,7 @@ class _Outbox:
 
 
 class _Link:
-    """The sending stream to one peer, made anew for as long as the node runs."""
+    """The outgoing stream to one peer, which reconnects for as long as the node runs."""
 
     def __init__(
         self, config: ConsensusConfig, tls: TlsFiles, address: str, hello: Hello, events: TransportEvents
@@ -140,9 +144,9 @@ class _Link:
         self._peer = hello.target_id
         self._address, self._shown = address, Shown(tls)
         self._open_channel()
-        self._outbox: _Outbox | None = None  # None = not connected
+        self._outbox: _Outbox | None = None  # None while not connected
         self._call: grpc.Call | None = None
-        self._is_moving = False  # the stream was ended only to be opened anew
+        self._is_moving = False  # the stream was closed only to be reopened
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name=f"link-{self._peer}", daemon=True)
 
@@ -155,11 +159,11 @@ class _Link:
             return False
         if outbox.put(frame):
             return True
-        self.renew()  # the peer does not keep up
+        self.renew()  # the peer cannot keep up
         return False
 
     def renew(self) -> None:
-        """Start over with a new stream; what waits is dropped."""
+        """Drop the queued frames and reconnect with a new stream."""
         outbox, call = self._outbox, self._call
         if outbox is not None and call is not None:
             outbox.close()
@@ -191,7 +195,7 @@ class _Link:
             self._stopping.wait(0 if self._is_moving else pause_s)
 
     def _connect_once(self, epoch: int) -> bool:
-        """Runs until the stream ends; True when it had been accepted."""
+        """Open a stream and wait until it ends. Return True if the peer had accepted it."""
         hello = self._hello
         me = self._events.introduction()
         life = me.life
@@ -217,20 +221,24 @@ class _Link:
         except grpc.RpcError as error:
             self._stop_if_outdated(error)
         except (MalformedFrameError, StopIteration, ValueError):
-            pass  # whatever answers there is no node of this cluster
+            pass  # the server at that address is not a node of this cluster
         finally:
             self._outbox = None
             outbox.close()
             if self._call is not None:
                 self._call.cancel()
-            # A follower takes a lost link to its leader for the leader's end, so a move counts only if it fails.
+            # A follower treats a lost link to its leader as the leader's failure, so a planned reconnection is reported
+            # only if it fails.
             if (connected or was_moving) and not self._is_moving:
                 self._events.disconnected(self._peer)
         return connected
 
     def _wait_for_end(self, call: grpc.Call, settings: Metadata) -> None:
-        """A peer learns of another certificate or other settings only by a new stream, so they end this one."""
-        ended = threading.Event()  # not by reading on: a reader wakes whenever a frame has been sent
+        """Wait until the stream ends.
+
+        Reopen it if the certificate or settings change, which only a new stream conveys.
+        """
+        ended = threading.Event()  # a blocking read would wake up for every frame that is sent
         if not call.add_callback(ended.set):
             return
         while not ended.wait(OUTDATED_CHECK_S):
@@ -241,7 +249,11 @@ class _Link:
                 self.renew()
 
     def _move_to_new_channel(self, ended: threading.Event) -> None:
-        """The handshake comes first, or its silence could start an election. Any answer shows that it is done."""
+        """Connect a channel with the new certificate, and only then close the current stream.
+
+        A gap during the handshake could start an election. Any response to the probe call shows that the handshake is
+        complete.
+        """
         with self._channel:
             self._shown.renew()
             self._open_channel()
@@ -253,7 +265,7 @@ class _Link:
             self.renew()
 
     def _may_take_part(self, metadata: Metadata) -> bool:
-        """Check a peer that has accepted this node, because an older release does not make these checks itself."""
+        """Return whether a peer that accepted this node is compatible. An older release does not check that itself."""
         theirs, mine = age_in(metadata), self._events.data_age()
         if must_wait(self._peer, theirs, mine, joins=True):
             return False
@@ -262,8 +274,11 @@ class _Link:
         return not self._events.knows_rules(self._peer, rules_known(metadata))
 
     def _stop_if_outdated(self, end: object) -> None:
-        """Only one refusal stops this node: that its data folder is outdated. It is ignored from a peer of an older
-        generation, which does not know of the restore. The peer logs all other refusals."""
+        """Stop this node if the peer refused it because its data folder is outdated.
+
+        That refusal is ignored from a peer of an older generation, which has no record of the restore. Other refusals
+        do not stop this node, and the peer logs them.
+        """
         if not isinstance(end, grpc.Call) or end.code() is not grpc.StatusCode.PERMISSION_DENIED:
             return
         is_older = age_in(end.trailing_metadata()).generation < self._events.data_age().generation

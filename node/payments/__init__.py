@@ -1,0 +1,1 @@
+"""This package holds the pure rules of payments: kinds, tariffs, limits, PINs and receipts."""

@@ -1,5 +1,7 @@
-"""Who bears the charge of paying a biller or a shop, where that one has chosen otherwise than the tariff's table: a
-document of the kind `biller` for each, under currency, handle and number, such as KES/paybill/888880."""
+"""Parses a biller's or merchant's choice of who bears the fee, which overrides the tariff's table.
+
+Each choice is a document of kind `biller`. Its key is the currency, handle and number, such as KES/paybill/888880.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ def key_of(currency: str, handle: str, number: str) -> str:
 
 
 def parse_biller(body: bytes) -> str:
-    """The bearer; "shared" = as the tariff's table has it. Raises ValueError with field and rule."""
+    """Return who bears the fee; "shared" follows the tariff's table. Raise ValueError if the document is invalid."""
     try:
         raw = tomllib.loads(body.decode())
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:

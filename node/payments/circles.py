@@ -1,7 +1,8 @@
-"""Whether prices let anybody earn by sending the same money round in a circle.
+"""Detects tariffs under which people could profit by sending the same money round in a circle.
 
-The operator pays agents for deposits, which are free: customers pay when the money leaves again. So whatever way leads
-back into an agent's float must cost at least the commissions on it, or two agents and a customer live on them.
+The operator pays agents a commission on deposits, which are free; customers pay when they take money out. Every route
+back into an agent's float must therefore cost at least the commissions that it earns. Otherwise two agents and a
+customer could farm commissions.
 """
 
 from __future__ import annotations
@@ -15,23 +16,26 @@ from node.payments.tariffs import Tariff
 
 _AGENT = int(AccountKind.AGENT)
 RING_ACCOUNTS = 10
-RING_SENDS_MAX = 10  # in which one account passes its deposit on
+RING_SENDS_MAX = 10  # the most sends into which one account splits its deposit
 _VOUCHER = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REDEEM_VOUCHER)
 
 
 class Circle(NamedTuple):
-    earned_minor: int  # by all who take part, out of the operator's pocket; 0 or less = nobody would
+    earned_minor: int  # the participants' total profit at the operator's expense; 0 or less is harmless
     amount_minor: int
     kinds: tuple[PaymentKind, ...]
 
 
 def reaches_floats(terms: KindTerms) -> bool:
-    """An agent may have the money afterwards."""
+    """Return whether a payment of this kind can end in an agent's float."""
     return not terms.payee_system and (not terms.payee_kinds or _AGENT in terms.payee_kinds)
 
 
 def best_circle(tariff: Tariff) -> Circle:
-    """The one that earns most: a deposit and a way back, in one piece. Prices change at the bands' borders alone."""
+    """Return the most profitable circle of one deposit and one route back to an agent.
+
+    Only the amounts at the borders of tariff bands are tried, because prices change only there.
+    """
     amounts = _borders_minor(tariff)
     return max(
         (
@@ -45,8 +49,11 @@ def best_circle(tariff: Tariff) -> Circle:
 
 
 def best_ring(tariff: Tariff) -> Circle:
-    """Returns the most profitable ring: RING_ACCOUNTS accounts each get a deposit of `amount_minor`, and send it to one
-    of them, which takes the sum out in one piece."""
+    """Return the most profitable ring.
+
+    In a ring, RING_ACCOUNTS accounts each receive a deposit of `amount_minor` and send it to one of them, which
+    withdraws the total in one payment.
+    """
     rings = [Circle(0, 0, ())]
     for amount_minor in sorted(_borders_minor(tariff)):
         deposit_minor = _earned_minor(tariff, (PaymentKind.CASH_IN,), amount_minor)
@@ -62,7 +69,7 @@ def best_ring(tariff: Tariff) -> Circle:
 
 
 def _cheapest_sends_minor(tariff: Tariff, amount_minor: int) -> int | None:
-    """Returns the least that it costs to send the amount in equal parts, or None if no part has a price."""
+    """Return the lowest total fee for sending the amount in equal parts, or None if no part size has a price."""
     fees = {n: tariff.fee(PaymentKind.SEND_MONEY, -(-amount_minor // n)) for n in range(1, RING_SENDS_MAX + 1)}
     return min((parts * fee.fee_minor for parts, fee in fees.items() if fee is not None), default=None)
 
@@ -86,7 +93,7 @@ def _circles(tariff: Tariff) -> list[tuple[PaymentKind, ...]]:
 
 
 def _earned_minor(tariff: Tariff, kinds: tuple[PaymentKind, ...], amount_minor: int) -> int | None:
-    """By payers, payees and agents together; None = one of them has no price."""
+    """Return the commissions minus all fees of these payments, or None if one of them has no price."""
     fees = [tariff.fee(kind, amount_minor) for kind in kinds]
     known = [fee.commission_minor - fee.fee_minor - fee.payee_fee_minor for fee in fees if fee is not None]
     return sum(known) if len(known) == len(kinds) else None

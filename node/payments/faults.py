@@ -1,5 +1,4 @@
-"""Whose fault it is that a payment did not go through: the table by which an operator hears that something of the
-platform's own is wrong, and not that people mistype."""
+"""Classifies each payment status by whose fault it is, so that alerts can ignore customers' own mistakes."""
 
 from __future__ import annotations
 
@@ -10,9 +9,9 @@ from node.ledger.statuses import PaymentStatus as S
 
 
 class Fault(StrEnum):
-    NOBODY = "nobody"  # it went through, or its money waits as it should
-    CUSTOMER = "customer"  # who pays or is paid, or the program that asks for them
-    OPERATOR = "operator"  # prices, rates, models, accounts and nodes
+    NOBODY = "nobody"  # it succeeded, or is waiting as intended
+    CUSTOMER = "customer"  # the payer, the payee or their client program
+    OPERATOR = "operator"  # tariffs, rates, models, system accounts or nodes
 
 
 _NOBODY = {
@@ -20,8 +19,8 @@ _NOBODY = {
     S.MAY_STILL_BE_STOPPED,
 }  # fmt: skip
 _OPERATOR = {
-    S.CURRENCY_DIFFERS,  # also where a currency has lost its tariffs
-    S.REFUSED_BY_FRAUD_CHECK,  # a few in a thousand are usual
+    S.CURRENCY_DIFFERS,  # also occurs when a currency has lost its tariffs
+    S.REFUSED_BY_FRAUD_CHECK,  # a few in a thousand are normal
     S.REFUSED_BY_LEDGER, S.TARIFF_MISSING, S.OPERATOR_ACCOUNT_MISSING, S.RATE_MISSING,
     S.OPERATOR_HAS_NOT_THE_MONEY, S.PRICE_HAS_CHANGED,
 }  # fmt: skip
@@ -41,7 +40,7 @@ _CUSTOMER = {
     S.LANGUAGE_MALFORMED, S.PAYMENT_ONLY_IN_A_BATCH, S.QUESTION_NOT_ASKED, S.QUESTION_HAS_EXPIRED, S.TOO_LATE_TO_STOP,
     S.CANNOT_BE_STOPPED, S.ORIGINAL_MAY_STILL_BE_STOPPED, S.PAYEE_IS_NO_CUSTOMER, S.SAME_PAYMENT_WAS_JUST_MADE,
     S.PAYEE_IS_ABROAD,
-    S.PROVIDER_REFUSED,  # as an answer, always a business's no to a validation
+    S.PROVIDER_REFUSED,  # in a response, this always means that a business rejected a validation request
 }  # fmt: skip
 
 FAULTS: Mapping[int, Fault] = {
@@ -49,4 +48,4 @@ FAULTS: Mapping[int, Fault] = {
     for fault, statuses in ((Fault.NOBODY, _NOBODY), (Fault.CUSTOMER, _CUSTOMER), (Fault.OPERATOR, _OPERATOR))
     for status in statuses
 }
-"""Every PaymentStatus is in it."""
+"""Maps every `PaymentStatus` to its `Fault`."""

@@ -1,6 +1,6 @@
-"""Every payment status in the error vocabulary of the GSMA Mobile Money API 1.2.0: code and category.
+"""Maps every payment status to an error category and code of the GSMA Mobile Money API 1.2.0.
 
-The codes are the API's own 38; where several of our rules share one of them, the status says which rule it was.
+The API defines 38 codes. Several Kibubu statuses can share one code, and then only the status identifies the rule.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CATEGORIES = {
     "internal": 500,
     "serviceUnavailable": 503,
 }
-"""Each with the HTTP status that the API answers it with."""
+"""Maps each GSMA error category to its HTTP status."""
 
 CODES = frozenset((
     "genericError", "dailyVolumeLimitExceeded", "weeklyVolumeLimitExceeded", "monthlyVolumeLimitExceeded",
@@ -115,7 +115,7 @@ GSMA: dict[P, GsmaError] = {
     P.RATE_MISSING: GsmaError("validation", "currencyNotSupported"),
     P.LANGUAGE_MALFORMED: _FORMAT,
     P.PAYMENT_ONLY_IN_A_BATCH: _DECLINED,
-    P.PAYMENT_CHALLENGED: _PIN,  # whoever knows no questions must take it for what it is: nothing was paid
+    P.PAYMENT_CHALLENGED: _PIN,  # a client without challenge support must see that nothing was paid
     P.QUESTION_NOT_ASKED: _IDENTIFIER,
     P.QUESTION_HAS_EXPIRED: _STATE,
     P.MAY_STILL_BE_STOPPED: _NONE,
@@ -132,7 +132,7 @@ GSMA: dict[P, GsmaError] = {
 
 
 def gsma_error(status: int) -> GsmaError:
-    """Of a status that this table does not know yet: an error without a cause, never a success."""
+    """Return the GSMA error for a status. An unknown status gives a generic error, never a success."""
     return _BY_NUMBER.get(status, _INTERNAL)
 
 

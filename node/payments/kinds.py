@@ -18,13 +18,13 @@ BUSINESS_KEYS = ("till", "paybill", "agent")
 MERCHANT_KEYS = ("till", "paybill")
 AGENTS = frozenset({int(AccountKind.AGENT)})
 MERCHANTS = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
-# People, and shops by their phone number. What is in an agent's float came from another agent, or from a customer who
-# paid for the cash: else deposits, for which the operator pays agents, could go round in a circle.
+# Customers, and merchants addressed by phone number. Money enters an agent's float only from another agent, or from a
+# customer who pays for a cash-out. Otherwise, money could circle through deposits to earn commissions.
 NOT_AGENTS = frozenset(map(int, AccountKind)) - AGENTS
 
 
 class Signer(IntEnum):
-    """Whose PIN a payment needs. The number stands in the record's flags."""
+    """The party whose PIN authorises a payment. The number is stored in the payment's record."""
 
     PAYER = 0
     PAYEE = 1
@@ -32,7 +32,7 @@ class Signer(IntEnum):
 
 
 class Agent(IntEnum):
-    """Which of the two is the agent whom the operator pays a commission, if the tariff has one."""
+    """The party that is the agent and earns the commission, if the tariff has one."""
 
     NEITHER = 0
     PAYER = 1
@@ -42,33 +42,34 @@ class Agent(IntEnum):
 @dataclass(frozen=True, slots=True)
 class KindTerms:
     kind: PaymentKind
-    payee_key: str  # the handle that names the payee; "" = the kind finds it in a way of its own
-    payee_system: str = ""  # instead: the operator's account of this name in the payment's currency
-    payee_is_number: bool = False  # what the request names is a phone number, in any form
-    reference_is_payee: bool = False  # the number goes into the record, since the payee is the operator's account
+    payee_key: str  # the kind of handle that names the payee; "" if the kind has its own look-up
+    payee_system: str = ""  # if set, the payee is this system account in the payment's currency
+    payee_is_number: bool = False  # the request names a phone number, in any format
+    # the phone number is stored as the reference, because the payee is a system account
+    reference_is_payee: bool = False
     reference_needed: bool = False
-    payer_keys: tuple[str, ...] = ()  # handles by which a payer without a phone may be named
-    payer_kinds: frozenset[int] = frozenset()  # of account; empty = any
-    payee_kinds: frozenset[int] = frozenset()  # who may be paid, likewise; else: payee_is_no_customer
+    payer_keys: tuple[str, ...] = ()  # the handles that can name a payer other than a phone number
+    payer_kinds: frozenset[int] = frozenset()  # the allowed AccountKinds of the payer; empty allows all
+    payee_kinds: frozenset[int] = frozenset()  # the same for the payee; others get payee_is_no_customer
     not_of_payer_kind: PaymentStatus = PaymentStatus.PAYER_NOT_FOUND
     signer: Signer = Signer.PAYER
     code: TransferCode = TransferCode.PRINCIPAL
     agent: Agent = Agent.NEITHER
     is_priced: bool = True
-    priced_as: PaymentKind | None = None  # the tariff's table, where that is another kind's
+    priced_as: PaymentKind | None = None  # the kind whose tariff table applies, if it is another
     too_little: PaymentStatus = PaymentStatus.INSUFFICIENT_FUNDS
-    id_is_used: PaymentStatus = PaymentStatus.REFUSED_BY_LEDGER  # what it means that the ledger has a leg's id already
-    scored_as: int = 0  # the kind as the fraud model was taught it (fraud/simulate); 0 = not scored
-    hands_over_at_once: bool = False  # cash, goods or airtime leave the counter: it cannot wait for an analyst
-    stays_as_money: bool = False  # the payee has it as e-money, and can give it back; a commission goes back with it
-    is_correctable: bool = False  # the payee or two operators can reverse it, although its payer cannot ask for that
-    is_only_watched: bool = False  # the score is noted, and stops nothing: no customer's money leaves
+    id_is_used: PaymentStatus = PaymentStatus.REFUSED_BY_LEDGER  # the status if a leg's ID is already in the ledger
+    scored_as: int = 0  # the kind as which the fraud model scores it (see fraud/simulate); 0 if not scored
+    hands_over_at_once: bool = False  # cash, goods or airtime are handed over, so it cannot wait for an analyst
+    stays_as_money: bool = False  # the payee keeps e-money and can return it; a commission is reversed with it
+    is_correctable: bool = False  # the payee or two operators can reverse it, but the payer cannot request that
+    is_only_watched: bool = False  # the score is recorded but blocks nothing, because no customer's money leaves
     moves_money: bool = True
-    ends_abroad: bool = False  # the last leg is another currency's
+    ends_abroad: bool = False  # the last leg is in another currency
     takes_temporary_pin: bool = False
-    waits: bool = False  # its money is reserved until a voucher is redeemed, or a provider answers
-    only_in_batch: bool = False  # a row of what one person has ordered and another approved
-    reference_is_payment: bool = False  # the record names the payment that this one is about
+    waits: bool = False  # the money is reserved until a voucher is redeemed or a provider responds
+    only_in_batch: bool = False  # allowed only as a row of a bulk batch with maker-checker approval
+    reference_is_payment: bool = False  # the record's reference identifies a related payment
 
     @property
     def is_reversible(self) -> bool:
@@ -76,18 +77,21 @@ class KindTerms:
 
     @property
     def may_be_held(self) -> bool:
-        """Else what the fraud check would hold is refused: it cannot wait, or waits for something already."""
+        """Return whether the fraud check may hold this kind. If not, it refuses a payment that it would have held."""
         return not self.hands_over_at_once and not self.waits
 
     @property
     def may_be_asked(self) -> bool:
-        """The payer is a person at a phone, and nothing else of the payment waits."""
+        """Return whether the payer can be challenged, which needs a person at a phone and no other reason to wait."""
         return bool(self.scored_as) and self.signer is Signer.PAYER and not self.waits and not self.payer_keys
 
 
 def _by_agent(kind: PaymentKind, payee_key: str) -> KindTerms:
-    """Out of an agent's float. A deposit's cash lies on the counter by then: it is watched, for agents cheat, and not
-    stopped. The model was never taught that agents send each other float."""
+    """Return the terms of a payment out of an agent's float.
+
+    A deposit is scored, because agents can cheat, but never blocked, because the cash has already changed hands. Float
+    transfers are not scored, because the model was not trained on them.
+    """
     is_deposit = kind is PaymentKind.CASH_IN
     return KindTerms(
         kind, payee_key, payee_is_number=payee_key == "msisdn", payer_keys=("agent",), payer_kinds=AGENTS,
@@ -100,8 +104,8 @@ def _by_agent(kind: PaymentKind, payee_key: str) -> KindTerms:
 _K = PaymentKind
 _SEND, _TILL, _BILL, _AIRTIME = (int(k) for k in (_K.SEND_MONEY, _K.PAY_TILL, _K.PAY_BILL, _K.BUY_AIRTIME))
 
-# The simulated town (fraud/simulate) knows four kinds: deposits, withdrawals, float and pay-outs are sends from and to
-# agents and shops there, told apart by the account kinds. So that is what the model is asked about.
+# The fraud simulator (fraud/simulate) has only four kinds. It models deposits, withdrawals, float transfers and payouts
+# as sends that differ by account kind, so they are scored as sends.
 _PLAIN = (
     KindTerms(
         _K.SEND_MONEY, "msisdn", payee_is_number=True, payee_kinds=NOT_AGENTS, scored_as=_SEND, stays_as_money=True
@@ -125,15 +129,15 @@ _PLAIN = (
         stays_as_money=True,
     ),
 )  # fmt: skip
-AIRTIME_WAITS_S = 7 * 24 * 3_600  # for a provider; then the payer has the money back and the operator a question
+AIRTIME_WAITS_S = 7 * 24 * 3_600  # the wait for a provider; then the payer is refunded and the operator must reconcile
 AIRTIME_BY_PROVIDER = replace(next(terms for terms in _PLAIN if terms.kind is _K.BUY_AIRTIME), waits=True)
 
 
 CHECK_BALANCE = KindTerms(_K.CHECK_BALANCE, "", is_priced=False, moves_money=False)
 PIN_ALONE = KindTerms(_K.CHECK_BALANCE, "", is_priced=False, moves_money=False)
-"""Recorded as a balance check, and tells nothing but whether the PIN was right."""
+"""A check of the PIN alone. It is recorded as a balance check, but reveals only whether the PIN was correct."""
 OF_OWN_ACCOUNT = KindTerms(_K.CHECK_BALANCE, "", is_priced=False, moves_money=False, takes_temporary_pin=True)
-"""A new PIN, or blocking one's account: a command logged with the PIN's verdict, recorded as a balance check."""
+"""A PIN change or a self-block. The command is logged with the PIN's verdict, which is recorded as a balance check."""
 
 KINDS: dict[int, KindTerms] = {}
 """The usual terms of every registered payment kind. Products add theirs when they are installed."""

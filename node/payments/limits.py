@@ -1,5 +1,8 @@
-"""What a tier forbids, before a payment is proposed: the kernel's own rules, asked on the leader's state, so that the
-two can only differ by what comes in between."""
+"""Checks tier limits and funds before a payment is proposed.
+
+It runs the kernel's own limit rules on the leader's state, so the kernel can decide differently only if another entry
+is applied in between.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ BY_TRANSFER_STATUS = {
     int(Status.DEBIT_ACCOUNT_OVER_MONTH_LIMIT): PaymentStatus.MONTH_LIMIT_EXCEEDED,
     int(Status.CREDIT_ACCOUNT_OVER_BALANCE_LIMIT): PaymentStatus.PAYEE_BALANCE_LIMIT_EXCEEDED,
 }
-"""What a leg was refused for, as its payment says it."""
+"""Maps the status of a leg that broke a limit to the payment's status."""
 _OK = PaymentStatus.OK
 _NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
 _FLAGS, _OVERDRAFT = int(Column.FLAGS), int(Column.OVERDRAFT_LIMIT)
@@ -29,7 +32,7 @@ _DEBITS, _CREDITS, _RESERVED = int(Column.DEBITS_POSTED), int(Column.CREDITS_POS
 
 
 def available_minor(row: Sequence[int]) -> int:
-    """What the ledger would let out of the account with this row."""
+    """Return the most that the ledger would allow to be debited from the account with this row."""
     if not row[_FLAGS] & _NO_OVERDRAW:
         return AMOUNT_MINOR_MAX
     return row[_CREDITS] - row[_DEBITS] - row[_RESERVED] + row[_OVERDRAFT]
@@ -38,7 +41,7 @@ def available_minor(row: Sequence[int]) -> int:
 def limit_broken(
     rows: Int64s, tiers: Tiers, payer_at: int, payee_at: int, amount_minor: int, code: int, now_ns: int
 ) -> PaymentStatus:
-    """The first limit that a transfer of this code between two of these rows would break; OK = none."""
+    """Return the first tier limit that a transfer between two of these rows would break, or OK."""
     has_tier = (rows.item(payer_at, usage.TIER) | rows.item(payee_at, usage.TIER)) & usage.TIER_MASK
     if not has_tier or code not in COUNTED_CODES or not tiers.by_number:
         return _OK

@@ -1,5 +1,8 @@
-"""PIN rules and the keyed verifier. A four-digit PIN falls to ten thousand tries under any plain hash, so secrecy lies
-in the key, which is in no database and no log."""
+"""Defines the PIN rules and the keyed PIN verifier.
+
+Any plain hash of a four-digit PIN can be broken in ten thousand tries. Secrecy therefore depends on the key, which is
+stored in no database and no log.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ def is_well_formed(pin: str) -> bool:
 
 
 def problem_with(pin: str) -> str:
-    """Why a PIN cannot be set, "" = it can. Never contains the PIN."""
+    """Return why a PIN cannot be set, or "" if it can. The text never contains the PIN."""
     if not is_well_formed(pin):
         return f"must be {PIN_DIGITS} digits"
     if pin in _WEAK:
@@ -33,14 +36,17 @@ def problem_with(pin: str) -> str:
 
 
 def verifier(key: bytes, account_number: int, pin: str) -> bytes:
-    """HMAC-SHA256 over version, account and PIN, its first 16 bytes: useless without the key and for any other account.
-    Guessing a PIN is cheaper than guessing 128 bits, with or without the rest."""
+    """Return a PIN's verifier: the first 16 bytes of HMAC-SHA256 over the version, account number and PIN.
+
+    It is useless without the key, and for any other account. Truncation costs no security, because guessing the PIN is
+    far easier than guessing 128 bits.
+    """
     whole = hmac.digest(key, _BOUND_TO.pack(VERIFIER_VERSION, account_number) + pin.encode(), "sha256")
     return whole[:VERIFIER_BYTES]
 
 
 def stored_verifier(row: Sequence[int]) -> bytes:
-    """The verifier out of an account's row; empty = no PIN is set."""
+    """Return the PIN verifier in an account's row, or b"" if no PIN is set."""
     words = row[_VERIFIER]
     return _WORDS.pack(*words) if any(words) else b""
 

@@ -1,5 +1,7 @@
-"""A payment as linked transfers: principal, fee, excise duty, commission, all or none. Pure: facts come in, packed
-records out."""
+"""Builds the packed, linked transfers of a payment: principal, fee, excise duty and commission.
+
+The legs succeed or fail together. All functions here are pure.
+"""
 
 from __future__ import annotations
 
@@ -13,45 +15,45 @@ from node.ledger.records import TransferFlag, leg_id, split_id
 from node.ledger.statuses import TransferCode
 from node.payments.tariffs import Fee
 
-HOLD_TIMEOUT_S = 24 * 3_600  # a held payment that nobody decides ends by itself
+HOLD_TIMEOUT_S = 24 * 3_600  # a held payment that no analyst decides expires after this time
 _LINKED, _PENDING = int(TransferFlag.LINKED), int(TransferFlag.PENDING)
 _FEE, _EXCISE_DUTY = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY)
 _PAYEE_FEE, _COMMISSION = int(TransferCode.PAYEE_FEE), int(TransferCode.COMMISSION)
 _STOPPED, _NOT_STOPPED = b"stopped by its payer", b"not stopped in time"
-LEGS_MAX = 16  # of a payment (records.leg_id)
-VERDICT_LEG = 8  # the ids of a verdict's transfers begin here: one verdict a payment, for the second finds the id used
+LEGS_MAX = 16  # in one payment; see records.leg_id
+VERDICT_LEG = 8  # the first leg number of a verdict's IDs; a second verdict finds them used
 _TRANSFER = struct.Struct("<QQQQqQQQQQIIHHI32s")  # the layout of records.TRANSFER
 
 
-class Parties(NamedTuple):  # of each payment one: a frozen dataclass takes four times as long to make
+class Parties(NamedTuple):  # a named tuple, because a frozen dataclass takes four times as long to create
     payer: int
     payee: int
-    fees: int  # the operator's revenue account of this currency
+    fees: int  # the operator's fee revenue account in this currency
     excise: int  # the operator's account for excise duty
     ledger: int
-    commissions: int = 0  # the account that the operator pays agents from
+    commissions: int = 0  # the account from which the operator pays agents
     agent: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """One transfer of a payment that has other legs than principal, fee and duty."""
+    """One transfer of a payment whose legs differ from the usual principal, fee and duty."""
 
     debit: int
     credit: int
     amount_minor: int
     code: TransferCode
     ledger: int
-    timeout_s: int = 0  # more than 0 = reserve for so long instead of moving
-    ends: int = 0  # the id of a pending transfer
-    end: TransferFlag = TransferFlag.POST  # ... and how it ends
-    transfer_id: int = 0  # 0 = the payment's own, by its place among the legs
+    timeout_s: int = 0  # if positive, reserve the funds for this long instead of moving them
+    ends: int = 0  # the ID of the pending transfer that this leg ends
+    end: TransferFlag = TransferFlag.POST  # whether it posts or voids that transfer
+    transfer_id: int = 0  # 0 derives the ID from the payment's ID and the leg's number
     narrative: bytes = b""  # at most 32 bytes
-    reference: int = 0  # of a reversal's principal: the payer's local day on which the original counted, + 1
+    reference: int = 0  # for a reversal's principal: the payer's local day of the original, plus one
 
 
 def content_hash(kind: int, payer: str, payee: str, amount_minor: int, currency: str, reference: str) -> int:
-    """Of what the person asked for: tells a retry from an id that is used again for something else."""
+    """Return a hash of a payment request, which distinguishes a retry from an ID reused for another payment."""
     parts = "\x1f".join((str(int(kind)), payer, payee, str(amount_minor), currency, reference))
     return int.from_bytes(hashlib.blake2b(parts.encode(), digest_size=8).digest(), "little")
 
@@ -60,10 +62,14 @@ def pack_legs(
     payment_id: int, code: int, amount_minor: int, fee: Fee, parties: Parties, *, reference: bytes = b"",
     waits: bool = False, hold_s: int = 0, first_id: int = 0, more: Sequence[Leg] = (),
 ) -> bytes:  # fmt: skip
-    """Principal to the payee, net fee to revenue, the payee's share of the charge out of the amount, duty to the tax
-    account, the agent's commission from the operator. hold_s: reserve for so many seconds instead of moving; waits:
-    reserve until another command ends it; first_id: of the first leg, 0 = the payment's own; more: legs behind the
-    usual ones."""
+    """Pack a payment's legs as one linked chain.
+
+    The legs pay the principal to the payee, the net fees to the revenue account, the duty to the tax account, and the
+    commission from the operator to the agent. The payee's share of the fee is deducted from the principal.
+
+    `hold_s` reserves the funds for that many seconds instead of moving them, and `waits` reserves them until they are
+    posted or voided. `first_id` replaces the first leg's ID. `more` adds legs after the usual ones.
+    """
     payer, ledger = parties.payer, parties.ledger
     excise_minor, payee_net_minor = fee.excise_minor, fee.payee_fee_minor - fee.payee_excise_minor
     legs = [(payer, parties.payee, amount_minor - fee.payee_fee_minor, code, ledger)]
@@ -71,7 +77,7 @@ def pack_legs(
         legs.append((payer, parties.fees, fee.fee_minor - excise_minor, _FEE, ledger))
     if payee_net_minor:
         legs.append((payer, parties.fees, payee_net_minor, _PAYEE_FEE, ledger))
-    if fee.payee_excise_minor:  # apart from the payer's own, for it is a part of what the payer moves
+    if fee.payee_excise_minor:  # a separate leg, because it counts as part of the amount sent
         legs.append((payer, parties.excise, fee.payee_excise_minor, _PAYEE_FEE, ledger))
     if excise_minor:
         legs.append((payer, parties.excise, excise_minor, _EXCISE_DUTY, ledger))
@@ -93,7 +99,7 @@ def pack_legs(
 
 
 def pack_chain(payment_id: int, legs: Sequence[Leg]) -> bytes:
-    """Legs of any shape as one linked chain."""
+    """Pack arbitrary legs as one linked chain."""
     group_lo, group_hi = split_id(payment_id)
     packed = []
     for number, leg in enumerate(legs):
@@ -110,37 +116,48 @@ def pack_chain(payment_id: int, legs: Sequence[Leg]) -> bytes:
 
 
 def derived_id(payment_id: int, purpose: str, number: int = 0) -> int:
-    """An id that follows from a payment's, for transfers that may exist once for each number: the ledger itself refuses
-    a second one."""
+    """Derive a transfer ID from a payment's ID, a purpose and a number.
+
+    The same arguments give the same ID, so the ledger itself refuses a second such transfer.
+    """
     content = f"{purpose}\x1f{payment_id:032x}\x1f{number}"
     return int.from_bytes(hashlib.blake2b(content.encode(), digest_size=16).digest(), "big")
 
 
 def pack_verdict(payment_id: int, legs: int, analyst: bytes, *, release: bool, first_id: int = 0) -> bytes:
-    """All legs of a held payment posted, or all voided; the narrative says by whom. analyst: at most 20 bytes;
-    first_id: of the first leg, 0 = the payment's own."""
+    """Pack the transfers that post (`release`) or void all legs of a held payment.
+
+    The narrative names the `analyst`, in at most 20 bytes. `first_id` is the first leg's ID, if that is not the
+    payment's own.
+    """
     ends = [(leg_id(payment_id, VERDICT_LEG + number), leg_id(payment_id, number)) for number in range(legs)]
     ends[0] = (ends[0][0], first_id or ends[0][1])
     return _pack_ends(ends, payment_id, _narrative(analyst, release=release), release=release)
 
 
 def stop_end_id(payment_id: int, number: int, leg: int = 0) -> int:
-    """Of what ends a leg of a send that could be stopped; number: how often the ledger refused to before."""
+    """Return the ID of the transfer that posts or voids a leg of a cancellable send.
+
+    `number` is how many earlier attempts the ledger has refused.
+    """
     if not number:
         return leg_id(payment_id, VERDICT_LEG + leg)
     return derived_id(payment_id, "stop-end", LEGS_MAX * number + leg)
 
 
 def pack_stop_end(payment_id: int, legs: int, *, stopped: bool, number: int = 0) -> bytes:
-    """All legs of a send that could be stopped voided, or posted. At first with the ids of a verdict: whichever comes
-    first in the log is the only one; the same one again is a duplicate."""
+    """Pack the transfers that void (`stopped`) or post all legs of a cancellable send.
+
+    The first attempt uses the same IDs as a verdict. Whichever reaches the log first wins, and repeating it is a
+    duplicate.
+    """
     ends = [(stop_end_id(payment_id, number, leg), leg_id(payment_id, leg)) for leg in range(legs)]
     narrative = _STOPPED if stopped else _NOT_STOPPED
     return _pack_ends(ends, payment_id, narrative, release=not stopped, code=TransferCode.STOP_END)
 
 
 def pack_chain_verdict(ids: Sequence[int], analyst: bytes, *, release: bool) -> bytes:
-    """The same of raw transfers that were held together. Each verdict's id follows from its transfer's own."""
+    """Pack the transfers that post or void a held chain of raw transfers. Each ID is derived from its transfer's ID."""
     ends = [(leg_id(number, VERDICT_LEG), number) for number in ids]
     return _pack_ends(ends, ids[0], _narrative(analyst, release=release), release=release)
 
@@ -153,7 +170,7 @@ def _pack_ends(
     ends: Sequence[tuple[int, int]], group_id: int, narrative: bytes, *, release: bool,
     code: TransferCode = TransferCode.VERDICT,
 ) -> bytes:  # fmt: skip
-    """ends: own id and pending id of each."""
+    """Pack a linked chain of posts or voids. `ends` holds each one's own ID and its pending transfer's ID."""
     group_lo, group_hi = split_id(group_id)
     end = int(TransferFlag.POST if release else TransferFlag.VOID)
     packed = []

@@ -1,8 +1,8 @@
-"""What the payer of a challenged payment is asked, and what an answer is worth. Pure: reasons and numbers come in.
+"""Chooses the step-up challenge for a payment, and evaluates the payer's answer. All functions here are pure.
 
-A proof (node/service/payments/proofs.py) is asked wherever there is one; its screen also lets whoever was talked into
-paying say so. Without one, the payer is asked about the talker, or about money that came "by mistake". Where no reason
-points to either, the number that is paid is typed once more: a wrong one shows.
+A proof of ownership is used whenever one is available, and its screen also lets a payer report being talked into
+paying. Without a proof, the payer is asked about a stranger's instructions, or about money that arrived "by mistake".
+If the fraud reasons suggest neither, the payer retypes the end of the payee's number, which reveals a mistyped number.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from node.ledger.doubts import PROOFS
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import Answer, Question
 
-ANSWER_S = 180  # as long as a gateway keeps a session open
+ANSWER_S = 180  # the time allowed for an answer, which is as long as a gateway keeps a session open
 DIGITS = 3
-CHECK_IT = "9"  # instead of an answer: the payment waits for an analyst
+CHECK_IT = "9"  # the payer's request to hold the payment for an analyst
 _YES, _NO = "1", "2"
 _OF_REASONS: dict[Question, tuple[str, ...]] = {
     Question.MONEY_BACK: (
@@ -34,14 +34,16 @@ _OF_REASONS: dict[Question, tuple[str, ...]] = {
 }  # fmt: skip
 _BY_REASON = {
     FEATURE_NAMES.index(name) + 1: question for question, names in _OF_REASONS.items() for name in names
-}  # by feature number + 1, as records have it
+}  # keyed by feature number + 1, as in payment records
 _ABOUT_DIGITS = PROOFS | {Question.RECEIVER_DIGITS}
 _THREE = re.compile(rf"[0-9]{{{DIGITS}}}", re.ASCII)
 
 
 def question_for(reasons: Sequence[int], *, receiver: str) -> Question:
-    """Where there is no proof: by the strongest reason that points to a question. receiver: the number that is paid,
-    "" = none that a person would know."""
+    """Choose a challenge from the strongest fraud reason that suggests one, when no proof is available.
+
+    `receiver` is the payee's number, or "" if the payee has none that the payer would know.
+    """
     for reason in reasons:
         if reason in _BY_REASON:
             return _BY_REASON[reason]
@@ -55,8 +57,11 @@ def is_well_formed(question: Question, answer: str) -> bool:
 
 
 def worth(question: Question, answer: str, *, numbers: Collection[str], shown: Collection[str] = ()) -> Answer:
-    """Of an answer that is well-formed. numbers: whose last digits are right; shown: digits that an honest payer may
-    well think of, but that prove nothing."""
+    """Evaluate a well-formed answer to a challenge.
+
+    The last digits of any of `numbers` are correct. `shown` lists digits that an honest payer might enter but that
+    prove nothing; they send the payment to review.
+    """
     if answer == CHECK_IT or answer in shown:
         return Answer.WAIT
     if question in _ABOUT_DIGITS and answer != _YES:

@@ -1,12 +1,12 @@
-"""The form of a receipt, and the unkeyed receipts of releases 0.1.0 and 0.2.0.
+"""Defines the format of receipt codes, and generates the unkeyed receipts of releases 0.1.0 and 0.2.0.
 
-A receipt has ten letters and digits, as M-PESA's do: the year (N = 2019 ... U = 2026), the month (A..L), the day (1..9,
-A..V) and a code of seven. The month has a second set of letters, M..X, for a day on which two series of codes must be
-kept apart, such as the day of a restore.
+Like an M-PESA receipt, a receipt has ten letters and digits: the year (N = 2019 ... U = 2026), the month (A..L), the
+day (1..9, A..V) and a code of seven characters. The month has a second set of letters, M..X, for a day on which two
+series of codes must not collide, such as the day of a restore.
 
-An unkeyed code is the payment's log position, modulo POSITIONS, and its offset, multiplied by a public constant.
-Payments keep these receipts for ever, so nothing here may change. New payments get keyed codes (keyed_receipts.py).
-Always ask `LedgerStore.receipts` for a payment's receipt: it knows which scheme applies.
+An unkeyed code combines the payment's log position, modulo POSITIONS, with its offset, and multiplies them by a public
+constant. Old payments keep these receipts permanently, so nothing here may change. New payments get keyed codes (see
+keyed_receipts.py). Always get a payment's receipt from `LedgerStore.receipts`, which chooses the right scheme.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ CODES: int = len(LETTERS) ** 7
 POSITIONS = CODES // BATCH_PAYMENTS_MAX
 QUARTER_HOUR_NS = 900 * 1_000_000_000
 DAY_LEAD_S = 3 * 3_600  # a date begins first in East Africa, this long before it begins in UTC
-_SCATTER = 48_431_302_157  # no factor in common with CODES (powers of 2 and 3), and near its golden section
+_SCATTER = 48_431_302_157  # coprime with CODES (powers of 2 and 3), and near its golden ratio
 _GATHER = pow(_SCATTER, -1, CODES)
 _UNKEYED_UTC_OFFSET_MINUTES = {404: 180, 800: 180, 834: 180, 566: 60, 710: 120}  # all other currencies used UTC
 _MONTHS = 12
@@ -40,14 +40,14 @@ _Numbers = TypeVar("_Numbers", int, Int64s)
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A parsed receipt. `residue` and `offset` are what its code means if it is unkeyed."""
+    """A parsed receipt. `residue` and `offset` locate the payment if the receipt is unkeyed."""
 
     day: date
     code: int
 
     @property
     def span_ns(self) -> tuple[int, int]:
-        """Within these two times the payment was made, wherever on earth that day was meant."""
+        """Return the earliest and latest time at which the payment can have been made, in any time zone."""
         midnight_ns = midnight_s(self.day) * 1_000_000_000
         return midnight_ns - _OFFSET_NS_MAX, midnight_ns + _DAY_NS + _OFFSET_NS_MAX
 
@@ -114,7 +114,7 @@ def _unkeyed_day(quarter: int, ledger: int) -> tuple[tuple[str, str], int]:
 
 
 def place_of(receipt: str) -> Place | None:
-    """None = no receipt that could ever have been given."""
+    """Parse a receipt. Return None if the text does not have the form of a receipt."""
     text = receipt.strip().upper()
     if len(text) != RECEIPT_LENGTH or any(letter not in LETTERS for letter in text):
         return None

@@ -1,7 +1,7 @@
-"""A backup: a node's ledger in a folder of its own, from which a whole cluster can begin anew.
+"""Takes and restores backups. A backup is a copy of one node's ledger, from which a whole cluster can restart.
 
-The cluster survives the loss of one disk of three. With two of them, what they had acknowledged may be lost; so it
-stops, and only people can decide to go on: with a backup, or with what the last node has.
+A cluster of three survives the loss of one disk. If two are lost, acknowledged payments may be lost too, so the cluster
+stops. Only an operator can then decide to continue, either from a backup or from the last node's data.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ from node.storage.manifest import (
 )
 from node.storage.snapshot_files import Mark, check_room, mark_to_install
 
-FIRST_TERM = 1  # of the entry that the new journals begin behind
+FIRST_TERM = 1  # the term of the entry after which the new journals start
 APPLY_ENTRIES_MAX, APPLY_BYTES_MAX = 1_024, 4 << 20
-CLOCK_BEHIND_S_MAX = 60  # the nodes' clocks, by which entries are stamped, may be ahead of this one
+CLOCK_BEHIND_S_MAX = 60  # the node clocks that stamped the entries may be this far ahead
 
 
 class _Entry(NamedTuple):
@@ -53,11 +53,15 @@ class _Entry(NamedTuple):
 def take(
     data_folder: Path, target: Path, config: StoreConfig, *, cluster_position: int = 0, is_passed_on: bool = False
 ) -> Manifest:
-    """Copy the ledger into `target`, a new folder that appears once it is complete. A running node gives its last
-    checkpoint. A stopped node's whole journal is applied, committed or not: if no other node is left, acknowledged
-    payments may exist only there. Nothing is written to a stopped node's disk, which may be read-only.
-    `cluster_position`: the cluster's commit position, if known. `is_passed_on`: the folder is only on its way to
-    another store, so it does not count as the last backup, and the archive's files may be hard links."""
+    """Copy a node's ledger into the new folder `target`, which appears only once it is complete. Return its manifest.
+
+    For a running node, the copy is its last checkpoint. For a stopped node, the whole journal is applied, committed or
+    not, because acknowledged payments may exist only there if no other node is left. Nothing is written to a stopped
+    node's disk, which may be read-only.
+
+    `cluster_position` is the cluster's commit position, if known. `is_passed_on` means that the folder is only a step
+    towards another store. It then does not count as the last backup, and its archive files may be hard links.
+    """
     if not (data_folder / "ledger" / DATA).exists():
         raise BackupError(f"{data_folder} holds no ledger")
     if reason := why_kept_away(data_folder):
@@ -80,7 +84,7 @@ def take(
             cluster, node, state.position, state.timestamp_ns, size, digest, int(time.time()), cluster_position
         )
         write_manifest(partial, manifest)
-    if not (is_passed_on or has_stopped):  # of a stopped node's disk nothing is changed: it may be the last good one
+    if not (is_passed_on or has_stopped):  # never write to a stopped node's disk, which may be the last good one
         write_mark(data_folder / LAST_BACKUP, LedgerEnd(manifest.position, manifest.timestamp_ns))
     return manifest
 
@@ -92,20 +96,21 @@ def is_running(data_folder: Path) -> bool:
 
 @contextmanager
 def _nobody_else_starts(journal: Path) -> Iterator[bool]:
-    """Yields whether the node has stopped; if so, it cannot start until the block ends."""
+    """Yield whether the node is stopped. If it is, prevent it from starting until the block ends."""
     try:
         descriptor = os.open(journal / "owner", os.O_RDONLY)
     except FileNotFoundError:
         yield True
         return
     try:
-        yield _try_lock(descriptor, fcntl.LOCK_SH)  # shared, or another backup would pass for a running node
+        # a shared lock, so that another backup does not look like a running node
+        yield _try_lock(descriptor, fcntl.LOCK_SH)
     finally:
         os.close(descriptor)
 
 
 def _try_lock(descriptor: int, mode: int) -> bool:
-    """Try to take the lock; this process holds it until it closes the file."""
+    """Try to lock a file, and return whether that succeeded. The lock lasts until the file is closed."""
     try:
         fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
     except OSError:
@@ -115,8 +120,10 @@ def _try_lock(descriptor: int, mode: int) -> bool:
 
 @contextmanager
 def _made_beside(target: Path) -> Iterator[Path]:
-    """A folder that takes the target's name at the end, and is gone if that is not reached. One that a killed process
-    has left is made anew."""
+    """Yield an empty temporary folder that is renamed to `target` on success, and deleted on failure.
+
+    A folder that a killed process left behind is emptied and reused.
+    """
     partial = target.with_name(target.name + PARTIAL)
     make_parents(partial)
     partial.mkdir(mode=0o700, exist_ok=True)
@@ -145,12 +152,15 @@ def _empty(folder: Path) -> None:
 
 
 def _size_of(folder: Path) -> int:
-    """Without the archive, whose room is checked when it is copied."""
+    """Return the size of a folder's files. The archive is excluded, because its space is checked when it is copied."""
     return sum(path.stat().st_size for path in folder.glob("*") if path.is_file())
 
 
 def _apply_journal(journal: Path, target: Path, config: StoreConfig) -> None:
-    """Works on a copy, because opening a journal writes to it."""
+    """Apply a journal's remaining entries to the ledger in `target`.
+
+    It opens a copy, because opening a journal writes to it.
+    """
     copy = target / "journal"
     if not journal.exists():
         return
@@ -173,9 +183,12 @@ def restore(
     *,
     known: Sequence[LedgerEnd] = (),
 ) -> Generation:
-    """Make a node start from this backup. Restore every node before any of them starts, and pass the generation that
-    the first restore returns to the others. An interrupted restore must be repeated; until then the node does not
-    start. `known`: how far other logs of this cluster have been."""
+    """Prepare a node's data folder to start from this backup, and return the new generation.
+
+    Restore every node before starting any of them, and pass the generation that the first restore returns to the others
+    as `begun`. An interrupted restore must be repeated, and the node does not start until then. `known` lists how far
+    other logs of this cluster have reached.
+    """
     found = check_backup(backup)
     if found.cluster != config.cluster_id:
         raise BackupError(
@@ -199,7 +212,7 @@ def restore(
             _check_is_later(generation, end)
         for name in (LAST_BACKUP, LAST_CHECKED_BACKUP):
             (data_folder / name).unlink(missing_ok=True)
-        making.rename(data_folder / "snapshots")  # the one step that counts
+        making.rename(data_folder / "snapshots")  # this rename commits the restore
     except BaseException:
         shutil.rmtree(making, ignore_errors=True)
         raise
@@ -209,12 +222,15 @@ def restore(
 
 
 def _mark_of(node_id: str, salt: str) -> str:
-    """The random half of a generation's mark, by which the node that drew it knows it again on a new host."""
+    """Return the random half of a generation's mark, which its creator can recognise even on a new host."""
     return salt + hashlib.blake2b(f"{salt}{node_id}".encode(), digest_size=2).hexdigest()
 
 
 def _next_generation(found: Manifest, known: Sequence[LedgerEnd]) -> Generation:
-    """Return a generation without its mark. It begins now, or behind the furthest log if one has outrun the clock."""
+    """Return a new generation without its mark.
+
+    It starts now, or after the furthest log if that is ahead of the clock.
+    """
     ends = [LedgerEnd(found.position, found.timestamp_ns), *known]
     now_s = int(time.time())
     if now_s < found.timestamp_ns // 1_000_000_000 - CLOCK_BEHIND_S_MAX:
@@ -238,7 +254,7 @@ def _check_is_later(generation: Generation, end: LedgerEnd) -> None:
 
 
 def _prepare(backup: Path, found: Manifest, making: Path, config: StoreConfig, begun: Generation) -> Generation:
-    """All that the next start installs, as it installs a snapshot."""
+    """Build in `making` the files that the next start installs like a snapshot, and return the generation."""
     incoming = making / "incoming"
     incoming.mkdir(parents=True, mode=0o700)
     shutil.copyfile(backup / DATA, incoming / DATA)
@@ -246,13 +262,13 @@ def _prepare(backup: Path, found: Manifest, making: Path, config: StoreConfig, b
         raise BackupError(f"{backup} changed while it was copied to {making}")
     copy_archive(backup, incoming, lambda size: check_room(incoming, size))
     generation = _begin(incoming, config, found.position, begun)
-    (making / NEW_CLUSTER).touch()  # each node has its vote from the beginning
+    (making / NEW_CLUSTER).touch()  # every node is a voter from the start
     mark_to_install(making, Mark(generation.position, FIRST_TERM))
     return generation
 
 
 def _begin(ledger: Path, config: StoreConfig, position: int, begun: Generation) -> Generation:
-    """The generation that goes on with this ledger, written behind its last entry."""
+    """Append the entry that starts a new generation to a restored ledger, and return that generation."""
     adopt_copy(ledger, position, config.cluster_id, config.node_id, config.map_bytes)
     with closing(LedgerStore(ledger, config)) as store:
         generation = _generation_behind(store, begun, config.node_id)

@@ -1,4 +1,4 @@
-"""A stored batch: one value per position, holding the entry as it was logged and all that came of it."""
+"""Encodes and decodes a stored batch: one value for each log position, with the entry as logged and its results."""
 
 from __future__ import annotations
 
@@ -26,9 +26,11 @@ def encode_batch(batch: AppliedBatch) -> bytes:
 
 
 def decode_batch(value: bytes) -> AppliedBatch:
-    """Raises BrokenHistoryError when lengths do not fit; the content is proven by the hash chain.
+    """Decode a stored batch. Raise BrokenHistoryError if its lengths are inconsistent.
 
-    A view of LMDB's memory does for the bytes, as long as its transaction lives."""
+    The content is verified by the hash chain, not here. `value` may be a view of LMDB's memory, as long as its
+    transaction stays open.
+    """
     if len(value) < _HEADER.size:
         raise BrokenHistoryError(f"stored batch of {len(value)} bytes is shorter than its header")
     version, zero, n_expired, position, timestamp_ns, entry_bytes, n, chain = _HEADER.unpack_from(value)
@@ -37,7 +39,7 @@ def decode_batch(value: bytes) -> AppliedBatch:
     if version != _VERSION or zero or len(value) != expired_at + n_expired * 8:
         raise BrokenHistoryError(f"stored batch at {position} does not fit its own lengths")
     outcomes = np.frombuffer(value, np.int64, n * OUTCOME_WORDS, outcomes_at).reshape(n, OUTCOME_WORDS)
-    if not outcomes.flags.aligned:  # after commands of odd length: the kernels need aligned words
+    if not outcomes.flags.aligned:  # the kernels need aligned words, and commands can have any length
         outcomes = outcomes.copy()
         outcomes.flags.writeable = False
     expired = struct.unpack_from(f"<{n_expired}q", value, expired_at) if n_expired else ()
@@ -45,7 +47,7 @@ def decode_batch(value: bytes) -> AppliedBatch:
 
 
 def chain_hash_of(value: bytes) -> bytes:
-    """The chain hash out of a stored batch, without decoding the rest."""
+    """Return a stored batch's chain hash without decoding the rest."""
     chain: bytes = _HEADER.unpack_from(value)[7]
     return chain
 
@@ -59,18 +61,18 @@ def with_chain_hash(rest: bytes, chain: bytes) -> bytes:
 
 
 def commands_span(value: bytes) -> tuple[int, int]:
-    """Where the commands of a stored batch begin and end."""
+    """Return the start and end offsets of the commands in a stored batch."""
     begin, entry_bytes = _HEADER.size + HEADER.size, _HEADER.unpack_from(value)[5]
     return begin, begin + (HEADER.unpack_from(value, _HEADER.size)[4] if entry_bytes else 0)
 
 
 def timestamp_of(value: bytes) -> int:
-    """The timestamp out of a stored batch, without decoding the rest."""
+    """Return a stored batch's timestamp without decoding the rest."""
     return int(_HEADER.unpack_from(value)[4])
 
 
 class OpenBatch(Struct, frozen=True, gc=False):
-    """A batch with its entry decoded, for lookups."""
+    """A stored batch together with its decoded entry."""
 
     batch: AppliedBatch
     entry: Entry
@@ -84,7 +86,7 @@ class OpenBatch(Struct, frozen=True, gc=False):
 
 
 def first_seen_in(opened: OpenBatch, offset: int) -> FirstSeen:
-    """A copy of one transfer and its outcome."""
+    """Return a copy of the transfer at `offset` and its outcome."""
     outcome, timestamp_ns = opened.batch.outcomes[offset].copy(), opened.batch.timestamp_ns
     return FirstSeen(opened.words(offset), outcome, timestamp_ns, opened.entry.scored)
 

@@ -1,5 +1,4 @@
-"""What a node does about damaged data: it stops, and at the next start it sets everything aside and joins anew, as a
-node whose disk was lost."""
+"""Handles damaged data. The node stops, and at its next start it sets all data aside and rejoins as an empty node."""
 
 from __future__ import annotations
 
@@ -22,8 +21,8 @@ MARK = "damaged"
 SET_ASIDE = "set-aside"
 JOURNAL = "raft"
 FOLDERS = (JOURNAL, "ledger", "snapshots")
-# A history that contradicts itself under right checksums is not among them: that may be a fault of the program, which
-# all nodes share, and then setting data aside would make it worse.
+# The errors that count as damage. An inconsistent history with valid checksums does not count, because it may come from
+# a bug that all nodes share, and setting their data aside would make that worse.
 DAMAGE = (
     DamagedDataError,
     RaftLogCorruptError,
@@ -37,16 +36,16 @@ STORAGE_FAILURES = (*DAMAGE, lmdb.Error)
 
 
 class DamagedFolderError(Exception):
-    """The node cannot mend this by itself: somebody must."""
+    """The node cannot repair its data folder by itself, so an operator must act."""
 
 
 def mark_damaged(folder: Path, reason: str) -> None:
-    """Durable when it returns."""
+    """Durably mark the folder as damaged, so that the next start sets its data aside."""
     write_durably(folder / MARK, reason.encode())
 
 
 def damage_of(folder: Path) -> str:
-    """Why the folder was marked; "" = it was not."""
+    """Return why the folder was marked as damaged, or "" if it was not."""
     try:
         return (folder / MARK).read_text(encoding="utf-8") or "unknown"
     except FileNotFoundError:
@@ -54,8 +53,11 @@ def damage_of(folder: Path) -> str:
 
 
 def set_aside(folder: Path) -> None:
-    """Move what is damaged out of the way. Whatever breaks off here is completed at the next start. What was set aside
-    before may be the only copy of acknowledged payments: it goes only for data of a node that has voted since."""
+    """Move the damaged data into `set-aside/`. If this is interrupted, the next start completes it.
+
+    Data that was set aside earlier may be the only copy of acknowledged payments. It is replaced only by the data of a
+    node that has been a voter since.
+    """
     new, old = folder / f"{SET_ASIDE}.new", folder / SET_ASIDE
     new.mkdir(mode=0o700, exist_ok=True)
     for name in FOLDERS:
@@ -74,7 +76,7 @@ def set_aside(folder: Path) -> None:
 
 
 def _may_have_voted(journal: Path) -> bool:
-    """A journal that exists and cannot be read is assumed to be a voter's."""
+    """Return whether a journal may be a voter's. One that exists and cannot be read is assumed to be."""
     if not journal.exists():
         return False
     try:

@@ -1,16 +1,19 @@
-"""A node's data folder: opens journal and ledger, installs a received snapshot before, and tells a new folder from one
-that was lost.
+"""Opens a node's data folder: it installs any received snapshot, and then opens the journal and the ledger.
 
-    raft/          the journal                       ledger/      the state, and its archive/
-    snapshots/     the state of another node, received   set-aside/   what was found damaged last
-    new-cluster    this node is one of a cluster that is only now made
-    restoring/     a backup that is being put in place: becomes snapshots/, in one step, when it is whole
-    damaged        why the data is to be set aside at the next start
-    differs        why the node stays away until somebody has looked (kept_away.py)
+The folder contains:
 
-A node that finds no journal and no `new-cluster` had one before: it joins as a node that may not vote until it has
-caught up. `kibubu up` leaves `new-cluster` in the folders of a cluster that it makes, and never again; a restored
-backup brings its own. On an operator's hosts `kibubu host begin` gives the votes (node/service/servicers/bootstrap.py).
+- `raft/`: the journal.
+- `ledger/`: the ledger's state, and its `archive/`.
+- `snapshots/`: a snapshot received from another node.
+- `set-aside/`: the data that was last found damaged.
+- `new-cluster`: a marker that this node belongs to a cluster that is being created.
+- `restoring/`: a backup that is being restored. It is renamed to `snapshots/` once it is complete.
+- `damaged`: why the data must be set aside at the next start.
+- `differs`: why the node stays down until an operator has investigated (see kept_away.py).
+
+A node that finds neither a journal nor `new-cluster` has lost its disk. It joins as a non-voter until it has caught up.
+`kibubu up` writes `new-cluster` only when it creates a cluster, and a restored backup includes its own. On an
+operator's hosts, `kibubu host begin` makes the nodes voters (see node/service/servicers/bootstrap.py).
 """
 
 from __future__ import annotations
@@ -43,12 +46,15 @@ class DataFolder:
     log: RaftLog
     store: LedgerStore
     snapshots: SnapshotFiles
-    installed: Mark | None  # the snapshot that this very start has installed
+    installed: Mark | None  # the snapshot that was installed during this start
 
 
 def open_data_folder(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
-    """`alone`: a cluster of one, which has nobody to join. Damaged data is set aside, and the node joins anew. Raises
-    RaftLogError, ForeignDataError, SnapshotError or DamagedFolderError when the folder cannot be used."""
+    """Open a node's data folder. Damaged data is set aside, and the node then rejoins its cluster as an empty node.
+
+    `alone` means a single-node cluster, which has no peer to recover from. Raise RaftLogError, ForeignDataError,
+    SnapshotError or DamagedFolderError if the folder cannot be used.
+    """
     if (folder / RESTORING).exists():
         raise SnapshotError(f"a restore broke off in {folder}: restore the backup again, and this node starts")
     if reason := why_kept_away(folder):
@@ -69,8 +75,11 @@ def open_data_folder(folder: Path, config: StoreConfig, *, alone: bool) -> DataF
 
 
 def keep_first_release_out(folder: Path, rules: int) -> None:
-    """At a node's stop. Release 0.1.0 counts its start in the journal before it looks at the ledger, so once it cannot
-    read the ledger, the journal must refuse it too."""
+    """Mark the journal as unusable for release 0.1.0 if newer rules are in force. Call this when the node stops.
+
+    That release counts its start in the journal before it opens the ledger. Once it cannot read the ledger, the journal
+    must refuse it too.
+    """
     if rules > ruleset.FIRST:
         try:
             mark_later_rules(SystemFolder(folder / "raft"))
@@ -84,7 +93,7 @@ def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
     log = RaftLog(folder / "raft", cluster_id=config.cluster_id, node_id=config.node_id, joins=joins)
 
     def adopt(path: Path, position: int) -> None:
-        if not has_all_pages(path / DATA):  # LMDB would crash the process, at every start
+        if not has_all_pages(path / DATA):  # LMDB would crash the process at every start
             raise DamagedDataError("the received snapshot is cut short")
         unpack_archive(path / DATA)
         adopt_copy(path, position, config.cluster_id, config.node_id, config.map_bytes)

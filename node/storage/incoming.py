@@ -1,10 +1,10 @@
-"""A snapshot that is being received.
+"""Stores a snapshot while it is being received, and makes the transfer resumable.
 
-Only bytes that were read back from the disk count. The engine's thread writes the pieces; every so many bytes another
-one syncs them, has the system forget them, reads them again, digests them, and notes how far it is. What was written
-behind that note may be missing after a power cut or a failed sync, whatever a read shows: it is received again.
+Only bytes that were read back from the disk count. The engine thread writes the chunks. At intervals, a background
+thread syncs them, records its progress, drops them from the page cache, reads them again and hashes them. Bytes after
+the recorded progress may be lost in a power cut or a failed sync, whatever a read shows, so they are received again.
 
-    incoming/data.mdb     the bytes          incoming/info.json    which snapshot it is, and how much of it is synced
+`incoming/data.mdb` holds the bytes. `incoming/info.json` identifies the snapshot and records how much of it is synced.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _READ_AT_ONCE = 1 << 20
 
 
 class SnapshotError(Exception):
-    """A snapshot cannot be made or installed; the message says why."""
+    """A snapshot cannot be made or installed. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,12 +37,12 @@ class SnapshotInfo:
 
 
 class Incoming:
-    """Owned by the engine's thread, but for `_settle`, which runs beside it, once at a time."""
+    """One partly received snapshot. Only the engine thread may use it; `_settle` runs on one background thread."""
 
     def __init__(
         self, folder: Folder, info: SnapshotInfo, host: Host, sync_every_bytes: int = SYNC_EVERY_BYTES
     ) -> None:
-        """Goes on where an earlier process was, if it is the same snapshot; else that one is forgotten."""
+        """Resume an earlier process's transfer of the same snapshot, or discard that transfer and start a new one."""
         self._folder, self._info, self._host = folder, info, host
         self._sync_every_bytes = sync_every_bytes
         known, synced = _read_note(folder)
@@ -55,7 +55,7 @@ class Incoming:
         self.have = min(synced, self._file.size)
         self._hash = hashlib.blake2b(digest_size=32)
         self._synced = self.have
-        self._settled = 0  # so many bytes are digested, as the disk has them
+        self._settled = 0  # the bytes that have been read back and hashed
         self._settling: Background | None = None
         self._failure: Exception | None = None
         self._is_open = True
@@ -63,19 +63,19 @@ class Incoming:
             self._begin_to_settle()
 
     def write(self, offset: int, data: bytes) -> None:
-        """Pieces must come in order."""
+        """Write the next chunk. Chunks must arrive in order."""
         self._file.write([data], offset)
         self.have = offset + len(data)
         if self.have - self._settled >= self._sync_every_bytes:
             self._begin_to_settle()
 
     def check(self) -> None:
-        """Raises the error of a failed background sync."""
+        """Raise the error of a failed background sync, if there was one."""
         if self._failure is not None:
             raise self._failure
 
     def is_right(self) -> bool | None:
-        """Whether all of it is on the disk and fits its digest; None = that is not known yet."""
+        """Return whether the whole snapshot is on disk and matches its digest, or None while that is being checked."""
         self.check()
         if self.have != self._info.size or self._file.size != self._info.size:
             return False
@@ -102,7 +102,7 @@ class Incoming:
         try:
             self._sync(upto)
             while self._settled < upto and self._is_open:
-                if self.have - self._synced >= self._sync_every_bytes:  # what an earlier process left takes minutes
+                if self.have - self._synced >= self._sync_every_bytes:  # hashing a resumed file can take minutes
                     self._sync(self.have)
                 data = self._file.read(min(_READ_AT_ONCE, upto - self._settled), self._settled)
                 if not data:
@@ -124,7 +124,7 @@ class Incoming:
 
 
 def bytes_in(folder: Folder) -> int:
-    """The size of what has been received so far."""
+    """Return the size of what has been received so far."""
     if DATA not in folder.names():
         return 0
     file = folder.open(DATA)
@@ -140,11 +140,11 @@ def forget(folder: Folder) -> None:
 
 
 def _read_note(folder: Folder) -> tuple[SnapshotInfo | None, int]:
-    """What is being received, and how much of it is synced."""
+    """Return which snapshot is being received and how many bytes are synced, or (None, 0)."""
     with contextlib.suppress(FileNotFoundError, SnapshotError):
         fields: dict[str, Any] = json.loads(unchecked(content_of(folder, INFO), INFO))
         info = SnapshotInfo(fields["position"], fields["size"], bytes.fromhex(fields["digest"]))
-        return info, fields.get("synced", 0)  # older releases do not say it
+        return info, fields.get("synced", 0)  # older releases do not record it
     return None, 0
 
 
@@ -153,7 +153,7 @@ def checksummed(content: bytes) -> bytes:
 
 
 def unchecked(raw: bytes, where: object) -> bytes:
-    """The content. Raises SnapshotError."""
+    """Verify and remove the checksum that `checksummed` added. Raise SnapshotError if it is wrong."""
     if crc32(raw[4:]).to_bytes(4, "little") != raw[:4]:
         raise SnapshotError(f"{where} does not fit its checksum")
     return raw[4:]

@@ -1,4 +1,4 @@
-"""Where a ledger ends, read without writing to it; and the marks by which a node knows where its backups end."""
+"""Reads where a ledger ends without writing to it, and stores the markers that record where a node's backups end."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.storage.disk.files import write_durably
 from node.storage.manifest import DATA, crashes_its_reader
 
 LAST_BACKUP, LAST_CHECKED_BACKUP = "last-backup", "last-checked-backup"  # files in the node's data folder
-STORE_DAMAGED = "backup-store-damaged"  # an empty file there, while the backup store has damaged copies
+STORE_DAMAGED = "backup-store-damaged"  # an empty file there that exists while the backup store has damaged copies
 MARK_FORMAT = 1
 
 
@@ -36,7 +36,7 @@ class LedgerEnd:
 
 
 def end_of(folder: Path) -> LedgerEnd | None:
-    """Of a backup, or of a stopped node's last checkpoint. None = there is no ledger that can be read."""
+    """Return the end of a backup or of a stopped node's last checkpoint, or None if there is no readable ledger."""
     try:
         if not (folder / DATA).exists() or crashes_its_reader(folder / DATA):
             return None
@@ -55,7 +55,10 @@ def write_mark(path: Path, end: LedgerEnd) -> None:
 
 
 def read_mark(path: Path) -> LedgerEnd:
-    """A mark that cannot be read counts as no backup, so that an alert comes."""
+    """Return the end of the last backup from its marker.
+
+    An unreadable marker counts as no backup, to raise an alert.
+    """
     try:
         fields = json.loads(path.read_bytes())
         is_known = fields["format"] == MARK_FORMAT

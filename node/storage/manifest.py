@@ -1,5 +1,7 @@
-"""A backup's manifest, written last. It shows whether a copy is complete before LMDB opens it, because LMDB crashes the
-process on missing pages. Backups of release 0.1.0 have none."""
+"""Writes and checks a backup's manifest, which is written last. Backups of release 0.1.0 have none.
+
+The manifest shows whether a copy is complete before LMDB opens it, because LMDB crashes the process on missing pages.
+"""
 
 from __future__ import annotations
 
@@ -21,16 +23,16 @@ from node.storage.books.ledger_db import read_copy
 from node.storage.disk.files import write_durably
 
 DATA, MANIFEST = "data.mdb", "manifest.json"
-PARTIAL = ".partial"  # behind the name of a backup that is being taken
+PARTIAL = ".partial"  # the suffix of a backup that is still being written
 FORMAT = 1
 _HASHED_AT_ONCE = 4 << 20
-_HEADER_BYTES = 8_192  # LMDB's two first pages, which say how many there are
+_HEADER_BYTES = 8_192  # LMDB's first two pages, which give the number of pages
 _LEDGER_READ_S_MAX = 15
 _READ_THROUGH = "import sys, pathlib, node.storage.books.ledger_db as db; db.read_copy(pathlib.Path(sys.argv[1]))"
 
 
 class BackupError(Exception):
-    """A backup cannot be taken or restored; the message says why."""
+    """A backup cannot be taken or restored. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +40,11 @@ class Manifest:
     cluster: str
     node: str
     position: int
-    timestamp_ns: int  # of the last entry
+    timestamp_ns: int  # the time of the last entry
     size: int
     digest: str  # BLAKE3 of the data
-    taken_at_s: int = 0  # 0 = unknown: taken by release 0.1.0
-    cluster_position: int = 0  # how far the cluster was when it began, 0 = unknown
+    taken_at_s: int = 0  # 0 if unknown, as for a backup of release 0.1.0
+    cluster_position: int = 0  # the cluster's position when the backup began; 0 if unknown
     format: int = FORMAT
 
     def __str__(self) -> str:
@@ -65,7 +67,10 @@ def digest_of(path: Path) -> str:
 
 
 def check_backup(folder: Path) -> Manifest:
-    """Reads all of it. Raises BackupError, or one of damage.DAMAGE where the data is not as a node wrote it."""
+    """Verify a whole backup and return its manifest.
+
+    Raise BackupError if it is incomplete, or one of `damage.DAMAGE` if its data is corrupt.
+    """
     data = folder / DATA
     if folder.name.endswith(PARTIAL):
         raise BackupError(f"{folder} is a backup that broke off; take another one")
@@ -108,7 +113,10 @@ def has_all_pages(data: Path) -> bool:
 
 
 def crashes_its_reader(data: Path) -> bool:
-    """Of a ledger, which may be too large to read at a start: only a missing page that is met soon counts."""
+    """Return whether reading a ledger's file crashes because pages are missing.
+
+    The file may be too large to read at start-up, so only a crash within a time limit is detected.
+    """
     if not data.exists() or data.stat().st_size < _HEADER_BYTES:
         return False
     try:
@@ -118,8 +126,11 @@ def crashes_its_reader(data: Path) -> bool:
 
 
 def _reading_status(data: Path, timeout_s: float | None = None) -> int:
-    """0 for a file as long as LMDB's header says. The last pages may be free and never written, so a shorter one is
-    read through in a separate process, whose exit status this is."""
+    """Return 0 if the file has its full length, and otherwise the exit status of reading it in a subprocess.
+
+    A file that is shorter than LMDB's header says can still be valid, because its last pages may be free and never
+    written.
+    """
     with closing(lmdb.open(str(data.parent), readonly=True, lock=False)) as env:
         size = int(env.info()["last_pgno"] + 1) * int(env.stat()["psize"])
     if data.stat().st_size >= size:

@@ -1,11 +1,11 @@
-"""Snapshots: the state of one checkpoint, read from the ledger's own database, or received from the leader.
+"""Serves snapshots of the last checkpoint from the ledger's database, and installs those received from the leader.
 
-    snapshots/incoming    what is being received, see incoming.py
-    snapshots/install     the mark: incoming is whole and is to become the ledger at the next start
-    snapshots/replaced    the ledger that it took the place of, until the log has followed
+- `snapshots/incoming`: the snapshot that is being received (see incoming.py).
+- `snapshots/install`: the marker that `incoming` is complete, and becomes the ledger at the next start.
+- `snapshots/replaced`: the previous ledger, until the log has been updated too.
 
-A start installs in this order: the state, the log behind it, and only then the mark is taken away; each step may be
-done twice. So a crash anywhere leaves either the old pair of state and log or one that the next start completes.
+A start installs the state, then updates the log, and only then removes the marker. Each step can be repeated. A crash
+at any point therefore leaves either the old state and log, or an installation that the next start completes.
 """
 
 from __future__ import annotations
@@ -40,16 +40,16 @@ from node.storage.incoming import (
 
 __all__ = ["SnapshotError", "SnapshotInfo"]
 
-UNUSED_S_MAX = 600.0  # then a state that nobody reads is given up
-AGAIN_S = 30.0  # after one that failed
-ROOM_SHARE = 1.2  # of a snapshot's size that must be free before it is received
+UNUSED_S_MAX = 600.0  # a snapshot that nobody has read for this long is released
+AGAIN_S = 30.0  # the pause after a failed snapshot
+ROOM_SHARE = 1.2  # this many times a snapshot's size must be free before it is received
 _READ_AT_ONCE = 1 << 20
 _log = logging.getLogger("kibubu.storage")
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """What the next start installs."""
+    """The position and term of the snapshot that the next start installs."""
 
     position: int
     term: int
@@ -60,13 +60,13 @@ class InstallableLog(Protocol):
 
 
 class SnapshotState(Protocol):
-    """Of one moment, whatever is written meanwhile: see moment.py."""
+    """A consistent image of the ledger, which later writes do not affect (see moment.py)."""
 
     @property
     def size(self) -> int: ...
     def bytes_at(self, offset: int, size: int) -> bytes: ...
     def read(self) -> Any:
-        """As a database: see scrub.py."""
+        """Return a context manager that opens the image as a database (see scrub.py)."""
         ...
 
     def growth(self) -> tuple[int, int]: ...
@@ -74,7 +74,10 @@ class SnapshotState(Protocol):
 
 
 class SnapshotFiles:
-    """Implements consensus.seams.Snapshots. Owned by the engine's thread, but for what reads a state through."""
+    """The implementation of the consensus engine's `Snapshots` interface.
+
+    Only the engine thread may call it. Hashing and verification run on background threads.
+    """
 
     def __init__(
         self,
@@ -84,7 +87,7 @@ class SnapshotFiles:
         sync_every_bytes: int = SYNC_EVERY_BYTES,
         reserve_bytes: int = 0,
     ) -> None:
-        """`take`: the position of the last checkpoint, and its state."""
+        """Use `folder` for received snapshots. `take` returns the last checkpoint's position and image."""
         self._folder, self._take, self._host = folder, take, host
         self._files = host.open_folder(folder)
         self._sync_every_bytes, self._reserve_bytes = sync_every_bytes, reserve_bytes
@@ -98,7 +101,10 @@ class SnapshotFiles:
         self._too_large: SnapshotInfo | None = None
 
     def tidy(self) -> None:
-        """Call periodically: releases an unused snapshot, and raises the errors of background threads."""
+        """Release an unused or too costly snapshot, and raise the errors of background threads.
+
+        Call this periodically.
+        """
         if self._incoming is not None:
             self._incoming.check()
         if self.newest() is None or self._newest is None:
@@ -118,12 +124,12 @@ class SnapshotFiles:
         check_growth(grown, min(left, self._host.free_bytes(self._folder)), self._reserve_bytes)
 
     def _is_wanted(self, state: SnapshotState) -> bool:
-        """Whether to go on making a snapshot. Raises ReaderCancelledError."""
+        """Return whether to continue making a snapshot. Raise ReaderCancelledError if the ledger has grown too much."""
         self._check_growth(state)
         return self._is_open
 
     def close(self) -> None:
-        """Before the ledger is closed."""
+        """Stop the background threads and release all snapshots. Call this before closing the ledger."""
         self._is_open = False
         if self._making is not None:
             self._making.join()
@@ -138,7 +144,11 @@ class SnapshotFiles:
     # The leader's side
 
     def newest(self) -> SnapshotInfo | None:
-        """Raises what was found where the data is damaged: this node has to rebuild, not to send it."""
+        """Return the newest complete snapshot, or None.
+
+        If making one found damage, raise that error, because this node must then rebuild its data instead of sending
+        it.
+        """
         if self._damage is not None:
             raise self._damage
         if self._finished is not None:
@@ -148,19 +158,20 @@ class SnapshotFiles:
         return self._newest[0] if self._newest is not None else None
 
     def prepare(self) -> None:
-        """Start making a snapshot unless one is under way. Called at every heartbeat."""
+        """Start making a snapshot, unless one is in progress. This is called at every heartbeat."""
         is_under_way = self._making is not None and self._making.is_alive()
         is_too_early = self._host.monotonic() < self._again_at
         if self._finished is None and self._damage is None and not is_under_way and not is_too_early:
             self._making = self._host.start(self._make, "kibubu-snapshot")
 
     def _make(self) -> None:
-        """After a failure a later offer tries again. Damage is reported to the engine."""
+        """Make and verify a snapshot. After a failure, a later offer tries again. Damage is reported to the engine."""
         state: SnapshotState | None = None
         try:
             position, state = self._take()
             digest = self._digest_of(state)
-            read_through(state, partial(self._is_wanted, state))  # after the digest, so that it covers no damaged bytes
+            # after hashing, so that the digest covers no damaged bytes
+            read_through(state, partial(self._is_wanted, state))
             self._finished = SnapshotInfo(position, state.size, digest), state
         except Exception as error:
             if state is not None:
@@ -189,7 +200,7 @@ class SnapshotFiles:
             return b""
 
     def _give_up(self) -> None:
-        """From now on the ledger may use again what it has freed meanwhile."""
+        """Release the current snapshot, so that the ledger can reuse the pages that were freed since it was taken."""
         if self._newest is not None:
             self._newest[1].close()
         self._newest = None
@@ -197,8 +208,11 @@ class SnapshotFiles:
     # The follower's side
 
     def fits(self, info: SnapshotInfo) -> bool:
-        """The ledger stays until the new one is whole, so there must be room for both: else this node would fill its
-        disk and stop. It says so, once for each snapshot."""
+        """Return whether the disk has space for this snapshot, and log a warning once for each snapshot if not.
+
+        The old ledger stays until the new one is complete, so both must fit. Otherwise the node would fill its disk and
+        stop.
+        """
         try:
             check_room(self._folder, info.size - bytes_in(self._incoming_folder()), self._host)
         except SnapshotError as error:
@@ -245,7 +259,7 @@ class SnapshotFiles:
 
 
 def mark_to_install(folder: Path, mark: Mark, host: Host = SYSTEM_HOST) -> None:
-    """What is in `incoming` is whole and durable."""
+    """Write the marker that makes the next start install `incoming`, which must be complete and durable."""
     content = checksummed(json.dumps([mark.position, mark.term]).encode())
     replace_file(host.open_folder(folder), "install", content)
 
@@ -263,8 +277,11 @@ Adopt = Callable[[Path, int], None]
 
 
 def install_if_marked(folder: Path, ledger: Path, log: InstallableLog, adopt: Adopt) -> Mark | None:
-    """At the start, before the ledger is opened. `adopt` makes a received database this node's own, or raises."""
-    for name in ("made", "making"):  # older releases copied what they sent
+    """Install a received snapshot if it is marked, and return its `Mark` or None. Call this before opening the ledger.
+
+    `adopt` relabels the received database as this node's, or raises an exception.
+    """
+    for name in ("made", "making"):  # older releases made a copy of the snapshot that they sent
         shutil.rmtree(folder / name, ignore_errors=True)
     mark = _read_mark(folder / "install")
     incoming, replaced = folder / "incoming", folder / "replaced"

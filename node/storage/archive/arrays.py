@@ -1,4 +1,4 @@
-"""Arrow arrays out of buffers. `pyarrow.array` would import pandas where that is installed, in a running node."""
+"""Builds Arrow arrays directly from buffers, because `pyarrow.array` would import pandas into a running node."""
 
 from __future__ import annotations
 

@@ -1,7 +1,10 @@
-"""Which entries have moved into which files. The catalog lies in the ledger's `meta` database, so a transaction sees
-every entry in one place or the other, and a ledger without an archive has no trace of one.
+"""Maintains the archive's catalogue, which records the files that hold each range of archived entries.
 
-    archive/ + last position (8, big-endian) -> segment          archive -> the newest segment
+The catalogue is in the ledger's `meta` database. A transaction therefore finds every entry either in LMDB or in the
+archive, and a ledger without an archive contains no trace of one.
+
+The key `archive/` followed by a segment's last position (8 bytes, big-endian) maps to that segment. The key `archive`
+maps to the newest segment.
 """
 
 from __future__ import annotations
@@ -20,8 +23,10 @@ _NEWEST, _PREFIX = b"archive", b"archive/"
 
 
 class ArchiveError(BrokenHistoryError):
-    """A file of the archive cannot be used; the message names it. The node's data is not set aside for that: somebody
-    may have removed the same file from every node."""
+    """An archive file is missing or damaged. The message names it.
+
+    This does not quarantine the node's data, because somebody may have removed the same file from every node.
+    """
 
 
 class ArchiveFile(msgspec.Struct, frozen=True, array_like=True):
@@ -31,23 +36,23 @@ class ArchiveFile(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Segment(msgspec.Struct, frozen=True, array_like=True):
-    """Entries at consecutive positions, which moved together."""
+    """A run of consecutive entries that were archived together, and its files."""
 
     first: int
     last: int
     first_time_ns: int
     last_time_ns: int
-    chain_hash: bytes  # after the last one
+    chain_hash: bytes  # after the last entry
     commands_key: bytes
-    files: tuple[ArchiveFile, ...]  # the first one holds the entries
-    group_firsts: tuple[int, ...]  # the first position of each of its row groups
+    files: tuple[ArchiveFile, ...]  # the first file holds the entries
+    group_firsts: tuple[int, ...]  # the first position of each row group in that file
     group_digests: tuple[bytes, ...]
-    files_total: int  # of the whole archive up to here
+    files_total: int  # totals of the whole archive up to this segment
     bytes_total: int
 
 
 class Catalog:
-    """As one transaction sees it."""
+    """The archive's catalogue as one LMDB transaction sees it."""
 
     def __init__(self, txn: Any, meta: Any) -> None:
         self._txn, self._meta = txn, meta
@@ -57,7 +62,7 @@ class Catalog:
         return _segment(_NEWEST, value) if value is not None else None
 
     def segments(self, position: int = 0) -> Iterator[Segment]:
-        """Those that end at this position or later, oldest first."""
+        """Yield the segments that end at this position or later, oldest first."""
         with self._txn.cursor(self._meta) as cursor:
             found = cursor.set_range(_key(position))
             while found and bytes(cursor.key()).startswith(_PREFIX):
@@ -69,8 +74,11 @@ class Catalog:
         return segment if segment is not None and segment.first <= position else None
 
     def positions_around(self, time_ns: int, last: int) -> range:
-        """Where to search, up to `last`, for the first entry of that time or later: all before the range are earlier,
-        none behind it is. So a search reads one file at most, and none for a recent time."""
+        """Return the positions, up to `last`, among which to search for the first entry at or after `time_ns`.
+
+        All entries before the range are earlier, and none after it is. A search therefore reads at most one file, and
+        none for a recent time.
+        """
         newest = self.newest()
         if newest is None or newest.last_time_ns < time_ns:
             return range(newest.last + 1 if newest is not None else 1, last + 1)

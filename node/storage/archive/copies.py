@@ -1,5 +1,8 @@
-"""The archive goes wherever its ledger goes: into a backup and out of it, and to another node, behind the database's
-pages in the same stream of bytes. Each file is checked on the way, so that damage does not spread."""
+"""Copies the archive together with its ledger: into and out of backups, and to other nodes.
+
+In a snapshot, the archive's files follow the database's pages in one stream of bytes. Each file is verified when it is
+copied, so that damage does not spread.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +22,11 @@ from node.storage.archive.catalog import FOLDER, ArchiveFile, Catalog
 from node.storage.disk.checked import DamagedDataError
 from node.storage.disk.moment import Moment
 
-FILES_KEPT_MAX = 4  # while they are sent: one for each other node
+FILES_KEPT_MAX = 4  # cached while they are sent: one for each other node
 
 
 class MomentWithArchive(Moment):
-    """`bytes_at` raises ArchiveError."""
+    """A consistent image of the ledger followed by its archive files. `bytes_at` can raise ArchiveError."""
 
     def __init__(self, env: Any, path: Path, databases: dict[str, Any]) -> None:
         super().__init__(env, path, databases)
@@ -47,8 +50,10 @@ class MomentWithArchive(Moment):
 
 
 def unpack_archive(data: Path) -> None:
-    """Takes the files off the end of a received snapshot, before LMDB writes to it. The last goes first, so that room
-    for one file is enough. May be repeated after a crash."""
+    """Move the archive files from the end of a received snapshot into the archive folder, before LMDB writes to it.
+
+    The last file is moved first, so that free space for one file is enough. This can be repeated after a crash.
+    """
     pages_bytes, listed = _contents(data.parent)
     folder = data.parent / FOLDER
     with data.open("r+b") as stream:
@@ -63,7 +68,7 @@ def unpack_archive(data: Path) -> None:
 
 
 def copy_archive(source: Path, copy: Path, check_room: Callable[[int], None], *, links: bool = False) -> None:
-    """Gives a copy of a ledger the files that it names, from the ledger in `source`. Raises ArchiveError."""
+    """Copy or hard-link the archive files that a ledger copy needs from `source`. Raise ArchiveError if one is bad."""
     lacking = [file for file in _contents(copy)[1] if not (links and _link(source / FOLDER / file.name, copy / FOLDER))]
     check_room(sum(file.size for file in lacking))
     for file in lacking:
@@ -72,13 +77,13 @@ def copy_archive(source: Path, copy: Path, check_room: Callable[[int], None], *,
 
 
 def check_archive(copy: Path) -> None:
-    """Raises ArchiveError."""
+    """Verify every archive file of a ledger copy. Raise ArchiveError if one is missing or damaged."""
     for file in _contents(copy)[1]:
         files.read(copy / FOLDER, file)
 
 
 def _link(path: Path, folder: Path) -> bool:
-    """False = the system makes no link from there to here."""
+    """Hard-link a file into `folder`. Return False if the system cannot create the link."""
     folder.mkdir(mode=0o700, exist_ok=True)
     with suppress(OSError):
         (folder / path.name).hardlink_to(path)
@@ -87,12 +92,12 @@ def _link(path: Path, folder: Path) -> bool:
 
 
 def _starts(pages_bytes: int, listed: list[ArchiveFile]) -> list[int]:
-    """Where each file begins in a snapshot, and where the last one ends."""
+    """Return the offset of each file in a snapshot, followed by the end of the last one."""
     return list(accumulate((file.size for file in listed), initial=pages_bytes))
 
 
 def _contents(copy: Path) -> tuple[int, list[ArchiveFile]]:
-    """Of a ledger that nobody has open: the size of its pages, and the files that it names."""
+    """Return the size of a closed ledger's pages, and the archive files that its catalogue lists."""
     with closing(lmdb.open(str(copy), readonly=True, lock=False, max_dbs=1)) as env:
         meta = env.open_db(b"meta", create=False)
         with env.begin() as txn:

@@ -1,5 +1,7 @@
-"""The Parquet file that the node reads: a row for each stored batch, byte for byte. It has few columns and small row
-groups, because an account's history leads to single entries all over the archive."""
+"""Writes and reads the archive's Parquet file of entries, which has one row for each stored batch, byte for byte.
+
+It has few columns and small row groups, because an account's history refers to single entries all over the archive.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +54,7 @@ class EntriesWriter:
 
 
 class RowGroup:
-    """One row group, which is known to be what was written. Raises ArchiveError."""
+    """One row group of archived entries, verified against its digest. Loading a bad one raises ArchiveError."""
 
     def __init__(self, folder: Path, segment: Segment, number: int) -> None:
         path = folder / segment.files[0].name

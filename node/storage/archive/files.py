@@ -1,4 +1,4 @@
-"""The archive's files as bytes. None is ever changed, and each is small enough to be held in memory."""
+"""Names, writes and verifies archive files. They never change, and each is small enough to fit in memory."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def name_of(table: str, time_ns: int, first: int, last: int) -> str:
 
 
 def is_unfinished(name: str, next_position: int) -> bool:
-    """Whether a move made this file that is under way or broke off. `next_position`: the first that has not moved."""
+    """Return whether a file belongs to an unfinished segment. `next_position` is the first one not yet archived."""
     return name == WRITING or (name.endswith(".parquet") and f"-{next_position:015}-" in name)
 
 
@@ -35,7 +35,7 @@ def described(name: str, content: bytes) -> ArchiveFile:
 
 
 def write(folder: Path, name: str, content: bytes) -> None:
-    """All of it or nothing, and durable when it returns. The next read comes from the disk, not from the page cache."""
+    """Write a file atomically and durably, and evict it from the page cache so that the next read checks the disk."""
     files = SystemFolder(folder)
     sync_path(folder.parent)
     with closing(files.create(WRITING, 0)) as file:
@@ -47,7 +47,7 @@ def write(folder: Path, name: str, content: bytes) -> None:
 
 
 def read(folder: Path, file: ArchiveFile) -> bytes:
-    """Raises ArchiveError unless it is the very file that the catalog names."""
+    """Return an archive file's content. Raise ArchiveError unless it matches the catalogue's size and digest."""
     path = folder / file.name
     try:
         with path.open("rb") as opened:

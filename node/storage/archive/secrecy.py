@@ -1,5 +1,7 @@
-"""An entry's commands hold PIN verifiers, names, IDs and businesses' secrets. In the archive they are encrypted, under
-a key that stays in the ledger."""
+"""Encrypts the commands of archived entries, which contain PIN verifiers, names, IDs and businesses' secrets.
+
+The key is stored in the ledger, not in the archive.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +16,11 @@ _CONTEXT = "kibubu archive 1: key of a segment's commands"
 
 
 def key_of(values: Iterable[bytes]) -> bytes:
-    """The key follows from all that it hides, so nodes write the same files and can mend each other's. It lets somebody
-    test a guess of all those commands at once, which the hash chain allows for each entry anyway."""
+    """Derive a segment's encryption key from all of the commands that it encrypts.
+
+    All nodes therefore write identical files, and can repair each other's. An attacker can test a guess of all these
+    commands at once, which the hash chain already allows for each single entry.
+    """
     key = blake3(derive_key_context=_CONTEXT)
     for value in values:
         begin, end = commands_span(value)
@@ -25,7 +30,7 @@ def key_of(values: Iterable[bytes]) -> bytes:
 
 
 def crypt(value: bytes, position: int, key: bytes) -> bytes:
-    """Encrypts the commands of a stored batch, or decrypts them. The catalog's digests show any change."""
+    """Encrypt or decrypt the commands in a stored batch. The catalogue's digests detect any tampering."""
     begin, end = commands_span(value)
     if begin == end:
         return value

@@ -1,4 +1,7 @@
-"""The Parquet files that people read: a row for each transfer and for each payment. They follow from the entries."""
+"""Writes the archive's Parquet tables for analysts, with one row for each transfer and each payment.
+
+The tables are derived from the entries.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ class TablesWriter:
         self._parts["payments"].append(_payments(batches))
 
     def contents(self) -> dict[str, bytes]:
-        """By the name of each table."""
+        """Return the content of each table's Parquet file, by table name."""
         return {name: _parquet(parts) for name, parts in self._parts.items()}
 
 
@@ -105,5 +108,5 @@ def _names(values: Records, vocabulary: type[IntEnum]) -> Any:
 
 
 def _texts(values: Records) -> Any:
-    """Some kinds of payment keep an id there, whose bytes are escaped."""
+    """Convert NUL-padded fields to strings. Some kinds of payment store a binary ID there, whose bytes are escaped."""
     return arrays.texts([value.rstrip(b"\0").decode(errors="backslashreplace") for value in values.tolist()])

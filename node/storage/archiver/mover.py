@@ -1,12 +1,12 @@
-"""Moves the oldest entries out of LMDB, a segment at a time, in this order:
+"""Moves the oldest entries from LMDB into the archive, one segment at a time.
 
-1. The entries are read and must continue the hash chain.
-2. Their files are written and synced, read back from the disk and compared with the entries.
-3. One transaction adds the segment to the catalog.
+1. The entries are read, and must continue the hash chain.
+2. Their files are written and synced, then read back from the disk and compared with the entries.
+3. One transaction adds the segment to the catalogue.
 4. The entries are deleted, a few in each transaction, so that no checkpoint waits for long.
 
-A crash before step 3 leaves files that nothing refers to, one after it entries that are in both places. The next move
-removes either. Where a segment ends follows from the entries and the cutoff alone, so nodes write the same files.
+A crash before step 3 leaves unreferenced files, and a crash after it leaves entries in both places. The next move
+cleans up both. A segment's end depends only on the entries and the cutoff, so all nodes write identical files.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.disk.checked import DamagedDataError
 from node.storage.disk.host import free_bytes
 
-SEGMENT_BYTES = 32 << 20  # of stored batches: a segment ends with the one that reaches this
-GROUP_BYTES = 256 << 10  # the same for a row group, which is one step of the work
+SEGMENT_BYTES = 32 << 20  # a segment ends with the stored batch that reaches this size
+GROUP_BYTES = 256 << 10  # the same for a row group, which is one step of work
 DELETED_AT_ONCE_MAX = 512
 DAY_NS = 86_400 * 10**9
 
 
 class NotMovedError(Exception):
-    """Nothing more can move now, and nothing is lost; the message says why."""
+    """Archiving cannot continue now, and no data was lost. The message gives the reason."""
 
 
 class Cutoff(NamedTuple):
-    """Entries move that are before both."""
+    """The limit of archiving. An entry is archived only if it is before both this time and this position."""
 
     time_ns: int
     position: int
@@ -54,15 +54,21 @@ class _Draft:
 
 
 class Mover:
-    """For one thread. `pause` is called between steps, outside any transaction, and may raise to end the move."""
+    """The single-threaded archiver of one ledger.
+
+    It calls `pause` between steps, outside any transaction. `pause` may raise an exception to abort the move.
+    """
 
     def __init__(self, store: LedgerStore, reserve_bytes: int = 0, pause: Callable[[], None] = lambda: None) -> None:
         self._store, self._db, self._reserve_bytes, self._pause = store, store.database, reserve_bytes, pause
         self._folder = store.database.archive.folder
 
     def move_next(self, cutoff: Cutoff) -> bool:
-        """False = nothing is left to move. The newest stored entry always stays. Raises NotMovedError, ArchiveError, or
-        one of damage.STORAGE_FAILURES."""
+        """Archive the next segment. Return False if there is nothing to archive.
+
+        The newest stored entry always stays in LMDB. This can raise NotMovedError, ArchiveError or one of
+        `damage.STORAGE_FAILURES`.
+        """
         try:
             draft = self._tidy()
             if not self._fill(draft, cutoff):
@@ -75,7 +81,7 @@ class Mover:
         return True
 
     def _tidy(self) -> _Draft:
-        """Ends what broke off, and says where the next segment begins."""
+        """Finish or undo an interrupted move, and return an empty draft of the next segment."""
         newest = self._db.newest_segment()
         if newest is not None and self._db.still_has(newest.last):
             self._check_files(newest)
@@ -90,15 +96,18 @@ class Mover:
                 (self._folder / name).unlink()
 
     def _fill(self, draft: _Draft, cutoff: Cutoff) -> bool:
-        """Whether there is a whole segment: one is, once the entry behind it is stored."""
+        """Collect entries into the draft, and return whether they form a complete segment.
+
+        A segment is complete only once the entry after it is stored.
+        """
         chain, end_ns, size, group_size = draft.previous_hash, cutoff.time_ns, 0, GROUP_BYTES
         has_day = False
         for position, (batch, value) in enumerate(self._stored(draft.first), draft.first):
-            if batch.position != position or size >= SEGMENT_BYTES:  # A restore leaves positions out.
+            if batch.position != position or size >= SEGMENT_BYTES:  # A restore skips positions.
                 return bool(size)
             if position >= cutoff.position or batch.timestamp_ns >= end_ns:
                 return has_day
-            if not has_day and batch.timestamp_ns >= DAY_NS:  # The no-ops that a log begins with have no time.
+            if not has_day and batch.timestamp_ns >= DAY_NS:  # The no-ops at the start of a log have no time.
                 has_day = True
                 end_ns = min(end_ns, (batch.timestamp_ns // DAY_NS + 1) * DAY_NS)
             if (chain := chain_hash(chain, batch)) != batch.chain_hash:
@@ -117,7 +126,10 @@ class Mover:
             position = self._store.stored_from(position + 1)
 
     def _check_rules(self) -> None:
-        """Under later rules no node talks to a program of release 0.1.0, so none is sent a ledger with an archive."""
+        """Raise NotMovedError while the first rules version is in force.
+
+        Under later rules, nodes refuse peers of release 0.1.0, so no such peer can be sent a ledger with an archive.
+        """
         if self._db.document(ruleset.KIND, ruleset.KEY) is None:
             raise NotMovedError("a node may still run release 0.1.0, which cannot read an archive: upgrade all first")
 
@@ -166,7 +178,7 @@ class Mover:
         return segment, list(contents.values())
 
     def _check_room(self, size: int) -> None:
-        """Twice the reserve stays free: a move must not bring the node to where it refuses payments."""
+        """Raise NotMovedError unless twice the reserve would stay free, so that the node keeps taking payments."""
         free, needed = free_bytes(self._folder.parent), size + 2 * self._reserve_bytes
         if free < needed:
             raise NotMovedError(f"{self._folder} has no room: {needed >> 20:,} MiB must be free, {free >> 20:,} are")

@@ -1,4 +1,4 @@
-"""Reads the archive's files again and again, and names those that are missing, damaged or foreign."""
+"""Scrubs the archive: it rereads all files continuously, and reports those that are missing, damaged or unknown."""
 
 from __future__ import annotations
 
@@ -14,27 +14,27 @@ _log = logging.getLogger("kibubu.storage")
 
 
 class ArchiveScrubber:
-    """`step` is for one thread, the rest for any."""
+    """The scrubber of one archive. Only one thread may call `step`; the other methods are thread-safe."""
 
     def __init__(self, store: LedgerStore) -> None:
         self._store, self._folder = store, store.database.archive.folder
-        self._problems: dict[str, str] = {}  # by the file's name
+        self._problems: dict[str, str] = {}  # by file name
         self._steps = self._pass()
 
     @property
     def problems(self) -> list[str]:
-        """What was wrong with each file when it was last read."""
+        """Return the problem that each bad file had when it was last read."""
         return sorted(self._problems.copy().values())
 
     def step(self) -> int:
-        """Reads STEP_BYTES on average; 0 = a pass is complete."""
+        """Do one step, which reads `STEP_BYTES` on average, and return that size. Return 0 when a pass is complete."""
         size = next(self._steps, 0)
         if not size:
             self._steps = self._pass()
         return size
 
     def check(self, is_unwanted: Callable[[], bool] = lambda: False) -> list[str]:
-        """The problems after a whole pass at full speed."""
+        """Run a whole pass at full speed, or until `is_unwanted()` is true, and return the problems."""
         for _ in self._pass():
             if is_unwanted():
                 break
@@ -46,9 +46,11 @@ class ArchiveScrubber:
             yield from (STEP_BYTES for _ in range(0, file.size, STEP_BYTES))
 
     def _compare_names(self) -> list[ArchiveFile]:
-        """Notes files that do not belong here, which a query over the folder would count. Returns those that do, the
-        missing ones first: a pass may take days."""
-        names = set(files.names_in(self._folder))  # The folder is listed first, as a move may add to both meanwhile.
+        """Report unknown files in the folder, which a query over it would include, and return the catalogue's files.
+
+        Missing files come first in the result, because a pass may take days.
+        """
+        names = set(files.names_in(self._folder))  # List the folder first, because a move may add to both meanwhile.
         with self._store.database.snapshot() as snapshot:
             listed, newest = snapshot.catalog.files(), snapshot.catalog.newest()
         known = {file.name for file in listed}
@@ -69,7 +71,7 @@ class ArchiveScrubber:
             self._problems.pop(file.name, None)
 
     def _note(self, name: str, problem: str) -> None:
-        problem = problem.encode(errors="replace").decode()  # A foreign file's name need not be text.
+        problem = problem.encode(errors="replace").decode()  # An unknown file's name may not be valid text.
         if self._problems.get(name) != problem:
             _log.error("archive: %s", problem)
         self._problems[name] = problem

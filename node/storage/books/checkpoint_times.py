@@ -1,19 +1,19 @@
-"""When a checkpoint is due by the clock.
+"""Schedules checkpoints under load.
 
-A checkpoint takes a node's interpreter and disk, and payments wait for that. So under load a node writes little and
-often, and each node at a moment of its own: the other two are a majority meanwhile.
+A checkpoint uses a node's interpreter and disk, which delays payments. Under load, each node therefore writes small
+checkpoints often, and the nodes take turns, so that the other nodes still form a responsive majority.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-BUSY_TIMES = 5  # checkpoints in an interval, under load
-BUSY_BYTES = 1 << 20  # of entries and outcomes since the last one: some 1,400 payments
+BUSY_TIMES = 5  # the number of checkpoints in one interval under load
+BUSY_BYTES = 1 << 20  # the least unwritten data that counts as load: about 1,400 payments
 
 
 def turn_of(node_id: str, peer_ids: Iterable[str]) -> float:
-    """This node's moment, as a share of the time between two."""
+    """Return this node's offset in the checkpoint schedule, as a fraction of the time between two checkpoints."""
     every = sorted({node_id, *peer_ids})
     return every.index(node_id) / len(every)
 
@@ -24,6 +24,9 @@ class BusyMoments:
         self._last = 0.0
 
     def has_come(self, now_ns: int, bytes_held: int) -> bool:
-        """Once at each moment, if there is enough to write. `now_ns` is the time of day, which all nodes share."""
+        """Return True once in each of this node's time slots, if there is enough to write.
+
+        `now_ns` is the wall-clock time, which all nodes share.
+        """
         last, self._last = self._last, (now_ns / max(self._apart_ns, 1.0) - self._turn) // 1
         return self._last != last and bytes_held >= BUSY_BYTES

@@ -1,4 +1,4 @@
-"""Checks a backup or snapshot in full before it leaves the node, so that a flipped bit does not spread."""
+"""Verifies a backup or snapshot in full before it leaves the node, so that a flipped bit does not spread."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ import lmdb
 from node.storage.books.scrub import Database, Scrubber
 from node.storage.disk.checked import DamagedDataError
 
-Formats = tuple[tuple[bytes, ...], ...]  # the databases that a ledger has, of the newest format first
-CHECK_BYTES_PER_S = 256 << 20  # beside the payments that go on; an entry counts a kibibyte more than it has
+Formats = tuple[tuple[bytes, ...], ...]  # the database names of each ledger format, newest format first
+CHECK_BYTES_PER_S = 256 << 20  # throttled for payments' sake; each entry counts one extra KiB
 
 
 class Copy:
-    """A database that nobody writes, as a Scrubber reads it."""
+    """A read-only copy of the ledger's database, with the interface that `Scrubber` needs."""
 
     def __init__(self, env: Any, formats: Formats) -> None:
         self._env = env
@@ -41,7 +41,10 @@ def check_copy(folder: Path, formats: Formats) -> None:
 
 
 def read_through(database: Database, is_wanted: Callable[[], bool] = lambda: True) -> None:
-    """Every value against its seal, every key from the root, the whole hash chain. Raises one of damage.DAMAGE."""
+    """Verify every value's checksum, every key's look-up and the whole hash chain.
+
+    Raise one of `damage.DAMAGE` if not.
+    """
     scrubber = Scrubber(database)
     started_at, size = time.monotonic(), 0
     while is_wanted() and (step := scrubber.step()):

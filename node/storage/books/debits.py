@@ -1,5 +1,7 @@
-"""A look through an account's history for what it has paid, several times as fast as reading each transfer: a batch is
-opened once for all legs, and only a few words of each are read."""
+"""Scans an account's history for its outgoing payments, several times faster than reading each transfer.
+
+A batch is opened once for all of its legs, and only a few words of each leg are read.
+"""
 
 from __future__ import annotations
 
@@ -14,13 +16,16 @@ class Step(NamedTuple):
     """One transfer of an account's history."""
 
     reference: int
-    payee: int  # 0 = the account was paid
+    payee: int  # 0 for an incoming transfer
     code: int
-    previous: int  # the reference of the transfer before
+    previous: int  # the reference of the account's previous transfer
 
 
 def steps_in(account: int, count_max: int, opened: OpenBatch, offset: int) -> list[Step]:
-    """From this transfer back, while they are in this batch and name their accounts; a post or void may not."""
+    """Return the account's transfers from `offset` backwards within one batch.
+
+    The scan stops at a transfer that does not name its accounts, as a post or void may not.
+    """
     transfers, outcomes, position = opened.entry.transfers, opened.batch.outcomes, opened.batch.position
     debits, credits_, codes = transfers["debit_account"], transfers["credit_account"], transfers["code"]
     steps: list[Step] = []

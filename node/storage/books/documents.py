@@ -1,5 +1,8 @@
-"""How documents lie in their database: every version under kind, key and version counted down, so that of each key the
-newest comes first, and a kind's documents are read in key order by leaping from key to key."""
+"""Stores documents in LMDB, keyed by kind, key and descending version.
+
+The newest version of each document therefore comes first. A kind's current documents are read in key order by seeking
+from one key to the next.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from node.ledger.history import BrokenHistoryError, Document
 from node.storage.books.gaps import Gaps
 from node.storage.disk.checked import unseal
 
-_VALUE = struct.Struct("<QqH")  # position, timestamp_ns, bytes of the author
+_VALUE = struct.Struct("<QqH")  # position, timestamp_ns, length of the author
 _VERSION_MAX = (1 << 64) - 1
 _VERSION_BYTES = 8
 
@@ -22,7 +25,7 @@ def _of_key(kind: str, key: str) -> bytes:
 
 
 def items(of_keys: Iterable[list[Document]]) -> list[tuple[bytes, bytes]]:
-    """(key, value) in key order."""
+    """Encode the versions of these documents as (key, value) pairs in key order."""
     found = []
     for of_key in of_keys:
         prefix = _of_key(of_key[0].kind, of_key[0].key)
@@ -45,13 +48,13 @@ def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
 
 
 def newest(gaps: Gaps, database: Any, kind: str, key: str) -> Document | None:
-    """Every document that is written is looked for first, so this does no more than it must."""
+    """Return a document's current version, or None. This must be fast, because it precedes every document write."""
     found = gaps.first_with(database, f"{kind}/{key.rpartition('/')[0]}", _of_key(kind, key))
     return _document(kind, key, *found) if found is not None else None
 
 
 def versions(txn: Any, database: Any, kind: str, key: str, before_version: int = 0) -> Iterator[Document]:
-    """Of one document, newest first; before_version 0 = from the newest."""
+    """Yield a document's versions below `before_version`, newest first. With 0, yield all of them."""
     prefix = _of_key(kind, key)
     start = prefix + (_VERSION_MAX - before_version + 1).to_bytes(_VERSION_BYTES, "big") if before_version else prefix
     with txn.cursor(database) as cursor:
@@ -62,7 +65,7 @@ def versions(txn: Any, database: Any, kind: str, key: str, before_version: int =
 
 
 def in_force_before(txn: Any, database: Any, kind: str, key: str, position: int) -> Document | None:
-    """The newest version that an earlier position wrote. It is found by halving, as there may be millions."""
+    """Return the newest version written before `position`. This is a binary search, because there may be millions."""
     newest = next(versions(txn, database, kind, key), None)
     if newest is None or newest.position < position:
         return newest
@@ -78,10 +81,10 @@ def in_force_before(txn: Any, database: Any, kind: str, key: str, position: int)
 
 
 def newest_of(txn: Any, database: Any, kind: str, after_key: str) -> Iterator[Document]:
-    """What is in force of a kind, in key order, behind after_key ("" = from the first)."""
+    """Yield the current version of each document of a kind, in key order, after `after_key` ("" for all)."""
     with txn.cursor(database) as cursor:
         start = f"{kind}\0{after_key}\1" if after_key else f"{kind}\0"
         while cursor.set_range(start.encode()) and cursor.key().startswith(f"{kind}\0".encode()):
-            key = cursor.key().split(b"\0")[1].decode(errors="replace")  # the checksum finds a damaged one
+            key = cursor.key().split(b"\0")[1].decode(errors="replace")  # the checksum detects a damaged key
             yield _document(kind, key, cursor.key(), cursor.value())
             start = f"{kind}\0{key}\1"

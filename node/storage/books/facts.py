@@ -1,5 +1,8 @@
-"""How facts are stored: what commands and ends of pending transfers leave beside batches and rows. Each has a
-key and a value in one of the databases that ledger_db.py lists."""
+"""Encodes the ledger data that is neither a batch nor an account row.
+
+That is handles, profiles, command outcomes, documents and ended pending transfers. Each is a key and a value in one of
+the databases that ledger_db.py lists.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from node.storage.books.memtable import Memtable
 
 _REQUEST = struct.Struct("<16sHxxxxxxQQq")
 _NUMBER = struct.Struct(">Q")
-_RESERVATION = struct.Struct("<QQqq")  # as history.Reservation
+_RESERVATION = struct.Struct("<QQqq")  # the fields of history.Reservation
 
 
 def number_key(number: int) -> bytes:
@@ -28,7 +31,7 @@ def handle_key(ledger: int, key: str, value: str) -> bytes:
 
 
 def fact_items(memtable: Memtable) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
-    """(database, (key, value) in key order), of all that is no transfer and no account row."""
+    """Yield each database's name with its new (key, value) pairs in key order, except transfers and account rows."""
     yield "handles", sorted((handle_key(*handle), number_key(n)) for handle, n in memtable.handles.items() if n)
     yield "profiles", sorted((number_key(n), _profile_value(profile)) for n, profile in memtable.profiles.items())
     yield "requests", sorted((key, _request_value(found)) for key, found in memtable.requests.items())
@@ -42,7 +45,7 @@ def remembered_in(value: bytes) -> Remembered:
 
 
 def reservation_in(value: bytes) -> Reservation | None:
-    """What an ended pending transfer had reserved; None if an older format did not store it."""
+    """Return what an ended pending transfer had reserved, or None if an older format did not store that."""
     return Reservation(*_RESERVATION.unpack(value[1:])) if len(value) > 1 else None
 
 
@@ -52,7 +55,7 @@ def profile_in(value: bytes) -> Profile:
 
 
 def _profile_value(profile: Profile) -> bytes:
-    """What json.dumps makes of [name, handles] and a language, without its encoder for each."""
+    """Encode a profile as `json.dumps([name, handles, language])` would, but faster. An empty language is omitted."""
     handles = ", ".join([f"[{_quoted(key)}, {_quoted(value)}]" for key, value in profile.handles])
     language = f", {_quoted(profile.language)}" if profile.language else ""
     return f"[{_quoted(profile.name)}, [{handles}]{language}]".encode()

@@ -1,4 +1,4 @@
-"""A chain of raw transfers that the fraud check holds: all of it, from any member, out of its stored batch."""
+"""Reads the whole chain of raw transfers that the fraud check held, given any one member and its stored batch."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from node.storage.batch_codec import OpenBatch
 
 @dataclass(frozen=True, slots=True)
 class HeldChain:
-    records: Records  # TRANSFER, as the leader wrote them
+    records: Records  # TRANSFER records, as the leader wrote them
     position: int
-    first_offset: int  # of its first member
+    first_offset: int  # the offset of the chain's first member
     timestamp_ns: int
     model_version: int
     thresholds_version: int
@@ -34,7 +34,7 @@ class HeldChain:
 
 
 def held_chain_in(opened: OpenBatch, offset: int) -> HeldChain | None:
-    """None = this transfer was not held by the fraud check."""
+    """Return the held chain that contains the transfer at `offset`, or None if that transfer was not held."""
     if not int(opened.outcome_records()["flags"][offset]) & OutcomeFlag.HELD:
         return None
     transfers = opened.entry.transfers

@@ -1,14 +1,17 @@
-"""An index of ids on disk, those of transfers or of payments: sorted runs, one from each checkpoint, merged eight at a
-time as they grow. Small ones are merged within a checkpoint; large ones over many, and only where their ids lie side by
-side, for only then is an id looked for in all of them.
+"""Implements the on-disk index of transfer IDs or payment IDs, as a log-structured merge of sorted runs.
 
-A new id is looked for in every run, so a run says cheaply that it does not have it: ids that grow with time lie outside
-its bounds, and a filter of sixteen bits an id turns away nearly all others. Random ids therefore cost a merge now and
-then instead of a page of the disk each (`python -m tests.storage.ids_cost 20`).
+Each checkpoint adds a run, and runs of similar size are merged eight at a time. Small runs are merged within one
+checkpoint. Large runs are merged over many checkpoints, and only if their ID ranges overlap, because only then does a
+look-up have to search all of them.
 
-    ids   run (8), chunk (4) -> crc32, count, ids as (low, high) words, references
-          the filter is chunk 0xFFFFFFFF, the first id of each chunk together are chunk 0xFFFFFFFE
-    runs  run (8) -> count, first and last id, alive;   b"version" -> number of the checkpoint that wrote last; sealed
+A new ID must be checked against every run, so each run can rule it out cheaply. Time-ordered IDs lie outside the run's
+bounds, and a Bloom filter with sixteen bits for each ID rejects nearly all others. Random IDs therefore cost an
+occasional merge instead of one disk page each (`python -m tests.storage.ids_cost 20`).
+
+- `ids` maps run (8 bytes) and chunk (4) to a CRC-32, a count, the IDs as (low, high) words, and their references. Chunk
+  0xFFFFFFFF is the filter. Chunk 0xFFFFFFFE holds the fences, which are the first IDs of all chunks.
+- `runs` maps run (8) to its count, its first and last ID, and whether it is alive. The key b"version" holds the number
+  of the last checkpoint that wrote. These values are checksummed.
 """
 
 from __future__ import annotations
@@ -36,23 +39,23 @@ from node.storage.books.id_kernels import (
 )
 from node.storage.disk.checked import DamagedDataError, seal, unseal
 
-CHUNK_IDS = 1_020  # six pages of LMDB, nearly full; an id that a filter lets pass by mistake costs the read of one
+CHUNK_IDS = 1_020  # fills almost six LMDB pages; a false positive of the filter reads one chunk
 MERGE_RUNS = 8
-MERGED_IDS_MAX = 4 << 20  # within one checkpoint, chunk by chunk
-GROWN_IDS_MAX = 64 << 20  # over many; the filter of so many is a value of 100 MB
-GROWN_PER_ID = 4  # ids that are merged over many checkpoints for each new one: more than they are merged times
+MERGED_IDS_MAX = 4 << 20  # the most IDs merged within one checkpoint
+GROWN_IDS_MAX = 64 << 20  # the most merged over many checkpoints; their filter is a value of 100 MB
+GROWN_PER_ID = 4  # IDs merged incrementally for each new ID; more than the times that an ID is merged
 FILTER_BITS_PER_ID = 16
-_ROOM = 256  # candidates beside one for each id; there are hardly ever more
+_ROOM = 256  # spare candidate rows beyond one for each ID, which is almost always enough
 _FILTER_CHUNK, _FENCES_CHUNK = 0xFFFF_FFFF, 0xFFFF_FFFE
 _KEY = struct.Struct(">QI")
 _RUN_KEY = struct.Struct(">Q")
-_CHUNK = struct.Struct("<II")  # crc32 of what follows the two, count
+_CHUNK = struct.Struct("<II")  # CRC-32 of the data after this header, and the count
 _RUN = struct.Struct("<QqqqqBxxxxxxx")  # count; first low, high; last low, high; alive
 _VERSION = b"version"
 _VERSION_FORM = struct.Struct("<Q")
 
 Words = npt.NDArray[np.uint64]
-Part = tuple[Int64s, Int64s]  # ids in order, their references
+Part = tuple[Int64s, Int64s]  # sorted IDs and their references
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +68,7 @@ class Run:
 
     @property
     def size_class(self) -> int:
-        """Runs of one class differ by less than eight times."""
+        """Return the run's size class. Runs in one class differ in size by less than a factor of eight."""
         return (max(self.count, 1).bit_length() - 1) // 3
 
     @property
@@ -79,14 +82,14 @@ class Run:
 
 @dataclass(slots=True)
 class Growing:
-    """A run that is written, chunk by chunk, and that nobody looks into before it is whole."""
+    """A run that is being written chunk by chunk. Look-ups do not use it until it is complete."""
 
     number: int
-    count: int  # ids that it will have
+    count: int  # the number of IDs that it will have
     filter: Words
     sources: tuple[Run, ...] = ()
     fences: list[Int64s] = field(default_factory=list)
-    last: Int64s = field(default_factory=lambda: np.zeros(2, dtype=np.int64))  # id
+    last: Int64s = field(default_factory=lambda: np.zeros(2, dtype=np.int64))  # the last ID written
     written: int = 0
 
 
@@ -94,11 +97,11 @@ class Growing:
 class Directory:
     version: int = 0
     runs: tuple[Run, ...] = ()
-    dead: tuple[int, ...] = ()  # merged into others; deleted with the next checkpoint, so that no reader misses them
+    dead: tuple[int, ...] = ()  # merged runs, kept until the next checkpoint for readers that still use them
     next_number: int = 1
-    growing: Growing | None = None  # by checkpoints; what a stopped node has written of it is deleted after its start
-    edges: Int64s = field(init=False)  # (runs, 2, 2): the bounds of all
-    filters: Int64s = field(init=False)  # (runs, 2): where the filter of each lies in memory, and its blocks
+    growing: Growing | None = None  # an incremental merge; after a restart, its partial output is deleted
+    edges: Int64s = field(init=False)  # (runs, 2, 2): the bounds of every run
+    filters: Int64s = field(init=False)  # (runs, 2): each filter's memory address and number of blocks
 
     def __post_init__(self) -> None:
         edges = np.array([run.bounds for run in self.runs], dtype=np.int64).reshape(-1, 2, 2)
@@ -111,12 +114,12 @@ class Directory:
         return sum(run.count for run in self.runs)
 
 
-Databases = dict[str, Any]  # "ids" and "runs" among them
-Candidates = tuple[Run, Int64s]  # a run, and the offsets of the transfers whose ids it may have
+Databases = dict[str, Any]  # must include "ids" and "runs"
+Candidates = tuple[Run, Int64s]  # a run, and the offsets of the transfers whose IDs it may contain
 
 
 def load(txn: Any, databases: Databases) -> Directory:
-    """Raises BrokenHistoryError when a run does not fit its own chunks."""
+    """Load the directory of runs. Raise BrokenHistoryError if a run's record is inconsistent."""
     version, runs, dead, highest = 0, [], [], 0
     with txn.cursor(databases["runs"]) as cursor:
         for key, value in cursor.iternext():
@@ -134,7 +137,7 @@ def load(txn: Any, databases: Databases) -> Directory:
                 continue
             none, packed_fences = _checked(txn, databases, number, _FENCES_CHUNK)
             nor_here, packed_filter = _checked(txn, databases, number, _FILTER_CHUNK)
-            if none or nor_here:  # the count stands outside of the checksum
+            if none or nor_here:  # the checksum does not cover the count
                 raise DamagedDataError(f"run {number} of the index of ids counts ids where none are")
             fences = np.frombuffer(packed_fences, np.int64).reshape(-1, 2)
             filter_ = np.frombuffer(packed_filter, np.uint64)
@@ -144,8 +147,10 @@ def load(txn: Any, databases: Databases) -> Directory:
 
 
 def candidates_of(directory: Directory, words: Int64s, out: Int64s) -> list[Candidates]:
-    """Which runs may have an id of the transfers that are not found yet, without a look at the disk. None do where ids
-    grow with time; of others a filter lets one of 800 pass."""
+    """Return the runs that may contain the IDs that are not yet found, without reading the disk.
+
+    Time-ordered new IDs match no run. Of other new IDs, a filter lets about one in 800 pass.
+    """
     wanted, pairs = np.empty((len(words), 5), dtype=np.int64), np.empty((len(words) + _ROOM, 2), dtype=np.int64)
     found: list[Candidates] = []
     run = 0
@@ -157,7 +162,7 @@ def candidates_of(directory: Directory, words: Int64s, out: Int64s) -> list[Cand
 
 
 def find(found: list[Candidates], txn: Any, databases: Databases, words: Int64s, out: Int64s) -> None:
-    """Fill `out` with the reference of each transfer's id where a run that may have it does."""
+    """Search the candidate runs on disk, and fill `out` with the reference of each ID that is found."""
     for run, where in found:
         chunks = np.empty(len(where), dtype=np.int64)
         note_chunks(run.fences, words, where, chunks)
@@ -167,7 +172,7 @@ def find(found: list[Candidates], txn: Any, databases: Databases, words: Int64s,
 
 
 def _grouped(numbers: Int64s) -> Iterator[tuple[int, Int64s]]:
-    """Each distinct number with the indices at which it occurs. Usually there is at most one."""
+    """Yield each distinct number with the indexes at which it occurs. Usually there is at most one."""
     if len(numbers) == 1:
         yield int(numbers[0]), np.zeros(1, dtype=np.int64)
     elif len(numbers):
@@ -177,7 +182,7 @@ def _grouped(numbers: Int64s) -> Iterator[tuple[int, Int64s]]:
 
 
 def write(directory: Directory, txn: Any, databases: Databases, ids: Int64s, refs: Int64s) -> Directory:
-    """Add a run, merge where eight of a class have come together, delete what the last checkpoint merged."""
+    """Add a run, do the merges that are due, delete previously merged runs, and return the new directory."""
     for number in directory.dead:
         _delete(txn, databases, number)
     runs, number, growing = list(directory.runs), directory.next_number, directory.growing
@@ -212,7 +217,7 @@ def version_of(txn: Any, databases: Databases) -> int:
 
 
 def check_runs(txn: Any, databases: Databases) -> int:
-    """Every run, chunk by chunk, against its checksums, order, bounds, fences and filter; returns how many ids."""
+    """Verify every run's checksums, order, bounds, fences and filter, and return the total number of IDs."""
     directory = load(txn, databases)
     for run in directory.runs:
         total, last = 0, np.zeros((0, 2), dtype=np.int64)
@@ -234,7 +239,7 @@ def check_runs(txn: Any, databases: Databases) -> int:
 
 
 def check_chunk(key: Any, value: Any) -> None:
-    """Raises DamagedDataError when a stored chunk, filter or list of fences is not as it was written."""
+    """Raise DamagedDataError if a stored chunk, filter or list of fences does not match its checksum or length."""
     number, chunk = _KEY.unpack(key)
     if len(value) < _CHUNK.size:
         raise DamagedDataError(f"chunk {chunk} of run {number} of the index of ids is cut short")
@@ -246,7 +251,7 @@ def check_chunk(key: Any, value: Any) -> None:
 
 
 def _ripe(runs: Sequence[Run], growing: Growing | None) -> list[Run]:
-    """Eight or more runs of one class, unless they would make too large a one for one checkpoint."""
+    """Return eight or more runs of one size class that can be merged within one checkpoint, or an empty list."""
     taken = growing.sources if growing is not None else ()
     for group in _classes(run for run in runs if run not in taken):
         if len(group) >= MERGE_RUNS and sum(run.count for run in group) <= MERGED_IDS_MAX:
@@ -255,7 +260,10 @@ def _ripe(runs: Sequence[Run], growing: Growing | None) -> list[Run]:
 
 
 def _ripe_and_large(runs: Sequence[Run]) -> list[Run]:
-    """Eight runs of one class whose bounds have ids in common; ids that grow with time make runs that have none."""
+    """Return eight runs of one size class whose ID ranges overlap, or an empty list.
+
+    Time-ordered runs never overlap.
+    """
     for of_class in _classes(runs):
         group = sorted(of_class, key=lambda run: run.first - run.last)[:MERGE_RUNS]
         if (
@@ -283,14 +291,14 @@ def _in_order(ids: Int64s, refs: Int64s) -> tuple[Int64s, Int64s]:
 
 
 def _merged(runs: list[Iterator[Part]]) -> Iterator[Part]:
-    """Sorted runs as one, in parts: of each run only the chunk at hand is in memory."""
+    """Merge sorted runs and yield the result in parts, keeping only one chunk of each run in memory."""
     heads = [(run, _next_of(run)) for run in runs]
     while at_hand := [(run, part) for run, part in heads if part is not None]:
         low, high = min((part[0][-1] for _, part in at_hand), key=_as_number).tolist()
         below: list[Part] = []
         heads = []
         for run, (ids, refs) in at_hand:
-            # Whatever is not above the least of the last ids at hand has been read of every run.
+            # Every ID up to the smallest of the current chunks' last IDs has been read from every run.
             cut = count_up_to(ids, low, high)
             if cut:
                 below.append((ids[:cut], refs[:cut]))
@@ -299,7 +307,7 @@ def _merged(runs: list[Iterator[Part]]) -> Iterator[Part]:
 
 
 def _next_of(run: Iterator[Part]) -> Part | None:
-    """Copied: the kernels are compiled for arrays that may be written to."""
+    """Return a copy of a run's next part, or None. The kernels are compiled for writable arrays."""
     part = next(run, None)
     return (part[0].copy(), part[1].copy()) if part is not None else None
 
@@ -316,7 +324,7 @@ def _merged_pairs(parts: list[Part]) -> Part:
 
 
 def _write_run(txn: Any, databases: Databases, number: int, count: int, parts: Iterable[Part]) -> Run:
-    """`count` ids, in order; at least one."""
+    """Write a complete run of `count` sorted IDs, which must be at least one, and return it."""
     growing = Growing(number, count, _empty_filter(count))
     for part in _in_chunks(parts):
         _add_chunk(txn, databases, growing, part)
@@ -324,13 +332,13 @@ def _write_run(txn: Any, databases: Databases, number: int, count: int, parts: I
 
 
 def _begin_run(txn: Any, databases: Databases, number: int, count: int, sources: tuple[Run, ...]) -> Growing:
-    """The run is stored as dead until complete, so that its chunks are deleted if the node stops."""
+    """Start an incremental merge. The run is stored as dead until complete, so that a restart deletes its chunks."""
     _put_run(txn, databases, number, 0, np.zeros((2, 2), dtype=np.int64), alive=False)
     return Growing(number, count, _empty_filter(count), sources)
 
 
 def _grow(txn: Any, databases: Databases, growing: Growing, ids_max: int) -> bool:
-    """Write about as many more ids of the sources; whether these were the last."""
+    """Merge about `ids_max` more IDs into a growing run, and return whether it is complete."""
     parts = _merged([_rest(txn, databases, run, growing) for run in growing.sources])
     enough = growing.written + ids_max
     for part in _in_chunks(parts):
@@ -363,7 +371,7 @@ def _end_run(txn: Any, databases: Databases, growing: Growing) -> Run:
 
 
 def _in_chunks(parts: Iterable[Part]) -> Iterator[Part]:
-    """The same ids in chunks of CHUNK_IDS, the last of which may be smaller."""
+    """Regroup the parts into chunks of `CHUNK_IDS`, of which the last may be smaller."""
     rest: Part = np.zeros((0, 2), dtype=np.int64), np.zeros(0, dtype=np.int64)
     for part in parts:
         ids, refs = (np.concatenate(both) if len(rest[1]) else both[1] for both in zip(rest, part, strict=True))
@@ -401,13 +409,13 @@ def _delete(txn: Any, databases: Databases, number: int) -> None:
 
 
 def _chunks(txn: Any, databases: Databases, run: Run, first: int = 0) -> Iterator[Part]:
-    """From this chunk on."""
+    """Yield a run's chunks, starting at chunk `first`."""
     for chunk in range(first, len(run.fences)):
         yield _read_chunk(txn, databases, run.number, chunk)
 
 
 def _rest(txn: Any, databases: Databases, run: Run, growing: Growing) -> Iterator[Part]:
-    """The ids of a source that the growing run does not have yet."""
+    """Yield the IDs of a source run that the growing run does not contain yet."""
     low, high = growing.last.tolist()
     had = count_up_to(run.fences, low, high) if growing.written else 0
     if had:
@@ -420,7 +428,7 @@ def _rest(txn: Any, databases: Databases, run: Run, growing: Growing) -> Iterato
 
 def _read_chunk(txn: Any, databases: Databases, number: int, chunk: int) -> tuple[Int64s, Int64s]:
     count, body = _checked(txn, databases, number, chunk)
-    if len(body) != 24 * count:  # the count stands outside of the checksum
+    if len(body) != 24 * count:  # the checksum does not cover the count
         raise DamagedDataError(f"chunk {chunk} of run {number} of the index of ids has the wrong length")
     return np.frombuffer(body, np.int64, 2 * count).reshape(count, 2), np.frombuffer(body, np.int64, count, 16 * count)
 

@@ -1,21 +1,23 @@
-"""The ledger's LMDB environment: what is where, and the one transaction of a checkpoint.
+"""Manages the ledger's LMDB environment, and writes each checkpoint in one transaction.
 
-meta       cluster, node, format; state: position, timestamp, accounts, transfers, hashes of chain and commands;
-           rows: the position that all account rows are stored as of, or later; the archive's catalog;
-           digest: a position and the state hash there (releases up to 0.2.0 neither read nor update it)
-batches    position (8, big-endian) -> stored batch           appended in order; old ones: node/storage/archive
-ids, runs  transfer id -> reference, in sorted runs           see node/storage/books/id_runs
-payment_ids, payment_runs      the same for payment ids; the first payment of an id stands
-rows       chunk (8) -> position, account rows                 see node/storage/books/row_chunks
-handles    ledger, key, value -> account number (8)
-profiles   account number (8) -> name, handles, language
-requests   request id (16) -> content hash, status, account, position, timestamp
-documents  kind, key, version -> position, timestamp, author, body   see node/storage/books/documents
-pending    reference (8) -> id words and fields               of what still waits
-ended      reference (8) -> state in which a pending transfer ended, and what it had reserved
-days       what accounts had when a local day ended           see closings.py; programs before it ignore it
+The environment has these databases (key sizes are in bytes):
 
-Every value is sealed with a checksum (checked.py); id_runs seals its own.
+- `meta`: the cluster, node and format; the archive's catalogue; `state` (position, timestamp, numbers of accounts and
+  transfers, chain hash and commands hash); `rows` (the position up to which all stored rows are current); and `digest`
+  (a position and its state hash, which releases up to 0.2.0 neither read nor update).
+- `batches`: position (8, big-endian) -> stored batch, appended in order. Old ones move to node/storage/archive.
+- `ids` and `runs`: transfer ID -> reference, in sorted runs (see id_runs.py).
+- `payment_ids` and `payment_runs`: the same for payment IDs. The first payment with an ID wins.
+- `rows`: chunk (8) -> position and account rows (see row_chunks.py).
+- `handles`: ledger, key and value -> account number (8).
+- `profiles`: account number (8) -> name, handles and language.
+- `requests`: request ID (16) -> content hash, status, account, position and timestamp.
+- `documents`: kind, key and version -> position, timestamp, author and body (see documents.py).
+- `pending`: reference (8) -> ID words and fields of an active pending transfer.
+- `ended`: reference (8) -> the final state of a pending transfer, and what it had reserved.
+- `days`: the closing balances of each local day (see closings.py). Older releases ignore it.
+
+Every value has a checksum (see checked.py). id_runs.py adds its own.
 """
 
 from __future__ import annotations
@@ -61,11 +63,13 @@ from node.storage.disk.moment import Moment
 
 FORMAT = b"kibubu-ledger-6"
 LATER_RULES = b"kibubu-ledger-7"
-"""The same, of a cluster whose rules (node/ledger/ruleset.py) or whose restore (generation.py) older programs do not
-know: they refuse the folder."""
-WITH_ARCHIVE = b"kibubu-ledger-8"  # the same again, once old batches have moved into files
-WITH_PAYMENT_KEYS = b"kibubu-ledger-5"  # before: a key for each payment, each on another page of the disk
-WITH_ROW_KEYS = b"kibubu-ledger-4"  # before that: a value for each account row, too
+"""The same layout under a name that older releases refuse.
+
+It is used once a cluster has newer rules (node/ledger/ruleset.py) or has been restored (generation.py).
+"""
+WITH_ARCHIVE = b"kibubu-ledger-8"  # the same layout, once old batches have been archived
+WITH_PAYMENT_KEYS = b"kibubu-ledger-5"  # an older format, with one LMDB key for each payment
+WITH_ROW_KEYS = b"kibubu-ledger-4"  # still older, also with one LMDB value for each account row
 FORMATS = (FORMAT, WITH_PAYMENT_KEYS, WITH_ROW_KEYS, LATER_RULES, WITH_ARCHIVE)
 DATABASES = (
     b"meta",
@@ -91,19 +95,19 @@ _COPIED = (
     _WITHOUT_DAYS,
     (*(name for name in _WITHOUT_DAYS if not name.startswith(b"payment_")), _PAYMENT_KEYS),
 )
-"""What a copy has, which may come from an older program."""
+"""The sets of databases that a copy may have, including one made by an older release."""
 CHECKED_BATCHES_MAX = 65_536
 _LONG_READER_COMMITS = 2  # Any short read may overlap with one commit.
 _OVERHEAD_BYTES = 1 << 20  # for LMDB's own pages, such as its list of free pages
 T = TypeVar("T")
 _STATE = struct.Struct("<QqQQ32s32s")
 _ROWS_POSITION = b"rows"
-_DIGEST_KEY = b"digest"  # needs a new name if the definition of the state hash ever changes
+_DIGEST_KEY = b"digest"  # use a new key if the definition of the state hash ever changes
 _DIGEST = struct.Struct("<Q32s")
 
 
 class ForeignDataError(Exception):
-    """The data folder belongs to another cluster, another node, or another version of the format."""
+    """The data folder belongs to another cluster or node, or has an unsupported format version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,19 +122,19 @@ class DurableState:
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """All that one transaction writes; taken from the state at one position, then written by another thread."""
+    """Everything that one checkpoint writes. It is captured at one position, and written by another thread."""
 
     state: DurableState
     memtable: Memtable
     rows: row_chunks.RowChanges
     rows_position: int
-    pending: dict[int, bytes]  # reference -> id words and fields
+    pending: dict[int, bytes]  # reference -> ID words and fields
     state_hash: bytes
     has_later_rules: bool = False
 
 
 class Snapshot:
-    """Everything in the database as one read transaction sees it."""
+    """A consistent view of the whole database, through one read transaction."""
 
     def __init__(self, txn: Any, db: dict[str, Any], archive: ArchiveReader) -> None:
         self._txn = txn
@@ -142,7 +146,7 @@ class Snapshot:
         return state_in(self._txn, self._db["meta"])
 
     def items(self, db: str, first: int = 0) -> Iterator[tuple[bytes, bytes]]:
-        """All of one database, in key order; `first`: from this number on, where keys are numbers."""
+        """Yield one database's keys and values in key order. If the keys are numbers, start at `first`."""
         with self._txn.cursor(self._db[db]) as cursor:
             found = cursor.set_range(number_key(first)) if first else cursor.first()
             for key, value in cursor.iternext() if found else ():
@@ -156,11 +160,14 @@ class Snapshot:
         return int(self._txn.stat(self._db[db])["entries"])
 
     def check_ids(self, index: str) -> int:
-        """That the index of "transfers" or "payments" fits itself; how many ids it has. Raises BrokenHistoryError."""
+        """Verify the "transfers" or "payments" ID index and return its size.
+
+        Raise BrokenHistoryError if it is corrupt.
+        """
         return id_runs.check_runs(self._txn, _index(self._db, index))
 
     def find_ids(self, words: Int64s, out: Int64s, index: str = "transfers") -> None:
-        """Fill `out` where it is 0 with the reference of each transfer's or payment's id, where one is stored."""
+        """Fill each zero in `out` with the stored reference of that transfer's or payment's ID, if there is one."""
         databases = _index(self._db, index)
         if index not in self._runs:
             self._runs[index] = id_runs.load(self._txn, databases)
@@ -171,7 +178,7 @@ class Snapshot:
         return value if value is not None else self._archive.batch(self.catalog, position)
 
     def batches(self, first: int = 0) -> Iterator[tuple[int, bytes]]:
-        """(position, stored batch) from this position on, wherever they lie."""
+        """Yield (position, stored batch) from position `first` on, from both the archive and LMDB."""
         if (newest := self.catalog.newest()) is not None:
             yield from self._archive.batches(self.catalog, first)
             first = max(first, newest.last + 1)
@@ -179,22 +186,22 @@ class Snapshot:
             yield int.from_bytes(key, "big"), value
 
     def chunk(self, chunk: int) -> bytes | None:
-        """See row_chunks."""
+        """Return a stored chunk of account rows (see row_chunks.py), or None."""
         return self.get("rows", number_key(chunk))
 
     def rows_position(self) -> int:
-        """The stored rows hold all that was done up to here, and some of them more."""
+        """Return the position up to which all stored rows are current. Some chunks are more recent."""
         value = self._txn.get(_ROWS_POSITION, db=self._db["meta"])
         return int.from_bytes(unseal("meta", _ROWS_POSITION, value), "little") if value is not None else 0
 
     def state_digest(self) -> bytes | None:
-        """Returns the state hash of the last checkpoint, or None if an older release wrote that checkpoint."""
+        """Return the state hash of the last checkpoint, or None if an older release wrote that checkpoint."""
         value = self.get("meta", _DIGEST_KEY)
         position, digest = _DIGEST.unpack(value) if value is not None else (None, None)
         return digest if position == self.state().position else None
 
     def reservation(self, reference: int) -> Reservation | None:
-        """What an ended pending transfer had reserved; None also if it ended under an older format."""
+        """Return what an ended pending transfer had reserved, or None if it is active or has an older format."""
         body = self.get("ended", number_key(reference)) or b""
         return reservation_in(body)
 
@@ -203,22 +210,22 @@ class Snapshot:
         return remembered_in(value) if value is not None else None
 
     def document_versions(self, kind: str, key: str) -> Iterator[Document]:
-        """Newest first."""
+        """Yield a document's versions, newest first."""
         return documents.versions(self._txn, self._db["documents"], kind, key)
 
     def document_before(self, kind: str, key: str, position: int) -> Document | None:
         return documents.in_force_before(self._txn, self._db["documents"], kind, key, position)
 
     def closed_days(self, offset_s: int) -> Iterator[closings.Closing]:
-        """The closed days of this offset from UTC, newest first; some may be missing."""
+        """Yield the closed days of this UTC offset, newest first. Some days may be missing."""
         return closings.newest_first(self._txn, self._db[closings.NAME], offset_s)
 
     def row_of_day(self, closing: closings.Closing, account: int) -> tuple[int, int] | None:
-        """See closings.row_of."""
+        """Return an account's closing balance and last reference, or None if it moved no money on that day."""
         return closings.row_of(self._txn, self._db[closings.NAME], closing, account)
 
     def pending(self) -> Iterator[tuple[int, tuple[int, int], Int64s]]:
-        """(reference, id words, fields) of each pending transfer that waits."""
+        """Yield (reference, ID words, fields) for each active pending transfer."""
         for key, value in self.items("pending"):
             if len(value) != (2 + PENDING_FIELDS) * 8:
                 raise BrokenHistoryError(f"pending transfer {key.hex()} is stored in {len(value)} bytes")
@@ -234,7 +241,7 @@ class LedgerDb:
         self._db = {name.decode(): self._env.open_db(name) for name in DATABASES}
         self._indexes = {name: _index(self._db, name) for name in _INDEXES}
         self._checked_batches: set[int] = set()
-        self._last_reusable = (0, 0)  # the file's size and its reusable bytes, when there was last no long reader
+        self._last_reusable = (0, 0)  # the file's size and reusable bytes when there was last no long reader
         self._gaps = Gaps(self._env)
         self.shelf = ChunkShelf(partial(_check_chunk, self._env, self._db["rows"]), path)
         self._check_identity(cluster_id, node_id)
@@ -264,7 +271,7 @@ class LedgerDb:
                     )
 
     def _payments_in_runs(self, txn: Any) -> None:
-        """Convert a folder of an older format to the current one, atomically."""
+        """Convert the older formats' payment keys into a sorted run, within the caller's transaction."""
         keys = self._env.open_db(_PAYMENT_KEYS, txn=txn)
         ids, references = bytearray(), bytearray()  # there may be many millions
         with txn.cursor(keys) as cursor:
@@ -298,7 +305,10 @@ class LedgerDb:
             yield txn, self._db
 
     def moment(self) -> tuple[int, Moment]:
-        """The last checkpoint's position, and all of it to be read like a file. From any thread."""
+        """Return the last checkpoint's position, and an image of it that can be read like a file.
+
+        This is thread-safe.
+        """
         moment = MomentWithArchive(self._env, self.folder, self._db)
         try:
             with moment.read() as (txn, db):
@@ -308,20 +318,21 @@ class LedgerDb:
             raise
 
     def size_bytes(self) -> int:
-        """What its pages take, free ones included."""
+        """Return the size of the database's pages, including free ones."""
         return int(self._env.info()["last_pgno"] + 1) * int(self._env.stat()["psize"])
 
     def bytes_by_table(self) -> dict[str, int]:
-        """What the pages of each database take."""
+        """Return the size of each database's pages, by name."""
         with self._env.begin() as txn:
             stats = {name: txn.stat(db) for name, db in self._db.items()}
         kinds = ("branch_pages", "leaf_pages", "overflow_pages")
         return {name: stat["psize"] * sum(stat[kind] for kind in kinds) for name, stat in stats.items()}
 
     def reusable_bytes(self) -> int:
-        """Returns an estimate of the free pages inside the file that new data can use. Call it from one thread.
+        """Estimate the free space inside the file that new data can use. Call this from only one thread.
 
-        Pages freed during a long read do not count. The pages that were free before it count until the file grows."""
+        Pages that are freed during a long read do not count. Pages that were free before it count until the file grows.
+        """
         size = self.size_bytes()
         if self.reader_lag() < _LONG_READER_COMMITS:
             self._last_reusable = size, max(size - sum(self.bytes_by_table().values()) - _OVERHEAD_BYTES, 0)
@@ -332,11 +343,11 @@ class LedgerDb:
         return int(self._env.info()["map_size"])
 
     def map_room(self) -> int:
-        """Returns how many more bytes the map can take, reusable pages included."""
+        """Return how many more bytes fit in LMDB's map, including reusable pages."""
         return self.map_bytes() - self.size_bytes() + self.reusable_bytes()
 
     def reader_lag(self) -> int:
-        """Returns the number of commits since the oldest open read transaction began."""
+        """Return the number of commits since the oldest open read transaction began."""
         return oldest_reader_lag(self._env)
 
     def close(self) -> None:
@@ -351,7 +362,7 @@ class LedgerDb:
             return unseal(db, key, value) if value is not None else None
 
     def find_ids(self, words: Int64s, out: Int64s) -> None:
-        """Fill `out` where it is 0 with the reference of each transfer's id, where one is stored."""
+        """Fill each zero in `out` with the stored reference of that transfer's ID, if there is one."""
         self._find("transfers", words, out)
 
     def _find(self, index: str, words: Int64s, out: Int64s) -> None:
@@ -360,7 +371,7 @@ class LedgerDb:
             if not found:
                 return
             with self._env.begin(buffers=True) as txn:
-                # What a directory names is deleted with the second checkpoint after it, not before.
+                # A directory's runs are not deleted before the second checkpoint after it.
                 if id_runs.version_of(txn, self._indexes[index]) <= directory.version + 1:
                     id_runs.find(found, txn, self._indexes[index], words, out)
                     return
@@ -373,15 +384,19 @@ class LedgerDb:
             return self.archive.batch(self._catalog(txn), position)
 
     def from_batch(self, position: int, take: Callable[[OpenBatch], T]) -> T:
-        """What `take` copies out of a stored batch, of which nothing else is copied: it may hold thousands. Raises
-        BrokenHistoryError where none is stored."""
+        """Return what `take` extracts from a stored batch, without copying the rest of its thousands of records.
+
+        Raise BrokenHistoryError if no batch is stored at this position.
+        """
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
             return take(open_batch(self._batch_in(txn, position)))
 
     @contextmanager
     def stored_batches(self) -> Iterator[Callable[[int], AppliedBatch]]:
-        """Yield a function that reads batches by position in one transaction. They are not copied, so they must not be
-        used afterwards."""
+        """Yield a function that reads batches by position within one transaction.
+
+        The batches are not copied, so they must not be used after the block ends.
+        """
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
             yield lambda position: self._batch_in(txn, position)
 
@@ -392,7 +407,7 @@ class LedgerDb:
         return decode_batch(value)
 
     def timestamp_at(self, position: int) -> int:
-        """The timestamp of a stored batch. Raises BrokenHistoryError where none is stored."""
+        """Return the timestamp of a stored batch. Raise BrokenHistoryError if the batch is missing."""
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
             value = self._stored_batch(txn, position)
             if value is None:
@@ -400,8 +415,11 @@ class LedgerDb:
             return timestamp_of(value)
 
     def _stored_batch(self, txn: Any, position: int) -> Any:
-        """A batch's checksum is verified at the first read only: it costs far more than reading one transfer, and the
-        scrubber checks it again later."""
+        """Return a stored batch from LMDB or the archive, or None.
+
+        Its checksum is verified only at the first read, because that costs far more than reading one transfer. The
+        scrubber verifies it again later.
+        """
         value = txn.get(number_key(position))
         if value is None:
             return self.archive.batch(self._catalog(txn), position)
@@ -414,7 +432,7 @@ class LedgerDb:
         return body
 
     def payments(self, ids: Sequence[bytes]) -> list[int]:
-        """The reference of each, 0 = there is none."""
+        """Return the reference of each payment ID, or 0 if it is not stored."""
         if not self._runs["payments"].runs:
             return [0] * len(ids)
         out: Int64s = np.zeros(len(ids), dtype=np.int64)
@@ -461,8 +479,10 @@ class LedgerDb:
 
     @contextmanager
     def snapshot(self) -> Iterator[Snapshot]:
-        """A consistent view of the database, whatever is written meanwhile. Values point into LMDB's memory and must
-        not be used after the view is closed."""
+        """Yield a consistent view of the database, which later writes do not affect.
+
+        Values point into LMDB's memory, and must not be used after the block ends.
+        """
         with self._env.begin(buffers=True) as txn:
             yield Snapshot(txn, self._db, self.archive)
 
@@ -476,28 +496,28 @@ class LedgerDb:
             return self._catalog(txn).newest()
 
     def positions_around(self, timestamp_ns: int, last: int) -> range:
-        """See Catalog.positions_around."""
+        """Return the positions among which to search for a time (see `Catalog.positions_around`)."""
         with self._env.begin() as txn:
             return self._catalog(txn).positions_around(timestamp_ns, last)
 
     def still_has(self, position: int) -> bool:
-        """Whether LMDB itself holds this batch."""
+        """Return whether this batch is still in LMDB, as opposed to only in the archive."""
         return self._get("batches", number_key(position)) is not None
 
     def add_segment(self, segment: Segment) -> None:
-        """Its files are durable, and were read back."""
+        """Add a segment to the archive's catalogue. Its files must already be durable and verified."""
         with self._env.begin(write=True) as txn:
             self._catalog(txn).add(segment)
             txn.put(b"format", seal(b"format", WITH_ARCHIVE), db=self._db["meta"])
         self.archived_position = segment.last
 
     def check_archived(self, positions: Iterable[int]) -> None:
-        """See ArchiveReader.check."""
+        """Verify that these entries can be read from the archive's files. Raise ArchiveError if not."""
         with self._env.begin() as txn:
             self.archive.check(self._catalog(txn), positions)
 
     def delete_archived(self, count: int) -> None:
-        """Deletes up to so many of the batches that the archive holds, oldest first."""
+        """Delete from LMDB up to `count` batches that are already archived, oldest first."""
         with self._env.begin(write=True) as txn, txn.cursor(self._db["batches"]) as cursor:
             newest = self._catalog(txn).newest()
             if newest is not None and cursor.first():
@@ -507,12 +527,12 @@ class LedgerDb:
     # --- the checkpoint -------------------------------------------------------------------------------------------
 
     def write(self, checkpoint: Checkpoint) -> None:
-        """Everything up to one position, in one synced transaction."""
-        # A reader that was killed, such as a backup, would keep LMDB from ever reusing freed pages.
+        """Write a checkpoint in one synced transaction."""
+        # A killed reader, such as a backup, would otherwise prevent LMDB from ever reusing freed pages.
         self._env.reader_check()
         self.shelf.ask_for_chunks(checkpoint.rows.chunks)
-        # Other threads read rows at the old addresses until the new ones are noted, and other transactions may commit
-        # meanwhile: while `before` is open, none of them gets the old pages.
+        # Other threads read rows at the old addresses until the new ones are recorded, and other transactions may
+        # commit meanwhile. Keeping `before` open prevents those from reusing the old pages.
         with self.snapshot() as before:
             self._commit(checkpoint, before)
             with self._env.begin(buffers=True, db=self._db["rows"]) as txn:
@@ -524,7 +544,7 @@ class LedgerDb:
         with self._env.begin(write=True) as txn:
 
             def put_all(db: str, items: Iterable[tuple[bytes, Any]], *, append: bool = False) -> None:
-                """Encodes values one at a time: all of them at once would double a checkpoint's memory."""
+                """Write the items, checksumming one at a time. All at once would double a checkpoint's memory."""
                 with txn.cursor(self._db[db]) as cursor:
                     sealed = ((key, seal(key, value)) for key, value in items)
                     cursor.putmulti(sealed, append=append)
@@ -556,13 +576,13 @@ class LedgerDb:
         self._runs, self._gaps = runs, Gaps(self._env)
 
     def replace_chunks(self, chunks: Iterable[tuple[int, bytes]]) -> None:
-        """Stores rebuilt chunks of rows in one transaction. The shelf's addresses are invalid afterwards."""
+        """Store rebuilt chunks of rows in one transaction. This invalidates the row store's addresses."""
         with self._env.begin(write=True, db=self._db["rows"]) as txn:
             for chunk, value in chunks:
                 txn.put(number_key(chunk), seal(number_key(chunk), value))
 
     def finish_rebuild(self, position: int, pending: dict[int, bytes], state_hash: bytes) -> None:
-        """Stores the rest of a rebuilt state, after every chunk has been replaced as of `position`."""
+        """Store the rest of a rebuilt state, after every chunk has been replaced as of `position`."""
         items = [("pending", number_key(reference), value) for reference, value in pending.items()]
         items.append(("meta", _ROWS_POSITION, position.to_bytes(8, "little")))
         items.append(("meta", _DIGEST_KEY, _DIGEST.pack(position, state_hash)))
@@ -572,12 +592,12 @@ class LedgerDb:
                 txn.put(key, seal(key, value), db=self._db[db])
 
     def write_day(self, items: Iterable[tuple[bytes, bytes]]) -> None:
-        """Store a day that no checkpoint has written, atomically."""
+        """Store a backfilled day's closing in one transaction."""
         with self._env.begin(write=True) as txn, txn.cursor(self._db[closings.NAME]) as cursor:
             cursor.putmulti((key, seal(key, value)) for key, value in items)
 
     def _new_payments(self, txn: Any, memtable: Memtable) -> tuple[Int64s, Int64s]:
-        """Ids and references of those whose id no earlier checkpoint has."""
+        """Return the IDs and references of the memtable's payments whose IDs are not already stored."""
         ids, references = payment_ids(memtable)
         stored, index = np.zeros_like(references), self._indexes["payments"]
         id_runs.find(id_runs.candidates_of(self._runs["payments"], ids, stored), txn, index, ids, stored)
@@ -600,8 +620,10 @@ def _check_chunk(env: Any, rows: Any, chunk: int) -> None:
 
 
 def copy_ledger(path: Path, folder: Path, *, is_open: bool = True, check: Callable[[], None] = lambda: None) -> None:
-    """Copy a database that another process may have open. If none has, the source is not written to. An exception
-    from `check` cancels the copy."""
+    """Copy a database that another process may have open. An exception from `check` cancels the copy.
+
+    If `is_open` is false, nothing is written to the source folder.
+    """
     with closing(lmdb.open(str(path), readonly=True, lock=is_open, max_dbs=1)) as env:
         descriptor = os.open(folder / "data.mdb", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
@@ -611,7 +633,7 @@ def copy_ledger(path: Path, folder: Path, *, is_open: bool = True, check: Callab
 
 
 def read_copy(folder: Path) -> tuple[str, str, DurableState]:
-    """Cluster, node and state of a copy, which is read through. Raises one of damage.DAMAGE."""
+    """Verify a copy in full, and return its cluster, node and state. Raise one of `damage.DAMAGE` if it is corrupt."""
     check_copy(folder, _COPIED)
     with closing(lmdb.open(str(folder), readonly=True, lock=False, max_dbs=1)) as env:
         meta = env.open_db(b"meta", create=False)
@@ -625,7 +647,10 @@ def read_copy(folder: Path) -> tuple[str, str, DurableState]:
 def adopt_copy(
     path: Path, position: int, cluster_id: str, node_id: str, map_bytes: int, host: Host = SYSTEM_HOST
 ) -> None:
-    """Make a copy of another node's database this node's own; ForeignDataError when it is not what was promised."""
+    """Relabel a copy of another node's database as this node's.
+
+    Raise ForeignDataError if its position, format or cluster is not the expected one.
+    """
     env = host.open_environment(path, map_bytes=map_bytes, max_dbs=1)
     try:
         db = {"meta": env.open_db(b"meta")}

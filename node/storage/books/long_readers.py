@@ -1,8 +1,8 @@
-"""Limits what a long LMDB read transaction, such as that of `verify` or a backup, does to the ledger's file.
+"""Limits the file growth that a long LMDB read transaction, such as that of `verify` or a backup, can cause.
 
 LMDB cannot reuse a page that was freed after the oldest open read transaction began. The file grows instead, and it
-never shrinks. Checkpoints therefore write fewer rows while such a reader exists (ledger_store.py), and the reader is
-cancelled before the growth reaches the node's reserve.
+never shrinks. Checkpoints therefore write fewer rows while such a reader exists (see ledger_store.py), and the reader
+is cancelled before the growth reaches the node's reserve.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class ReaderCancelledError(OSError):
 
 
 def check_growth(grown_bytes: int, free: int, reserve_bytes: int) -> None:
-    """Raises ReaderCancelledError once a reader has cost half of the space that was free above the reserve."""
+    """Raise ReaderCancelledError once a reader has used up half of the space that was free above the reserve."""
     if grown_bytes > max(free - reserve_bytes, 0):
         raise ReaderCancelledError(
             f"the read of the ledger was cancelled: the ledger's file has grown by {grown_bytes >> 20:,} MiB during "
@@ -35,14 +35,14 @@ def check_growth(grown_bytes: int, free: int, reserve_bytes: int) -> None:
 
 
 class GrowthGuard:
-    """Watches the ledger's file from the start of one read. It also works outside the node's process."""
+    """A check on how much the ledger's file has grown since a read began. It also works outside the node's process."""
 
     def __init__(self, folder: Path, map_bytes: int, reserve_bytes: int) -> None:
         self._file, self._map_bytes, self._reserve_bytes = folder / "data.mdb", map_bytes, reserve_bytes
         self._first_size = self._file.stat().st_size
 
     def check(self) -> None:
-        """Raises ReaderCancelledError if the read must end."""
+        """Raise ReaderCancelledError if the file has grown so much that the read must end."""
         size = self._file.stat().st_size
         if size > self._first_size:
             free = min(free_bytes(self._file), self._map_bytes - size)
@@ -50,14 +50,14 @@ class GrowthGuard:
 
 
 def oldest_reader_lag(env: Any) -> int:
-    """Returns the number of commits since the oldest open read transaction of any process began."""
+    """Return the number of commits since the oldest open read transaction of any process began."""
     # LMDB lists one reader on each line: process, thread, and transaction ID or "-".
     began = [int(fields[-1]) for fields in map(str.split, env.readers().splitlines()) if fields[-1].isdigit()]
     return int(env.info()["last_txnid"]) - min(began) if began else 0
 
 
 def copy_compacted(env: Any, descriptor: int, check: Callable[[], None]) -> None:
-    """Writes a compacted copy of the database to an open file. An exception from `check` cancels the copy."""
+    """Write a compacted copy of the database to an open file. An exception from `check` cancels the copy."""
     with contextlib.suppress(OSError):  # Where possible, the copy must not push the ledger out of the page cache.
         fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_DIRECT)
     with ThreadPoolExecutor(1, "kibubu-copy") as pool, open(os.devnull, "rb") as read_only:  # noqa: PTH123

@@ -1,5 +1,7 @@
-"""What was applied since a checkpoint and is not on disk yet. Two of them exist at most: one that grows and one that
-is being written."""
+"""Defines the memtable, which holds what has been applied since the last checkpoint and is not on disk yet.
+
+At most two memtables exist: the active one, and the one that a checkpoint is writing.
+"""
 
 from __future__ import annotations
 
@@ -15,32 +17,33 @@ from node.ledger.history import AppliedBatch, Document, Int64s, Profile, Remembe
 from node.ledger.records import PAYMENT, reference_of
 from node.ledger.tables import IdTable
 
-COMMAND_BYTES = 1_500  # what a new account's name, handles and request hold until they are on disk
-_KEYED = np.dtype({"names": ["key"], "formats": ["V16"], "itemsize": PAYMENT.itemsize})  # a record begins with its id
+COMMAND_BYTES = 1_500  # the memory that a new account's name, handles and request use
+_KEYED = np.dtype({"names": ["key"], "formats": ["V16"], "itemsize": PAYMENT.itemsize})  # a record starts with its ID
 
 
 @dataclass(slots=True)
 class Memtable:
     ids: IdTable
     batches: dict[int, AppliedBatch] = field(default_factory=dict)
-    payments: dict[bytes, int] = field(default_factory=dict)  # payment id, as `id_key` has it -> reference
-    handles: dict[tuple[int, str, str], int] = field(default_factory=dict)  # 0 = it names no account any more
-    handles_more: int = 0  # than before
+    payments: dict[bytes, int] = field(default_factory=dict)  # payment ID (see `id_key`) -> reference
+    handles: dict[tuple[int, str, str], int] = field(default_factory=dict)  # 0 marks a removed handle
+    handles_more: int = 0  # the net number of handles added
     handles_dropped: int = 0
     profiles: dict[int, Profile] = field(default_factory=dict)
     requests: dict[bytes, Remembered] = field(default_factory=dict)
     documents: dict[tuple[str, str], list[Document]] = field(default_factory=dict)  # versions, oldest first
     document_keys: dict[str, list[str]] = field(default_factory=dict)  # by kind
-    kinds_set: set[str] = field(default_factory=set)  # of documents, since the store has last looked
+    kinds_set: set[str] = field(default_factory=set)  # document kinds written since the store last checked
     documents_set: int = 0
     profiles_set: int = 0
-    ended: dict[int, int] = field(default_factory=dict)  # pending reference -> state in which it ended
-    released: dict[int, Reservation] = field(default_factory=dict)  # what it had reserved
-    closings: list[tuple[bytes, bytes]] = field(default_factory=list)  # of days that ended: see closings.py
+    ended: dict[int, int] = field(default_factory=dict)  # pending transfer's reference -> its final state
+    released: dict[int, Reservation] = field(default_factory=dict)  # what those transfers had reserved
+    # the closings of days that ended; see closings.py
+    closings: list[tuple[bytes, bytes]] = field(default_factory=list)
     transfers: int = 0
     bytes_held: int = 0
 
-    # Facts, as commands leave them.
+    # The `Facts` interface, which commands write to.
 
     def set_handle(self, ledger: int, key: str, value: str, account_number: int) -> None:
         self.handles[ledger, key, value] = account_number
@@ -73,17 +76,17 @@ class Memtable:
         self.note(batch)
 
     def note(self, batch: AppliedBatch) -> None:
-        """What is looked up by other keys than position and transfer id. The first payment of an id stands."""
+        """Index a batch's ended pending transfers and its payment IDs. The first payment with an ID wins."""
         self.ended.update(batch.ended)
         self.released.update(batch.released)
         if batch.entry and payments_in(batch.entry):
             keys = decode_entry(batch.entry).payments.view(_KEYED)["key"].tolist()
             references = count(reference_of(batch.position, 0))
-            deque(map(self.payments.setdefault, keys, references), 0)  # a loop, at the speed of C
+            deque(map(self.payments.setdefault, keys, references), 0)  # a loop that runs in C
 
 
 def payment_ids(memtable: Memtable) -> tuple[Int64s, Int64s]:
-    """(ids as words, references)"""
+    """Return a memtable's payment IDs as words, and their references."""
     references = np.fromiter(memtable.payments.values(), dtype=np.int64, count=len(memtable.payments))
     return id_words(memtable.payments), references
 
@@ -93,5 +96,5 @@ def id_key(number: int) -> bytes:
 
 
 def id_words(keys: Iterable[bytes]) -> Int64s:
-    """(ids, 2): low and high word of each, as the index of ids has them."""
+    """Convert ID keys to an (n, 2) array of low and high words, as the ID index uses them."""
     return np.frombuffer(bytearray(b"".join(keys)), np.int64).reshape(-1, 2)

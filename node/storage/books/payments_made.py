@@ -1,6 +1,6 @@
-"""Walks an account's recent history for the payments that it made.
+"""Scans an account's recent history for the payments that it made.
 
-Every dial of a phone does this, so it reads single words out of stored batches instead of decoding whole records.
+Every USSD dial does this, so it reads single words from stored batches instead of decoding whole records.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from node.ledger.statuses import TransferCode
 
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 _PRINCIPAL, _PENDING = int(TransferCode.PRINCIPAL), int(TransferFlag.PENDING)
-_LEG = struct.Struct("<16xQQ24x16s16xHH")  # of TRANSFER: debit_account, credit_account, group ID, code, flags
-_LINKS = struct.Struct("<40xQQQ")  # of OUTCOME: debit_previous, credit_previous, original
-_RECORD = struct.Struct("<QQ16xq24xIH")  # of PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind
+_LEG = struct.Struct("<16xQQ24x16s16xHH")  # from TRANSFER: debit_account, credit_account, group ID, code, flags
+_LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
+_RECORD = struct.Struct("<QQ16xq24xIH")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind
 _LEG_BYTES, _LINKS_BYTES, _RECORD_BYTES = TRANSFER.itemsize, OUTCOME.itemsize, PAYMENT.itemsize
 
 
@@ -30,12 +30,12 @@ class PaymentMade(Struct, frozen=True, gc=False):
     payee: int
     amount_minor: int
     timestamp_ns: int
-    reference: int  # of its principal leg
+    reference: int  # the reference of its principal leg
     was_reserved: bool
 
 
 class Batches(dict[int, tuple[AppliedBatch, int, int]]):
-    """The batches that were read so far by position, each with the offsets of its payments and its transfers."""
+    """A cache of batches by position, each with the byte offsets of its payments and its transfers."""
 
     def __init__(self, read: Callable[[int], AppliedBatch]) -> None:
         self._read = read
@@ -58,7 +58,7 @@ def payments_made(batches: Batches, account: int, reference: int, transfers_max:
         offset, outcomes = reference & _OFFSET_MASK, batch.outcomes
         debit, credit, group, code, flags = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(outcomes.data, offset * _LINKS_BYTES)
-        if not debit:  # a post or void leaves its accounts to the pending transfer
+        if not debit:  # a post or void takes its accounts from the pending transfer
             debit = _debit_account(batches, original)
         elif debit == account and code == _PRINCIPAL:
             record = _record(batch.entry[payments_at:transfers_at], group, offset)
@@ -80,7 +80,7 @@ def _debit_account(batches: Batches, reference: int) -> int:
 
 
 def _record(section: Any, payment_id: bytes, first_transfer: int) -> tuple[int, ...] | None:
-    """Return the record of the payment that begins with this transfer. A raw transfer may name a payment's ID too."""
+    """Return the record of the payment whose first leg is this transfer, or None for a raw transfer with its ID."""
     records, at = bytes(section), -1
     while (at := records.find(payment_id, at + 1)) >= 0:
         if at % _RECORD_BYTES == 0 and (record := _RECORD.unpack_from(records, at))[3] == first_transfer:

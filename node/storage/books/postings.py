@@ -1,4 +1,4 @@
-"""What a batch posted, by plain addition of what its stored outcomes say was applied; the kernel has no part in it."""
+"""Calculates what a batch posted by adding up its stored outcomes, independently of the kernel."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ _TWO_PHASES = int(TransferFlag.PENDING | TransferFlag.POST | TransferFlag.VOID)
 
 
 def postings_of(batch: AppliedBatch, first_seen: Callable[[int], FirstSeen]) -> Int64s:
-    """int64 (n, 3): debit account, credit account, amount in minor units; `first_seen` finds a pending transfer."""
+    """Return a batch's postings as int64 (n, 3): debit account, credit account and amount in minor units.
+
+    `first_seen` looks up the pending transfer of a post.
+    """
     if not len(batch.outcomes):
         return np.zeros((0, POSTING_FIELDS), dtype=np.int64)
     transfers = open_batch(batch).entry.transfers.copy()
@@ -48,8 +51,10 @@ def postings_of(batch: AppliedBatch, first_seen: Callable[[int], FirstSeen]) -> 
 
 
 def moves_of(batch: AppliedBatch, first_seen: Callable[[int], FirstSeen]) -> Int64s:
-    """int64 (n, 3), in order: account, the balance that a transfer left it, the transfer's reference. What only
-    reserves or releases is among them, as in its history."""
+    """Return a batch's movements in order, as int64 (n, 3): account, balance after the transfer, and reference.
+
+    Transfers that only reserve or release funds are included, as they are in an account's history.
+    """
     if not len(batch.outcomes):
         return np.zeros((0, MOVED_FIELDS), dtype=np.int64)
     applied = np.flatnonzero((batch.outcomes[:, O_STATUS] & NOT_APPLIED) == 0)
@@ -65,7 +70,7 @@ def moves_of(batch: AppliedBatch, first_seen: Callable[[int], FirstSeen]) -> Int
 
 
 def by_kind(postings: Int64s, columns: AnyRows) -> Int64s:
-    """int64 (n, 4): ledger, kind, debits, credits."""
+    """Sum postings by ledger and account kind, as int64 (n, 4): ledger, kind, debits and credits."""
     sides: Int64s = np.zeros((2, len(postings), POSTED_FIELDS), dtype=np.int64)
     for side in (POSTING_DEBIT, POSTING_CREDIT):
         numbers = postings[:, side]
@@ -78,7 +83,7 @@ def by_kind(postings: Int64s, columns: AnyRows) -> Int64s:
 
 
 def added_up(*tables: Int64s) -> Int64s:
-    """One row of sums for each ledger and kind, in their order."""
+    """Add tables of sums together, and return one row for each ledger and kind, sorted by those."""
     rows = np.concatenate(tables)
     keys, places = np.unique(rows[:, SUM_LEDGER] * _KINDS_MAX + rows[:, SUM_KIND], return_inverse=True)
     sums: Int64s = np.zeros((len(keys), POSTED_FIELDS), dtype=np.int64)

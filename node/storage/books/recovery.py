@@ -30,7 +30,10 @@ _log = logging.getLogger("kibubu.storage")
 
 
 def recovered_state(db: LedgerDb, bound: RowBound) -> LedgerState:
-    """Returns the state of the last checkpoint. Raises BrokenHistoryError if the history itself is inconsistent."""
+    """Return the state of the last checkpoint, rebuilding it if necessary.
+
+    Raise BrokenHistoryError if the history itself is inconsistent.
+    """
     mark = db.folder / REBUILD_MARK
     if mark.exists():
         reason = mark.read_text(encoding="utf-8", errors="replace").strip() or f"{mark} exists"
@@ -52,9 +55,9 @@ def recovered_state(db: LedgerDb, bound: RowBound) -> LedgerState:
 
 
 def pending_items(state: LedgerState, first_reference: int = 0) -> dict[int, bytes]:
-    """Returns the stored form of each active pending transfer from this reference on, by reference."""
+    """Return the stored form of each active pending transfer from `first_reference` on, by reference."""
     rows, keys = state.pending_rows, state.pending_keys
-    recent = np.flatnonzero(rows[:, layout.P_REF] >= first_reference)  # a row is a cache line, and most are older
+    recent = np.flatnonzero(rows[:, layout.P_REF] >= first_reference)  # each row is a cache line, and most are older
     active = recent[rows[recent, layout.P_STATE] == layout.ACTIVE]
     return {int(rows[at, layout.P_REF]): keys[at].tobytes() + rows[at].tobytes() for at in active}
 
@@ -75,7 +78,10 @@ def _replayed(db: LedgerDb, bound: RowBound, reason: str) -> LedgerState:
 
 
 def _store(db: LedgerDb, state: LedgerState) -> None:
-    """Each chunk records its own position, so the next start can continue after a crash between two transactions."""
+    """Store a rebuilt state in several transactions.
+
+    Each chunk records its own position, so the next start can continue after a crash between two of them.
+    """
     step = CHUNKS_PER_TRANSACTION * row_chunks.CHUNK_ROWS
     for first in range(0, state.accounts_total + 1, step) if state.accounts_total else ():
         rows = state.columns[first : first + step]

@@ -1,13 +1,14 @@
-"""What a replay asks of the past while the books are proven, in bounded memory: ids, payments, commands, handles,
-documents and ends of pending transfers are looked up where they are stored, and only those of the batches at hand are
-remembered.
+"""Provides the `History` for `verify`'s replay, in bounded memory.
 
-What is stored is what is to be proven, so an answer counts only where it points to earlier batches, whose own items
-were compared when they were replayed. An item that points elsewhere, or to nothing, is found when its batch comes; one
-that no batch leads to, by the number of all.
+IDs, payments, commands, handles, documents and ended pending transfers are looked up in the database. Only those of the
+current window of batches are kept in memory.
 
-A profile may change, a handle may come to name another account, and the last state is what is stored. So those that a
-later batch has yet to change are remembered, and when the history is at its end there must be none.
+The database is what is being verified, so a stored item is trusted only if it points to an earlier batch, whose items
+were compared when it was replayed. An item that points to the wrong place is detected when its batch is replayed. An
+item that no batch produces is detected by the total count.
+
+Profiles and handles can change, and only their last state is stored. Those that differ from the stored state are
+therefore kept in memory until a later batch changes them, and none may remain at the end of the history.
 """
 
 from __future__ import annotations
@@ -28,13 +29,13 @@ from node.storage.books.facts import fact_items, handle_key, number_key, profile
 from node.storage.books.ledger_db import Snapshot
 from node.storage.books.memtable import Memtable, payment_ids
 
-WINDOW_BYTES = 16 << 20  # of stored batches that are replayed before what is remembered of them is compared
+WINDOW_BYTES = 16 << 20  # the stored batches that are replayed before their results are compared
 LOOKED_UP = ("requests", "documents", "ended")
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 
 
 def windows_of(snapshot: Snapshot, problem: Callable[[str], None]) -> Iterator[list[AppliedBatch]]:
-    """All batches, oldest first."""
+    """Yield all stored batches, oldest first, in windows of about `WINDOW_BYTES`."""
     window: list[AppliedBatch] = []
     size = 0
     for position, value in snapshot.batches():
@@ -50,20 +51,20 @@ def windows_of(snapshot: Snapshot, problem: Callable[[str], None]) -> Iterator[l
 
 
 class ReplayedHistory:
-    """Implements node.ledger.history.History for a state that is being replayed."""
+    """The `History` of a state that is being replayed, which also compares the replay's results with the database."""
 
     def __init__(self, snapshot: Snapshot, state: LedgerState, problem: Callable[[str], None]) -> None:
         self._snapshot, self._problem = snapshot, problem
         self.state = state
         self.memtable = Memtable(state.ids)
-        self.totals: Counter[str] = Counter()  # database -> items that the history leads to
-        self.unlike_stored: dict[int, Profile] = {}  # account -> its profile here, where another one is stored
+        self.totals: Counter[str] = Counter()  # database -> number of items that the replay produced
+        self.unlike_stored: dict[int, Profile] = {}  # account -> replayed profile, if the stored one differs
         self.handles_unlike_stored: dict[tuple[int, str, str], int] = {}
-        self._first_position = 1  # of the window
-        self._ids: dict[int, tuple[Int64s, Int64s]] = {}  # of the window: position -> ids, where the index leads
+        self._first_position = 1  # the first position of the current window
+        self._ids: dict[int, tuple[Int64s, Int64s]] = {}  # for the window: position -> (IDs, references in the index)
 
     def begin(self, window: Sequence[AppliedBatch]) -> None:
-        """These come next: one look into the index for all their ids."""
+        """Start a window, and look up all of its transfer IDs in the index at once."""
         self._first_position = self.state.position + 1
         parts = [(batch.position, _ids_of(batch)) for batch in window if len(batch.outcomes)]
         ids = np.concatenate([np.zeros((0, 2), dtype=np.int64), *(part for _, part in parts)])
@@ -75,7 +76,7 @@ class ReplayedHistory:
             at += len(part)
 
     def applied(self, batch: AppliedBatch) -> None:
-        """The index must lead to every id that this batch was the first to have."""
+        """Record a replayed batch, and check that the index points to it for every ID that it was the first to use."""
         self.memtable.note(batch)
         if batch.recorded is None or not len(batch.recorded):
             return
@@ -88,7 +89,7 @@ class ReplayedHistory:
             self._problem(f"id {high << 64 | low:#034x}: the index leads to {leads:#x}, not to {expected[at]:#x}")
 
     def settle(self) -> None:
-        """The window is replayed: compare what it leads to with what is stored, and forget it."""
+        """Finish a window: compare its results with the database, and drop them from memory."""
         memtable = self.memtable
         self._compare_payments()
         self._compare_handles()
@@ -112,7 +113,7 @@ class ReplayedHistory:
 
     def _compare(self, db: str, key: bytes, value: bytes) -> None:
         stored = self._snapshot.get(db, key)
-        if stored == value or (db == "ended" and stored == value[:1]):  # as the format before had it
+        if stored == value or (db == "ended" and stored == value[:1]):  # the older format stored only the state
             self.totals[db] += 1
         else:
             found = stored.hex() if stored is not None else "nothing"
@@ -142,7 +143,10 @@ class ReplayedHistory:
                 self._problem(f"payment {payment_id:#034x}: {leads}")
 
     def _came_before(self, payment_id: int, reference: int) -> bool:
-        """Whether a batch before this window has that payment: the first one of an id stands."""
+        """Return whether `reference` is a payment with this ID in an earlier window.
+
+        The first payment with an ID wins.
+        """
         position, offset = reference >> OFFSET_BITS, reference & _OFFSET_MASK
         value = self._snapshot.batch(position) if position < self._first_position else None
         if value is None:
@@ -152,7 +156,7 @@ class ReplayedHistory:
             return False
         return int(payments["id_hi"][offset]) << 64 | int(payments["id_lo"][offset]) == payment_id
 
-    # As the state asks
+    # The `History` interface
 
     def find_ids(self, words: Int64s, out: Int64s) -> None:
         position = self.state.position + 1
@@ -172,12 +176,15 @@ class ReplayedHistory:
         return first_seen_in(open_batch(decode_batch(value)), reference & _OFFSET_MASK)
 
     def pending_end(self, reference: int) -> int:
-        """Called only for transfers that have ended, in this window or in one that was compared before."""
+        """Return the final state of a pending transfer that ended in this window or an earlier one."""
         stored = self._snapshot.get("ended", number_key(reference))
         return self.memtable.ended.get(reference) or (stored[0] if stored else 0)
 
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
-        """A handle that an account only gets later is not in its profile yet."""
+        """Return the account with this handle at this point of the replay, or 0.
+
+        A stored handle counts only if it is already in the account's replayed profile.
+        """
         handle = (ledger, key, value)
         for known in (self.memtable.handles, self.handles_unlike_stored):
             if handle in known:

@@ -1,4 +1,4 @@
-"""What a pending transfer reserves money for, out of its stored batch: whoever made it may end it, and nobody else."""
+"""Finds the purpose of a pending transfer from its stored batch. Only the service that reserved it may end it."""
 
 from __future__ import annotations
 
@@ -9,18 +9,20 @@ from node.ledger.records import OutcomeFlag, TransferFlag
 from node.ledger.statuses import PaymentStatus
 from node.storage.batch_codec import OpenBatch
 
-NOBODY = -1  # of the platform: a client's own reservation, or no reservation at all
+NOBODY = -1  # not reserved by the platform: a client's own reservation, or none
 _HELD_FOR_REVIEW = int(PaymentStatus.HELD_FOR_REVIEW)
 
 
 def reserved_for_in(opened: OpenBatch, offsets: Int64s) -> Int64s:
-    """The PaymentStatus of the payment that each of these transfers is a leg of, HELD_FOR_REVIEW also of raw ones that
-    the fraud check held; NOBODY = it reserves nothing for the platform."""
+    """Return, for each transfer, the `PaymentStatus` of the payment for which it reserves funds.
+
+    A raw transfer that the fraud check held gives HELD_FOR_REVIEW. Any other transfer gives NOBODY.
+    """
     entry, found = opened.entry, np.full(len(offsets), NOBODY, dtype=np.int64)
     if entry.scored:
         found[opened.outcome_records()["flags"][offsets] & OutcomeFlag.HELD != 0] = _HELD_FOR_REVIEW
     payments = entry.payments[entry.payments["legs"] > 0]
-    if len(payments):  # their legs lie one payment behind the other
+    if len(payments):  # legs are stored in the order of their payments
         payment = np.searchsorted(payments["first_transfer"], offsets, side="right") - 1
         legs = payments[payment]
         is_leg = (payment >= 0) & (offsets < legs["first_transfer"].astype(np.int64) + legs["legs"])

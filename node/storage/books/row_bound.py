@@ -1,8 +1,11 @@
-"""How many account rows may be in a node's own memory. They are those that were changed and are not stored yet, so the
-bound is kept by storing more of them, and at last by letting entries wait for the checkpoint.
+"""Limits how many account rows a node keeps in its own memory.
 
-It is a share of all accounts, because a chunk is written whole: at a fifth, about every third row that is written has
-changed, whatever the size of the ledger. A smaller share saves memory and shortens a start; it costs writes.
+Those rows are the ones with unstored changes. The limit is enforced by storing more of them and, as a last resort, by
+making entries wait for a checkpoint.
+
+The limit is a share of all accounts, because a chunk is always written whole. At one fifth, about every third row that
+is written has changed, whatever the ledger's size. A smaller share saves memory and shortens start-up, but costs more
+writes.
 """
 
 from __future__ import annotations
@@ -10,10 +13,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 HELD_PERCENT, ALL_PERCENT = 20, 100
-HELD_ROWS_MIN = 1_000_000  # a ledger of no more accounts writes nothing for memory's sake
-STEP_ROWS_MAX = 32_768  # so many too many make a checkpoint due
-ROOM_STEPS = 8  # under the bound, for what changes while checkpoints run
-EARLY_ROWS_MAX = 2 * STEP_ROWS_MAX  # that one checkpoint stores before their turn: an entry may have to wait for it
+HELD_ROWS_MIN = 1_000_000  # a ledger up to this size never writes rows just to save memory
+STEP_ROWS_MAX = 32_768  # this many rows above the target make a checkpoint due
+ROOM_STEPS = 8  # headroom below the limit, for rows that change during checkpoints
+EARLY_ROWS_MAX = 2 * STEP_ROWS_MAX  # the most extra rows in one checkpoint, because an entry may wait for it
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +26,7 @@ class RowBound:
 
     @property
     def keeps_all(self) -> bool:
-        """Then a row that was used stays, also once it is stored: fetching it again costs more than a transfer."""
+        """Return whether rows stay in memory even after they are stored. Reloading one costs more than a transfer."""
         return self.percent >= ALL_PERCENT
 
     def most(self, accounts: int) -> int:
@@ -33,15 +36,18 @@ class RowBound:
         return min(self.most(accounts) // (4 * ROOM_STEPS), STEP_ROWS_MAX)
 
     def left_changed(self, accounts: int) -> int:
-        """How many rows a checkpoint may leave unstored."""
+        """Return how many changed rows a checkpoint may leave unstored."""
         most = self.most(accounts)
         return most - ROOM_STEPS * self._step(accounts) if accounts > most else most
 
     def is_due(self, accounts: int, held: int) -> bool:
-        """Whether a checkpoint should begin."""
+        """Return whether so many rows are in memory that a checkpoint should start."""
         return held > self.left_changed(accounts) + self._step(accounts)
 
     def is_full(self, accounts: int, held: int, held_at_checkpoint: int) -> bool:
-        """Whether the next entry must wait. A node that starts with too many rows, as after a lower setting, goes on by
-        a step for each checkpoint until it is rid of them."""
+        """Return whether the next entry must wait for a checkpoint.
+
+        A node that starts with too many rows, for example after the setting was lowered, may still add one step of rows
+        for each checkpoint until it is back under the limit.
+        """
         return held > self.most(accounts) and held - held_at_checkpoint >= self._step(accounts)

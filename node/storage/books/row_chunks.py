@@ -1,12 +1,12 @@
-"""Account rows on disk: chunks of consecutive rows, each with the position as of which it was written.
+"""Stores account rows in chunks of consecutive rows, each with the log position at which it was written.
 
-    rows   chunk (8, big-endian) -> position (8), rows     170 rows are four LMDB pages of sixteen, nearly full
+The `rows` database maps a chunk number (8 bytes, big-endian) to a position (8) and the rows. 170 rows almost fill 64
+KiB of LMDB pages.
 
-With millions of accounts, a checkpoint touches hardly any row twice: writing every changed row would be five times the
-work of all else that a transfer costs. So a checkpoint writes a part of the chunks, one after the other, and the next
-start does to the others again what the history says (node/ledger/redo.py). How much that may be is bounded: all chunks
-come round within `redo_bytes` of entries and outcomes, and sooner where the changed rows take too much memory
-(row_bound.py).
+With millions of accounts, almost no row changes twice between checkpoints, and writing every changed row would cost
+five times as much as the rest of a transfer. Each checkpoint therefore writes only some chunks, in rotation, and the
+next start replays the history onto the others (see node/ledger/redo.py). The replay is bounded: every chunk is written
+within `redo_bytes` of entries and outcomes, and sooner if the changed rows use too much memory (see row_bound.py).
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from node.ledger.rows import Int32s, Rows
 from node.storage.books.row_bound import EARLY_ROWS_MAX, RowBound
 
 CHUNK_ROWS = 170
-REDO_BYTES = 1_920_000_000  # ten million transfers with their outcomes: a few seconds at the start
-ROWS_WRITTEN_MIN = 16_384  # are written in each interval, whatever its checkpoints hold
+REDO_BYTES = 1_920_000_000  # ten million transfers with their outcomes, which take a few seconds to replay
+ROWS_WRITTEN_MIN = 16_384  # written in each interval, however little log there is
 _POSITION_BYTES = 8
 
 
 @dataclass(frozen=True, slots=True)
 class RowChanges:
-    """What a checkpoint does to the chunks: all of their changed rows, as of one position."""
+    """The chunks that a checkpoint writes, with all of their changed rows as of one position."""
 
     position: int
     rows_total: int
-    chunks: Int64s  # in order
-    numbers: Int64s  # in order
+    chunks: Int64s  # sorted
+    numbers: Int64s  # sorted account numbers
     rows: Int64s
 
     def values(self, stored: Callable[[int], Any]) -> Iterator[tuple[int, bytearray]]:
-        """(chunk, value), one at a time; `stored` gives the value that a chunk has so far, None for a new one."""
+        """Yield each (chunk, new value). `stored` returns a chunk's current value, or None for a new chunk."""
         ends = np.searchsorted(self.numbers, (self.chunks + 1) * CHUNK_ROWS).tolist()
         for chunk, begin, end in zip(self.chunks.tolist(), [0, *ends], ends, strict=False):
             first = chunk * CHUNK_ROWS
@@ -52,21 +52,24 @@ class RowChanges:
 
 
 class RowSweep:
-    """Chooses what a checkpoint writes, and knows from which position on the history would have to be done again."""
+    """The scheduler that chooses each checkpoint's chunks, and tracks where a start must begin its replay."""
 
     def __init__(
         self, rows_position: int, rows: int, *, rows_written_min: int, redo_bytes: int, bound: RowBound
     ) -> None:
-        """Of rows that were just read and brought up to date from `rows_position` on."""
+        """Start with rows that have just been loaded, and replayed from `rows_position` on."""
         self._since: Int64s = np.full(chunks_of(rows), rows_position, dtype=np.int64)
         self._rows = rows
         self._rows_written_min, self._redo_bytes, self._bound = rows_written_min, redo_bytes, bound
-        self._credit = 0.0  # chunks that are owed
+        self._credit = 0.0  # chunks that are due but not yet written
         self._next = 0
 
     def take(self, table: Rows, position: int, bytes_held: int, share: float = 1.0) -> tuple[RowChanges, int]:
-        """(what to write, position behind which rows that are not among it may have changed): of the state at
-        `position`, `bytes_held` of entries and outcomes after the last one. `share`: of an interval."""
+        """Return the rows for a checkpoint at `position`, and the position after which a start must replay.
+
+        `bytes_held` is the size of the entries and outcomes since the last checkpoint. `share` is the fraction of an
+        interval that this checkpoint covers.
+        """
         counts, rows = table.changed_by_chunk(CHUNK_ROWS), table.accounts_total + 1
         changed = counts > 0
         since: Int64s = np.full(len(changed), position, dtype=np.int64)
@@ -77,8 +80,10 @@ class RowSweep:
         return RowChanges(position, rows, chosen, *table.take_changed(chosen, CHUNK_ROWS)), int(since.min())
 
     def _choose(self, counts: Int32s, rows: int, bytes_held: int, rows_min: int) -> Int64s:
-        """New rows always; of the changed ones all, or, if they are too many, the next ones in turn: as many as the
-        history asks for, or as bring the rows in memory back under their bound."""
+        """Return the chunks to write: all with new rows, and the next changed ones in rotation.
+
+        Enough changed chunks are chosen to keep both the replay and the rows in memory within their limits.
+        """
         numbers = np.flatnonzero(counts)
         new = numbers >= self._rows // CHUNK_ROWS if rows > self._rows else np.zeros(len(numbers), dtype=np.bool_)
         self._credit = min(self._credit + len(counts) * bytes_held / self._redo_bytes, float(len(counts)))
@@ -99,7 +104,7 @@ def chunks_of(rows: int) -> int:
 
 
 def chunk_values(rows: Int64s, position: int, first_chunk: int = 0) -> list[tuple[int, bytes]]:
-    """Returns (chunk, value) for consecutive rows as of one position. The rows begin at the start of `first_chunk`."""
+    """Return (chunk, value) pairs for consecutive rows as of one position, starting with `first_chunk`."""
     head = position.to_bytes(_POSITION_BYTES, "little")
     return [
         (first_chunk + chunk, head + rows[chunk * CHUNK_ROWS : (chunk + 1) * CHUNK_ROWS].tobytes())
@@ -108,7 +113,7 @@ def chunk_values(rows: Int64s, position: int, first_chunk: int = 0) -> list[tupl
 
 
 def rows_in(body: Any) -> Int64s:
-    """No copy."""
+    """Return a view of the rows in a chunk's value, without copying."""
     return np.frombuffer(body, "<i8", offset=_POSITION_BYTES).reshape(-1, COLUMN_COUNT)
 
 
@@ -117,7 +122,7 @@ def position_of(body: Any) -> int:
 
 
 def checked_chunks(items: Iterator[tuple[bytes, Any]]) -> Iterator[tuple[int, Any]]:
-    """(chunk, value) of all that is stored. Raises BrokenHistoryError where a chunk is missing or does not fit."""
+    """Yield each stored (chunk, value). Raise BrokenHistoryError if a chunk is missing or has the wrong size."""
     rows = 0
     for key, body in items:
         chunk, (count, rest) = int.from_bytes(key, "big"), divmod(len(body) - _POSITION_BYTES, ROW_BYTES)

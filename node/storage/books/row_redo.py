@@ -1,4 +1,4 @@
-"""Rows as of the last checkpoint: the stored chunks, and what the history did since each of them was written."""
+"""Loads the state of the last checkpoint: it reads the stored chunks of rows, and replays later history onto each."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class _StoredPast:
 
 
 def tiers_at(snapshot: Snapshot, position: int) -> Tiers:
-    """Returns the tiers and rules in force once this position was applied. Raises UnknownRulesError."""
+    """Return the tiers and rules in force after this position. Raise UnknownRulesError if the rules are too new."""
     in_force = Tiers()
     for kind, key in ((ruleset.KIND, ruleset.KEY), (tiers.KIND, tiers.KEY)):
         if (found := snapshot.document_before(kind, key, position + 1)) is not None:
@@ -42,7 +42,7 @@ def tiers_at(snapshot: Snapshot, position: int) -> Tiers:
 
 
 def load_state(snapshot: Snapshot, shelf: ChunkShelf) -> LedgerState:
-    """Returns the state of the last checkpoint. Raises BrokenHistoryError if it does not match the stored digest."""
+    """Return the state of the last checkpoint. Raise BrokenHistoryError if it does not match the stored digest."""
     durable, state = snapshot.state(), LedgerState(apply_verdicts, shelf)
     state.tiers = tiers_at(snapshot, durable.position)
     load_rows(snapshot, shelf, state.rows)
@@ -56,8 +56,11 @@ def load_state(snapshot: Snapshot, shelf: ChunkShelf) -> LedgerState:
 
 
 def load_rows(snapshot: Snapshot, shelf: ChunkShelf, rows: Rows) -> None:
-    """Fill an empty table, whose shelf this is. Every chunk is read once, for its checksum and its heads; only rows
-    that the history has changed since stay in memory. Raises BrokenHistoryError or DamagedDataError."""
+    """Load the stored rows into an empty table that uses `shelf`, and replay later history onto them.
+
+    Every chunk is read once, to verify its checksum and build its heads. Only the rows that the replay changes stay in
+    memory. Raise BrokenHistoryError or DamagedDataError if the data is corrupt.
+    """
     positions = []
     for chunk, body in row_chunks.checked_chunks(snapshot.items("rows")):
         rows.add_shelved(shelf.note(chunk, body), chunk * shelf.chunk_rows)

@@ -1,6 +1,8 @@
-"""A shelf for a second table of all accounts, which `verify` builds beside the node's own: a file without a name, on
-the ledger's disk. It is made only for a ledger of more accounts than may be in memory, and on a host that has none to
-spare: where transfers go between all accounts, the whole file is written again for each poolful of rows."""
+"""Spills the second account table, which `verify` builds beside the node's own, to a temporary file.
+
+The file is on the ledger's disk. It is used only if the ledger has more accounts than the row limit and the host has no
+memory to spare. It is slow: if transfers touch all accounts, the whole file is rewritten each time the pool fills.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +22,8 @@ from node.ledger.rows import ROWS_MAX, Rows
 from node.storage.books.row_shelf import MappedShelf
 from node.storage.disk.host import free_bytes
 
-FREE_TIMES = 2  # its size must be free on the disk: the node needs room as well
-SPARE_TIMES = 3  # without it, its size must be to spare in memory: three nodes may share a host
+FREE_TIMES = 2  # this many times the file's size must be free, because the node needs space too
+SPARE_TIMES = 3  # this many times the table's size must be spare to stay in memory; three nodes may share a host
 _PIECE_ROWS = 1 << 14
 _log = logging.getLogger("kibubu.verify")
 
@@ -32,7 +34,7 @@ class _ScratchShelf(MappedShelf):
         self.chunk_rows, self.addresses = ROWS_MAX, np.array([self._table.ctypes.data], dtype=np.int64)
 
     def take_all(self, rows: Rows) -> None:
-        """Empties the pool, in the order of the file."""
+        """Move all rows from the pool to the file, in file order."""
         for piece in np.flatnonzero(rows.changed_by_chunk(_PIECE_ROWS)).reshape(-1, 1):
             numbers, changed = rows.take_changed(piece, _PIECE_ROWS)
             self._table[numbers] = changed
@@ -43,7 +45,7 @@ class _ScratchShelf(MappedShelf):
 
 
 class Spill:
-    """Keeps the pool of an empty table, which will have so many accounts, to `held_max` rows."""
+    """The limit of `held_max` rows on the pool of a new table that will grow to `accounts` rows."""
 
     def __init__(self, rows: Rows, folder: Path, accounts: int, held_max: int, spare_bytes: int) -> None:
         self._rows, self._held_max = rows, held_max
@@ -57,14 +59,17 @@ class Spill:
             self._shelf.take_all(self._rows)
 
     def finish(self) -> None:
-        """No more rows will change, so the pool's memory goes back to the system."""
+        """Spill the remaining rows and release the pool's memory, once no more rows will change."""
         if self._shelf is not None:
             self._shelf.take_all(self._rows)
             self._rows.drop_stored()
 
 
 def _shelf_in(folder: Path, accounts: int) -> _ScratchShelf | None:
-    """None = the disk has no room for it. Its blocks are taken now: a write to a mapped file cannot fail politely."""
+    """Create the temporary row store, or return None if the disk has too little space.
+
+    Its blocks are allocated now, because a failed write to a mapped file would crash the process.
+    """
     size = (accounts + 1) * ROW_BYTES
     try:
         if free_bytes(folder) >= FREE_TIMES * size:

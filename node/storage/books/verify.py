@@ -1,6 +1,9 @@
-"""Prove the books from the stored history: run every entry again through the kernel, from nothing, and compare
-outcomes, hash chain and account rows with what is stored; and add the outcomes up once more without the kernel. Memory
-is bounded by the accounts, whatever the length of the history (see replayed.py and row_scratch.py)."""
+"""Verifies the ledger by replaying its whole stored history through the kernel.
+
+The replayed outcomes, hash chain and account rows are compared with the stored ones. The outcomes are also added up
+independently of the kernel. Memory use depends on the number of accounts, not on the length of the history (see
+replayed.py and row_scratch.py).
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ from node.storage.books.row_shelf import ChunkShelf
 from node.storage.books.row_sums import SUM_CREDITS, SUM_DEBITS, SUM_LEDGER
 
 PROBLEMS_MAX = 20
-ROWS_AT_ONCE = 4_096  # the node's other threads wait while they are copied
+ROWS_AT_ONCE = 4_096  # the node's other threads wait while this many rows are copied
 
 
 @dataclass(slots=True)
@@ -55,8 +58,11 @@ class VerifyReport:
 def verify_history(
     snapshot: Snapshot, is_unwanted: Callable[[], bool], folder: Path, bound: RowBound, spare_bytes: int
 ) -> VerifyReport:
-    """Verifies one snapshot while the node goes on writing. Once `is_unwanted` is true, the report is incomplete. Rows
-    beyond the bound go into a temporary file in `folder`, unless there is memory to spare."""
+    """Verify one snapshot while the node keeps writing, and return the report.
+
+    If `is_unwanted()` becomes true, the report is incomplete. Rows beyond `bound` go into a temporary file in `folder`,
+    unless there is memory to spare.
+    """
     report, state = VerifyReport(), LedgerState(apply_verdicts)
     days = _Days(report, snapshot, state)
     try:
@@ -72,7 +78,7 @@ def verify_history(
     except ReaderCancelledError:
         raise
     except Exception as error:
-        # Whatever a flipped bit leads to is a finding, not a crash of the check.
+        # A flipped bit can cause any exception, which is reported as a problem.
         report.problem(f"after position {state.position}: {type(error).__name__}: {error}")
     report.position, report.accounts = state.position, state.accounts_total
     report.chain_hash, report.state_hash = state.chain_hash, state.state_hash()
@@ -80,9 +86,10 @@ def verify_history(
 
 
 def state_from_history(snapshot: Snapshot, folder: Path, bound: RowBound) -> LedgerState:
-    """Returns the state that the whole history leads to, without reading stored rows or pending transfers.
+    """Return the state that replaying the whole history gives, without reading stored rows or pending transfers.
 
-    Raises BrokenHistoryError if the replay does not reproduce the stored outcomes, hashes and indexes."""
+    Raise BrokenHistoryError if the replay does not reproduce the stored outcomes, hashes and indexes.
+    """
     report, state = VerifyReport(), LedgerState(apply_verdicts)
     spill = _spill(snapshot, state, folder, bound, 0)
     history, _ = _replay(report, snapshot, state, lambda _: None, spill, lambda: False)
@@ -106,7 +113,7 @@ def _replay(
     spill: Spill,
     is_unwanted: Callable[[], bool],
 ) -> tuple[ReplayedHistory, Int64s]:
-    """Applies every batch to an empty state. Returns the history and each account's sums of debits and credits."""
+    """Apply every batch to an empty state. Return the history, and each account's sums of debits and credits."""
     history, durable = ReplayedHistory(snapshot, state, report.problem), snapshot.state()
     sums: Int64s = np.zeros((durable.accounts_total + 1, 2), dtype=np.int64)
     for stored in _batches(report, snapshot, history):
@@ -133,7 +140,7 @@ def _batches(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory)
 
 
 class _Days:
-    """The ends of local days: of those that are stored, every byte must be what the rows were by then."""
+    """The check that every stored daily closing matches the replayed rows at the end of that day, byte for byte."""
 
     def __init__(self, report: VerifyReport, snapshot: Snapshot, state: LedgerState) -> None:
         self._report, self._snapshot, self._state = report, snapshot, state
@@ -148,7 +155,7 @@ class _Days:
 
     def _compare(self, expected: list[tuple[bytes, bytes]]) -> None:
         if self._snapshot.get(closings.NAME, expected[0][0]) is None:
-            return  # not made yet
+            return  # not backfilled yet
         for key, value in expected:
             if self._snapshot.get(closings.NAME, key) != value:
                 self._report.problem(f"{closings.NAME} {key.hex()}: what is stored is not what the history leads to")
@@ -218,14 +225,14 @@ def _compare_indexes(report: VerifyReport, snapshot: Snapshot, history: Replayed
 
 
 def _compare_ids(report: VerifyReport, snapshot: Snapshot, index: str, expected: int) -> None:
-    """The index has no extra ids; that it has every id of the history was checked during the replay."""
+    """Check that the index has no extra IDs. The replay has already checked that none is missing."""
     total = snapshot.check_ids(index)
     if total != expected:
         report.problem(f"{index}: the index of ids has {total} entries, the history {expected}")
 
 
 def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerState) -> None:
-    """Exactly the pending transfers that still wait."""
+    """Check that the stored pending transfers are exactly those that the replay left active."""
     rows, keys = state.pending_rows, state.pending_keys
     waiting = {
         int(rows[at, layout.P_REF]): (*keys[at].tolist(), *rows[at].tolist())
@@ -240,7 +247,7 @@ def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerStat
 
 
 def _compare_facts(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory) -> None:
-    """Facts were compared during the replay: there must be no extra ones."""
+    """Check that no profile or handle differs from the replay, and that no database has extra items."""
     for number in sorted(history.unlike_stored):
         report.problem(f"account {number}: the stored profile is not what its history leads to")
     for handle in sorted(history.handles_unlike_stored):

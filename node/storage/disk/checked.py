@@ -1,5 +1,7 @@
-"""Every stored value carries a checksum over its key and itself: LMDB has none, and a flipped bit in money must be
-found when it is read, and sooner by whoever reads everything (scrub.py)."""
+"""Adds and verifies the checksum that every stored value carries, over its key and its content.
+
+LMDB has no checksums. A flipped bit must be detected when the value is read, or earlier by the scrubber (see scrub.py).
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ SEAL_BYTES = 4
 
 
 class DamagedDataError(BrokenHistoryError):
-    """Stored bytes are not what was written: the node must stop, and be rebuilt from its peers."""
+    """Stored bytes differ from what was written. The node must stop and be rebuilt from its peers."""
 
 
 def seal(key: bytes, value: bytes) -> bytes:
@@ -21,7 +23,7 @@ def seal(key: bytes, value: bytes) -> bytes:
 
 
 def unseal(db: str, key: Any, stored: Any) -> Any:
-    """The value, as the same kind of buffer. Raises DamagedDataError."""
+    """Verify a stored value's checksum and return the value without it. Raise DamagedDataError if it is wrong."""
     value = stored[:-SEAL_BYTES]
     if len(stored) < SEAL_BYTES or crc32(value, crc32(key)).to_bytes(SEAL_BYTES, "little") != stored[-4:]:
         raise DamagedDataError(f"{db} {bytes(key).hex()} does not fit its checksum")

@@ -1,4 +1,4 @@
-"""Small files that must survive a power cut."""
+"""Writes small files so that they survive a power cut."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def write_durably(path: Path, content: bytes) -> None:
-    """All of it or nothing, and durable when it returns."""
+    """Write a file atomically and durably."""
     temporary = path.with_name(path.name + ".tmp")
     with temporary.open("wb") as file:
         file.write(content)
@@ -18,7 +18,7 @@ def write_durably(path: Path, content: bytes) -> None:
 
 
 def make_parents(path: Path) -> None:
-    """Creates the missing folders above a path, and makes their names durable."""
+    """Create the missing folders above a path, and make their names durable."""
     missing = [parent for parent in path.parents if not parent.exists()]
     path.parent.mkdir(parents=True, exist_ok=True)
     for folder in missing:
@@ -26,7 +26,7 @@ def make_parents(path: Path) -> None:
 
 
 def sync_path(path: Path) -> None:
-    """A file's content, or the names in a folder, survive a power cut."""
+    """Sync a file's content, or a folder's entries, to disk."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

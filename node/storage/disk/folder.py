@@ -1,7 +1,6 @@
-"""Plain files of one folder, as far as the journal and snapshots use them: the seam between their rules and the
-operating system.
+"""Defines the file and folder interfaces that the journal and snapshots use, and their real implementations.
 
-A write reaches the disk when its file is synced, a name when its folder is.
+A write is durable once its file is synced, and a file's name once its folder is synced.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from typing import Protocol
 from node.storage.disk.files import sync_path
 
 _ZEROS = bytes(2 << 20)
-_PARTS_MAX = 1_024  # the kernel takes no more in one call
+_PARTS_MAX = 1_024  # the most buffers that the kernel accepts in one call
 _MODE = 0o600
 
 Bytes = bytes | bytearray | memoryview
@@ -25,11 +24,11 @@ class File(Protocol):
     @property
     def size(self) -> int: ...
     def read(self, size: int, offset: int) -> bytes:
-        """Less than `size` only at the end of the file."""
+        """Read `size` bytes at `offset`. The result is shorter only at the end of the file."""
         ...
 
     def write(self, parts: Sequence[Bytes], offset: int) -> None:
-        """All parts, one behind the other."""
+        """Write all parts consecutively, starting at `offset`."""
         ...
 
     def sync(self) -> None: ...
@@ -44,11 +43,11 @@ class Folder(Protocol):
     def names(self) -> list[str]: ...
     def open(self, name: str) -> File: ...
     def create(self, name: str, size: int) -> File:
-        """A file of zeros, of which every byte has its place on the disk; raises OSError when there is none."""
+        """Create a file of zeros with all of its blocks allocated. Raise OSError if the disk is full."""
         ...
 
     def rename(self, name: str, new_name: str) -> None:
-        """Replaces a file that already has the new name."""
+        """Rename a file, replacing any file that already has the new name."""
         ...
 
     def remove(self, name: str) -> None: ...
@@ -56,7 +55,7 @@ class Folder(Protocol):
 
 
 def replace_file(folder: Folder, name: str, content: bytes) -> None:
-    """All of it or nothing, and durable when it returns."""
+    """Replace a file's content atomically and durably."""
     temporary = f"{name}.new"
     file = folder.create(temporary, len(content))
     try:
@@ -100,7 +99,7 @@ class SystemFile:
         self.size = max(self.size, offset + size)
 
     def _write_rest(self, data: memoryview, written: int, offset: int) -> None:
-        """A signal or a limit of the kernel may cut a write short; a full disk says so at the next try."""
+        """Finish a write that a signal or a kernel limit cut short. A full disk raises an error on the next attempt."""
         while written < len(data):
             more = os.pwrite(self._descriptor, data[written:], offset + written)
             if not more:
@@ -119,7 +118,7 @@ class SystemFile:
 
 class SystemFolder:
     def __init__(self, path: Path) -> None:
-        """The folder is created if it is missing."""
+        """Open a folder, and create it if it is missing."""
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._path = path
 
@@ -130,9 +129,12 @@ class SystemFolder:
         return SystemFile(os.open(self._path / name, os.O_RDWR | os.O_CLOEXEC))
 
     def create(self, name: str, size: int) -> File:
-        """Writes real zeros: in space that is only reserved, each first write would also need a sync of the file
-        system's journal. The zeros are then dropped from the page cache, where they lie in large pieces that a small
-        write would make dirty as a whole. They are synced piece by piece, for the journal's own syncs wait behind."""
+        """Create a file and fill it with real zeros.
+
+        In space that is only allocated, each first write would also need a sync of the file system's journal. The zeros
+        are synced in pieces, because the Raft journal's own syncs wait behind them. They are then dropped from the page
+        cache, where a small write would dirty a whole large block of them.
+        """
         descriptor = os.open(self._path / name, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
         try:
             if size:

@@ -1,4 +1,4 @@
-"""What storage takes from its host: LMDB, files, background work and a clock. The simulator brings its own."""
+"""Bundles what storage needs from its host: LMDB, files, threads and a clock. The simulator substitutes its own."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.storage.disk.files import sync_path
 from node.storage.disk.folder import Folder, SystemFolder
 from node.storage.disk.moment import write_newest_again
 
-_MODE = 0o600  # names, balances and PIN verifiers are private; by default LMDB lets everybody read
+_MODE = 0o600  # names, balances and PIN verifiers are private; LMDB's default is world-readable
 _MAP_BYTES_LEAST = 1 << 30
 
 
@@ -28,7 +28,7 @@ class FolderInUseError(Exception):
 
 
 class Background(Protocol):
-    """Work that was started and goes on beside the caller."""
+    """Work that is running in the background."""
 
     def is_alive(self) -> bool: ...
 
@@ -36,7 +36,7 @@ class Background(Protocol):
 
 
 def open_environment(path: Path, *, map_bytes: int, max_dbs: int) -> Any:
-    """An LMDB environment whose commits are on disk when they return."""
+    """Open or create an LMDB environment whose commits are durable when they return."""
     path.mkdir(parents=True, exist_ok=True)
     if not (path / "data.mdb").exists():
         _create_whole(path)
@@ -49,15 +49,18 @@ def open_environment(path: Path, *, map_bytes: int, max_dbs: int) -> Any:
             return lmdb.open(
                 str(path), map_size=map_bytes, max_dbs=max_dbs, sync=True, metasync=True, max_readers=64, mode=_MODE
             )
-        except lmdb.MemoryError:  # the system gives less address space than the file might need one day
+        except lmdb.MemoryError:  # the system refuses this much address space
             if map_bytes <= _MAP_BYTES_LEAST:
                 raise
             map_bytes //= 2
 
 
 def _create_whole(path: Path) -> None:
-    """A new environment appears in one step: LMDB does not sync its first pages, and after a power cut just then the
-    file would be no LMDB file, and the node would not start again."""
+    """Create an LMDB environment atomically.
+
+    LMDB does not sync its first pages. A power cut at that moment would leave an invalid file, and the node could not
+    start again.
+    """
     fresh = path / "fresh"
     shutil.rmtree(fresh, ignore_errors=True)
     fresh.mkdir()
@@ -70,7 +73,10 @@ def _create_whole(path: Path) -> None:
 
 
 def own_folder(path: Path) -> Callable[[], None]:
-    """Hold the folder's lock until the returned function is called; two writers would destroy each other's data."""
+    """Lock a folder against other writers, and return the function that unlocks it.
+
+    Raise FolderInUseError if it is locked.
+    """
     path.mkdir(parents=True, exist_ok=True)
     descriptor = os.open(path / "owner", os.O_CREAT | os.O_RDWR, 0o600)
     try:

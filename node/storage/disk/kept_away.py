@@ -1,5 +1,7 @@
-"""A node whose ledger differs from the others' does not start until an operator has looked at it: it might become
-leader, and then its books would count."""
+"""Keeps a node whose ledger has diverged from starting until an operator has investigated.
+
+Otherwise it could become the leader, and its wrong ledger would be used.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +13,12 @@ MARK = "differs"
 
 
 def keep_away(folder: Path, reason: str) -> None:
-    """Durable when it returns."""
+    """Durably mark the data folder as diverged, which prevents the node from starting."""
     write_durably(folder / MARK, reason.encode())
 
 
 def why_kept_away(folder: Path) -> str:
-    """The reason and what to do about it; "" = the node may start."""
+    """Return why the node may not start and what to do about it, or "" if it may start."""
     try:
         reason = (folder / MARK).read_text(encoding="utf-8")
     except FileNotFoundError:

@@ -1,11 +1,11 @@
-"""The ledger's database at one moment, read like a file, without a copy on the disk.
+"""Presents a consistent image of the ledger's database that can be read like a file, without making a copy on disk.
 
-An open read transaction keeps LMDB from writing to any page that belongs to its moment, so these can be sent as they
-lie in the database's own file. What may change meanwhile is replaced: the two pages that name the newest state name
-this one, and pages that are free at this moment are zeros. So the same place has the same bytes until it is closed.
-The price: what is freed meanwhile is not used again, and the file grows instead.
+An open read transaction prevents LMDB from overwriting any page that it can see, so those pages are read directly from
+the database's file. The parts that can change are substituted: both meta pages describe the image's transaction, and
+pages that were free at that point read as zeros. Every offset therefore returns the same bytes until the image is
+closed. The cost is that pages freed meanwhile are not reused, so the file grows.
 
-The form of a page is LMDB's own (mdb.c of 0.9: MDB_page, MDB_meta, MDB_db, MDB_node).
+The page layout is LMDB's own (MDB_page, MDB_meta, MDB_db and MDB_node in mdb.c of version 0.9).
 """
 
 from __future__ import annotations
@@ -25,20 +25,20 @@ from node.storage.disk.folder import SystemFile
 Int64s = npt.NDArray[np.int64]
 READ_AHEAD_BYTES = 4 << 20
 
-_PAGE = struct.Struct("<QHHHH")  # number, padding, flags, where its index ends, where its nodes begin
-_META = struct.Struct("<IIQQ48s48sQQ")  # magic, version, address, map's size, free pages, databases, last page, id
-_TREE = struct.Struct("<IHHQQQQQ")  # size of a page, flags, depth, branches, leaves, overflows, entries, root
-_NODE = struct.Struct("<HHHH")  # of a branch: the page; of a leaf: size, flags; size of the key
+_PAGE = struct.Struct("<QHHHH")  # number, padding, flags, end of the index, start of the nodes
+_META = struct.Struct("<IIQQ48s48sQQ")  # magic, version, address, map size, free tree, main tree, last page, txn ID
+_TREE = struct.Struct("<IHHQQQQQ")  # page size, flags, depth, branches, leaves, overflows, entries, root
+_NODE = struct.Struct("<HHHH")  # a branch's child page, or a leaf's size and flags; then the key size
 _NUMBER = struct.Struct("<Q")
 _MAGIC, _VERSION = 0xBEEFC0DE, 1
 _BRANCH, _LEAF = 0x01, 0x02
-_HAS_OWN_PAGES = 0x01  # a value that does not fit
+_HAS_OWN_PAGES = 0x01  # the value is in overflow pages
 _NO_ROOT = (1 << 64) - 1
 _META_PAGES = 2
 
 
 class UnknownPagesError(Exception):
-    """The database's file does not have the form that this module knows."""
+    """The database's file does not have the LMDB page layout that this module supports."""
 
 
 class _Meta(NamedTuple):
@@ -49,14 +49,17 @@ class _Meta(NamedTuple):
 
 
 class Moment:
-    """`bytes_at` from any thread, what `read` gives from one at a time; `close` when nobody does either any more."""
+    """A consistent image of the database, readable like a file.
+
+    `bytes_at` is thread-safe, but only one thread at a time may use `read`. Call `close` when both are finished.
+    """
 
     def __init__(self, env: Any, path: Path, databases: dict[str, Any]) -> None:
-        """`path`: the folder that `env` is of. A commit that is under way is waited for."""
+        """Capture the current state of `env`, whose folder is `path`, after waiting for any commit in progress."""
         self._databases = databases
         self._map_bytes = int(env.info()["map_size"])
         self._page_bytes = int(env.stat()["psize"])
-        with env.begin(write=True):  # nobody commits between the next two lines
+        with env.begin(write=True):  # blocks commits while the meta pages are read
             self._txn = env.begin(buffers=True)
             self._file = os.open(path / "data.mdb", os.O_RDONLY | os.O_CLOEXEC)
             try:
@@ -73,12 +76,13 @@ class Moment:
 
     @contextmanager
     def read(self) -> Iterator[tuple[Any, dict[str, Any]]]:
-        """As LedgerDb.read, always of this moment."""
+        """Yield the image's read transaction and the databases, like `LedgerDb.read`."""
         yield self._txn, self._databases
 
     def bytes_at(self, offset: int, size: int) -> bytes:
         size = max(0, min(size, self.pages_bytes - offset))
-        data = bytearray(os.pread(self._file, size, offset).ljust(size, b"\0"))  # free pages may be behind its end
+        # free pages may lie past the file's end
+        data = bytearray(os.pread(self._file, size, offset).ljust(size, b"\0"))
         first, behind = offset // self._page_bytes, -(-(offset + size) // self._page_bytes)
         begin, end = np.searchsorted(self._free, [first, behind])
         for page in self._free[begin:end].tolist():
@@ -88,7 +92,7 @@ class Moment:
         return bytes(data)
 
     def growth(self) -> tuple[int, int]:
-        """By how many bytes the database has grown since, and by how many more it may."""
+        """Return how many bytes the file has grown since the image was taken, and how many more it can grow."""
         size = os.fstat(self._file).st_size
         return size - self._first_bytes, self._map_bytes - size
 
@@ -107,7 +111,10 @@ class Moment:
         return _Meta(page, txn_id, last_page, _TREE.unpack(free)[-1])
 
     def _free_pages(self, number: int) -> Iterator[Int64s]:
-        """The lists in the tree under this page: its keys are transactions, its values what each has freed."""
+        """Yield the lists of free pages in the subtree at this page.
+
+        LMDB keys them by the transaction that freed them.
+        """
         if number == _NO_ROOT:
             return
         page = self._page(number)
@@ -126,9 +133,12 @@ class Moment:
 
 
 def write_newest_again(data: Path) -> None:
-    """Call before LMDB opens this file. LMDB syncs a commit and then writes one of two meta pages. If that write
-    failed, the page cache may show a newer state than the disk has: the node would reuse pages of the older state, and
-    find that older state after a power cut. So the cached meta pages are written and synced first."""
+    """Rewrite and sync LMDB's two meta pages. Call this before LMDB opens the file.
+
+    LMDB syncs a commit and then writes one of the meta pages. If that write failed, the page cache may show a newer
+    state than the disk has. The node would then reuse pages of the older state, and find that older state after a power
+    cut.
+    """
     file = SystemFile(os.open(data, os.O_RDWR | os.O_CLOEXEC))
     try:
         head = file.read(_PAGE.size + _META.size, 0)
@@ -142,8 +152,11 @@ def write_newest_again(data: Path) -> None:
 
 
 def _as_newest(meta: _Meta, number: int) -> bytes:
-    """LMDB writes odd transactions to one page, even ones to the other: the second page says what the first one says,
-    as of the transaction before."""
+    """Return a copy of the newest meta page for use as page `number`.
+
+    LMDB writes odd transactions to one meta page and even ones to the other, so one copy gets the previous
+    transaction's ID.
+    """
     page, id_at = bytearray(meta.page), _PAGE.size + _META.size - _NUMBER.size
     _NUMBER.pack_into(page, 0, number)
     _NUMBER.pack_into(page, id_at, meta.txn_id - (meta.txn_id + number) % _META_PAGES)
@@ -151,12 +164,12 @@ def _as_newest(meta: _Meta, number: int) -> bytes:
 
 
 def _listed(value: bytes) -> Int64s:
-    """A stored list of page numbers: its length, then the numbers."""
+    """Decode a stored list of page numbers, which is its length followed by the numbers."""
     return np.frombuffer(value, "<i8", _NUMBER.unpack_from(value)[0], _NUMBER.size)
 
 
 def _lay(part: bytes, at: int, data: bytearray) -> None:
-    """What of `part` falls into `data`, when it begins there; `at` may be before its beginning."""
+    """Copy `part` into `data` at offset `at`, which may be negative, and drop whatever lies outside `data`."""
     begin, end = max(0, at), min(len(data), at + len(part))
     if begin < end:
         data[begin:end] = part[begin - at : end - at]

@@ -1,5 +1,8 @@
-"""How much room is left, on the disk, in LMDB's map and in the journal's files. A full disk is a failed sync, and a
-failed sync is the end of the node: so it stops taking work before."""
+"""Monitors the free space on the disk, in LMDB's map and in the journal's files.
+
+A full disk makes a sync fail, and a failed sync stops the node. The node therefore stops accepting work before that
+happens.
+"""
 
 from __future__ import annotations
 
@@ -11,19 +14,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 LOOK_EVERY_S = 0.5
-MAP_GIB_DEFAULT = 64  # of the first release, whose configuration files name it
+MAP_GIB_DEFAULT = 64  # the first release's default, which its configuration files contain
 MAP_BYTES_MIN = 1 << 40
 _GIB, _MIB = 1 << 30, 1 << 20
 
 
 class Room(IntEnum):
     OK = 0
-    LOW = 1  # no new work
-    FULL = 2  # not even what the leader sends
+    LOW = 1  # refuses new proposals
+    FULL = 2  # also refuses entries from the leader
 
 
 class Free(NamedTuple):
-    """Bytes that may still be written, under each of the three limits."""
+    """The bytes that can still be written under each of the three limits."""
 
     disk: int
     map: int
@@ -31,8 +34,10 @@ class Free(NamedTuple):
 
 
 def map_bytes_for(folder: Path, map_gib: int) -> int:
-    """How far the ledger's file may grow. The map takes only address space, so it is at least as large as the disk,
-    unless `map_gib` differs from its default."""
+    """Return the maximum size of the ledger's file.
+
+    The map uses only address space, so it is at least as large as the disk, unless `map_gib` differs from its default.
+    """
     if map_gib != MAP_GIB_DEFAULT:
         return map_gib * _GIB
     while not folder.exists():
@@ -42,8 +47,10 @@ def map_bytes_for(folder: Path, map_gib: int) -> int:
 
 
 class RoomWatch:
-    """Cheap to call, from one thread; any thread may read the last result. The reserve is what a running checkpoint and
-    the entries in flight may need."""
+    """A cheap, cached check of free space. Only one thread may call it, but any thread may read the last result.
+
+    The reserve is the space that a running checkpoint and the entries in flight may need.
+    """
 
     def __init__(
         self,
@@ -55,14 +62,17 @@ class RoomWatch:
         reusable: Callable[[], int] = lambda: 0,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        """The rooms: how many more bytes the ledger's map can take, and the journal where no new file can be made.
-        `reusable`: the free pages inside the ledger's file, which `map_room` includes."""
+        """Start monitoring.
+
+        `map_room` returns the free bytes in the ledger's map, including the `reusable` pages inside its file.
+        `journal_room` returns the journal's free bytes when no new file can be created.
+        """
         self._reusable = reusable
         self._data_dir, self._reserve_bytes = data_dir, reserve_bytes
         self._map_room, self._journal_room, self._monotonic = map_room, journal_room, monotonic
         self._look_at = 0.0
         self.free = Free(0, 0, 0)
-        self.room, self.shortage = Room.OK, ""  # shortage: the message for refused callers
+        self.room, self.shortage = Room.OK, ""  # `shortage` is the message for refused clients
         self()
 
     def __call__(self) -> Room:
@@ -73,7 +83,7 @@ class RoomWatch:
         return self.room
 
     def _look(self) -> None:
-        # The ledger or the journal may lie on a disk of its own.
+        # The ledger or the journal may be on a separate disk.
         disk = min(_free_bytes(self._data_dir), _free_bytes(self._data_dir / "ledger"))
         in_map, in_journal = self._map_room(), self._journal_room()
         self.free = Free(disk, in_map, min(in_journal, _free_bytes(self._data_dir / "raft")))

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 
 class RaftLogError(Exception):
-    """The journal cannot be used; the message says why."""
+    """The journal cannot be used. The message gives the reason."""
 
 
 class RaftLogIdentityError(RaftLogError):
-    """The folder belongs to another cluster or node."""
+    """The journal's folder belongs to another cluster or node."""
 
 
 class RaftLogCorruptError(RaftLogError):
-    """Bytes on disk are not what was written."""
+    """The journal's bytes on disk differ from what was written."""

@@ -1,13 +1,16 @@
-"""The form of the journal on disk: one group for each sync, in whole blocks, so that no block with synced bytes is ever
-written again.
+"""Defines the journal's on-disk format.
 
-    header   magic, place (segment, block), size, number, term, commit, base, first entry, lengths; then a digest
-    head     vote; membership record; for each entry its term, length and checksum
-    entries  their bytes, one behind the other; zeros up to the end of the block
+Each sync writes one group of whole blocks, so a synced block is never rewritten. A group has three parts:
 
-A group says: the log ends before `first`, then these entries follow. It restates the whole small state, so the newest
-group is all that is needed of it. The digest covers header and head under the folder's secret key, so what a segment
-held before it was recycled, a copy of a group elsewhere, or a payload that looks like one, is no group here.
+- Header: magic, place (segment and block), size, number, term, commit, base, first entry and lengths, followed by a
+  digest.
+- Head: the vote, the membership record, and each entry's term, length and checksum.
+- Entries: their concatenated bytes, padded with zeros to the end of the block.
+
+A group means that the log is truncated before `first`, and that these entries follow. It repeats the term, vote and
+other small state, so only the newest group is needed for that. The digest covers the header and head under the folder's
+secret key. Old content of a recycled segment, a copy of a group in another place, and a payload that looks like a group
+are therefore all rejected.
 """
 
 from __future__ import annotations
@@ -33,7 +36,7 @@ _START = _HEADER.size + _DIGEST_BYTES
 
 
 class Place(NamedTuple):
-    """Where a group lies; `segment` is the number of the first group in its file."""
+    """The location of a group. `segment` is the number of the first group in its file."""
 
     segment: int
     block: int
@@ -41,7 +44,7 @@ class Place(NamedTuple):
 
 
 class State(NamedTuple):
-    """All that the journal says apart from entries."""
+    """Everything that the journal stores apart from entries."""
 
     term: int
     voted_for: str
@@ -53,11 +56,11 @@ class State(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    number: int  # of this sync; counted from 1 in the life of a folder
+    number: int  # counts the folder's syncs from 1
     place: Place
     state: State
     first: int
-    rows: list[tuple[int, int, int]]  # of each entry: term, bytes, crc32
+    rows: list[tuple[int, int, int]]  # each entry's term, size and CRC-32
     head_bytes: int
 
     @property
@@ -74,7 +77,7 @@ def blocks_of(state: State, entries: Sequence[tuple[int, bytes]]) -> int:
 def encode_group(
     key: bytes, number: int, place: Place, state: State, first: int, entries: Sequence[tuple[int, bytes]]
 ) -> list[bytes]:
-    """The parts to be written, `place.blocks` blocks together."""
+    """Encode a group as a list of buffers that together fill `place.blocks` blocks."""
     vote = state.voted_for.encode()
     rows = [
         _ROW.pack(term, len(data), crc_of(index, term, data)) for index, (term, data) in enumerate(entries, start=first)
@@ -90,7 +93,7 @@ def encode_group(
 
 
 def measure(block: Bytes) -> tuple[int, int]:
-    """Bytes of the head, and of the whole group, that seems to begin in this block; (0, 0) = none does."""
+    """Return the head size and total size of the group that seems to start in this block, or (0, 0) if none does."""
     if len(block) < _START or block[:4] != MAGIC:
         return 0, 0
     fields = _HEADER.unpack_from(block)
@@ -100,7 +103,7 @@ def measure(block: Bytes) -> tuple[int, int]:
 
 
 def decode_group(key: bytes, segment: int, block: int, data: Bytes) -> Group | None:
-    """From at least the head. None when it is no group of this folder at this very place."""
+    """Decode a group from at least its head. Return None unless it belongs to this folder and this exact place."""
     size, _ = measure(data)
     if not size or len(data) < size:
         return None
@@ -120,7 +123,7 @@ def decode_group(key: bytes, segment: int, block: int, data: Bytes) -> Group | N
 
 
 def entries_of(group: Group, data: Bytes, first: int, last: int) -> list[tuple[int, bytes]]:
-    """Entries `first` to `last` from `data`, which begins with the first of them."""
+    """Return the verified entries `first` to `last`, from `data` that starts with entry `first`."""
     view, at = memoryview(data), 0
     entries = []
     for index in range(first, last + 1):
@@ -134,7 +137,7 @@ def entries_of(group: Group, data: Bytes, first: int, last: int) -> list[tuple[i
 
 
 def damaged_entry(group: Group, data: Bytes) -> int:
-    """The first entry of the whole group in `data` that is not as it was written; 0 = none."""
+    """Return the index of the first corrupt entry of the whole group in `data`, or 0 if all are intact."""
     view, at = memoryview(data), group.head_bytes
     for index, (term, size, crc) in enumerate(group.rows, start=group.first):
         entry = view[at : at + size]

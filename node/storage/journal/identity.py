@@ -1,9 +1,9 @@
-"""Two small files beside the journal's segments: whose folder it is, and which group was the last to be synced.
+"""Manages two small files in the journal's folder: its identity, and the number of the last synced group.
 
-The second one closes a gap. A damaged last group looks like one that a crash has cut short; cutting it off would lose
-what was acknowledged. So once a sync has returned, its number is noted here, and every group up to it must be there.
-The note itself is not synced: it may lag behind the journal, never lead it. A kill -9 leaves it up to date; a
-power cut may take the last seconds of it, and then damage to the very last group can be mistaken for a torn write.
+A damaged last group looks like a write that a crash cut short, and dropping it would lose acknowledged entries. Each
+group's number is therefore recorded after its sync, and every group up to that number must exist. The record itself is
+not synced, so it can lag behind the journal but never lead it. It survives kill -9. A power cut can lose its last
+seconds, and then damage to the very last group can be mistaken for a torn write.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ _HALF_WRITTEN_MAX = 100
 
 
 def key_of(folder: Folder, cluster_id: str, node_id: str, where: str, random_bytes: Callable[[int], bytes]) -> bytes:
-    """The folder's secret, under which its groups are digested; drawn when the folder is first used."""
+    """Return the secret key for the folder's group digests, and create it on first use.
+
+    Raise RaftLogIdentityError if the folder belongs to another cluster or node.
+    """
     mine = b"\0".join((_FORMAT, cluster_id.encode(), node_id.encode()))
     names = folder.names()
     if IDENTITY not in names:
@@ -54,12 +57,12 @@ def _of_later_rules(owner: bytes) -> bytes:
 
 
 def read_key(folder: Folder) -> bytes:
-    """The secret of an existing journal, whichever node it belongs to."""
+    """Return the secret key of an existing journal, whichever node it belongs to."""
     return _checked_body(folder)[:_KEY_BYTES]
 
 
 def check_identity(folder: Folder, key: bytes) -> None:
-    """Check that the identity file is still there and unchanged; from any thread."""
+    """Raise RaftLogCorruptError if the identity file is missing or has changed. This is thread-safe."""
     if IDENTITY not in folder.names():
         raise RaftLogCorruptError(f"the journal's {IDENTITY} is gone")
     if not _checked_body(folder).startswith(key):
@@ -88,17 +91,20 @@ class SyncedNote:
         self.number = self._read()
 
     def _read(self) -> int:
-        """A damaged note counts as no note: it is only evidence about the journal, and holds no data."""
+        """Return the recorded group number, or 0 if the record is damaged. It is only evidence, and holds no data."""
         number, crc = _NOTE.unpack(content_of(self._folder, NOTE)[: _NOTE.size].ljust(_NOTE.size, b"\0"))
         return int(number) if crc32(number.to_bytes(8, "little")) == crc else 0
 
     def take(self, number: int) -> None:
-        """Call only after the sync has returned."""
+        """Record a group's number. Call this only after its sync has completed."""
         self._file.write([_NOTE.pack(number, crc32(number.to_bytes(8, "little")))], 0)
         self.number = number
 
     def check(self) -> None:
-        """Check that the file holds the last noted number. From any thread, so a newer one may be half written."""
+        """Raise RaftLogCorruptError unless the file holds the last recorded number.
+
+        Any thread may call this. It retries, because a newer number may be half written.
+        """
         for _ in range(_HALF_WRITTEN_MAX):
             taken = self.number
             if self._read() >= taken:

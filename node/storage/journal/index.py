@@ -1,4 +1,4 @@
-"""Which group on disk holds which entries: four numbers for each group that has entries, however many those are."""
+"""Maps log entries to the groups on disk that hold them, using four numbers for each group that has entries."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from node.storage.journal.groups import BLOCK, Place
 
 class Found(NamedTuple):
     place: Place
-    first: int  # the group's own first entry
-    last: int  # the last one for which this group counts; a later group may have replaced the rest
+    first: int  # the group's first entry
+    last: int  # its last valid entry; a later group may have replaced the rest
 
 
 class LogIndex:
@@ -21,8 +21,8 @@ class LogIndex:
         self._segments = array("Q")
         self._blocks = array("I")
         self._sizes = array("I")
-        self.last = 0  # entry that the newest group ends with
-        self.bytes = 0  # on disk, of all groups in here
+        self.last = 0  # the last entry of the newest group
+        self.bytes = 0  # the size on disk of all indexed groups
 
     def __len__(self) -> int:
         return len(self._firsts)
@@ -36,7 +36,7 @@ class LogIndex:
         self.bytes += place.blocks * BLOCK
 
     def cut(self, first: int) -> None:
-        """Entries from `first` on were taken back."""
+        """Remove the entries from `first` on, which were truncated."""
         if first > self.last:
             return
         keep = len(self)
@@ -46,21 +46,23 @@ class LogIndex:
         self.last = min(self.last, first - 1)
 
     def drop(self, base: int) -> None:
-        """Entries up to `base` are not needed any more."""
+        """Remove the groups that hold only entries up to `base`, which are no longer needed."""
         count = len(self) if base >= self.last else bisect_right(self._firsts, base + 1) - 1
         if count > 0:
             self._delete(0, count)
 
     def find(self, index: int) -> Found:
-        """Raises KeyError when no group has the entry."""
+        """Return the group that holds an entry. Raise KeyError if no group does."""
         at = self.number_of(index)
         if at < 0 or index > self.last:
             raise KeyError(index)
         return self._found(at)
 
     def run(self, index: int, last: int, blocks_max: int) -> list[Found]:
-        """The group that has entry `index`, and those that lie behind it in the same file: up to the one with entry
-        `last`, within so many blocks. Raises KeyError when no group has the first one."""
+        """Return the group with entry `index` and the following groups in its file, up to entry `last` or `blocks_max`.
+
+        Raise KeyError if no group holds entry `index`.
+        """
         run = [self.find(index)]
         begin, segment = run[0].place.block, run[0].place.segment
         at = self.number_of(index)
@@ -71,7 +73,7 @@ class LogIndex:
         return run
 
     def number_of(self, index: int) -> int:
-        """Of the group that has the entry, counted from 0; -1 = it lies before all of them."""
+        """Return the index of the group that holds an entry, or -1 if the entry precedes all groups."""
         return bisect_right(self._firsts, index) - 1
 
     def first(self, number: int) -> int:
@@ -81,7 +83,7 @@ class LogIndex:
         return Place(self._segments[number], self._blocks[number], self._sizes[number])
 
     def behind(self, number: int, bytes_max: int) -> int:
-        """The number of the group that lies so many bytes of groups farther; len(self) = the end comes before."""
+        """Return the number of the group that is `bytes_max` after this one, or `len(self)` if the index ends first."""
         size = 0
         while number < len(self) and size < bytes_max:
             size += self._sizes[number] * BLOCK

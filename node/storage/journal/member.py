@@ -1,11 +1,13 @@
-"""What a node must remember about membership, in the journal beside term and vote: who the members are, whether it may
-vote, since when, how often it started, and the newest life of each other node that it has seen.
+"""Defines the membership record, which the journal stores beside the term and vote.
 
-A node whose disk was lost has forgotten its votes and acknowledgements, so it must not vote before it has caught up. A
-disk that was put back from a copy has forgotten them too, but does not know it: the others do, because its life is
-older than one they have seen, or, where the copy was made while the node ran, because the first process
-after the life that they met found fewer syncs in its journal than they know to have returned. A torn write is none of
-these: nobody hears of a sync before it has returned.
+It holds the cluster's members, whether and since when this node may vote, how often it has started, and the newest
+`Life` (process run) that it has seen of each peer.
+
+A node that lost its disk has forgotten its votes and acknowledgements, so it must not vote until it has caught up. A
+node whose disk was restored from a copy has forgotten them too, but cannot detect that. Its peers can, because its
+`Life` is older than one that they have seen. If the copy was made while the node ran, they detect it because the next
+process found fewer syncs in its journal than they know were completed. A torn write causes neither, because no sync is
+reported before it has completed.
 """
 
 from __future__ import annotations
@@ -16,27 +18,27 @@ from dataclasses import dataclass, field, replace
 
 from zlib_ng.zlib_ng import crc32
 
-BEGAN_KEPT = 16  # how many starts are remembered, each with the syncs that it found
+BEGAN_KEPT = 16  # how many starts are kept, each with the sync count that it found
 
 
 class MemberRecordError(Exception):
-    """The stored bytes are not what was written."""
+    """The stored membership record is corrupt."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Life:
-    """One run of a node's process; later ones are greater."""
+    """One run of a node's process. Later runs compare greater."""
 
-    since: int  # position at which its present disk became a voter's; 0 = it was there from the beginning
-    starts: int  # of the process on this disk
+    since: int  # the log position at which its current disk became a voter's; 0 for an original member
+    starts: int  # how often the process has started on this disk
 
 
 @dataclass(frozen=True, slots=True)
 class Seen:
     life: Life
-    incarnation: int  # random, of the process: tells a reconnection from another process in an equal life
-    syncs: int = 0  # of its journal, in all lives of this disk: so many have returned
-    began: tuple[tuple[int, int], ...] = ()  # as Member.began, of who introduces itself; not remembered
+    incarnation: int  # a random ID of the process, which distinguishes a reconnection from a copy with an equal Life
+    syncs: int = 0  # the syncs that its journal has completed, over all runs on this disk
+    began: tuple[tuple[int, int], ...] = ()  # the connecting peer's `Member.began`; not stored
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,11 +46,11 @@ class Member:
     voter: bool = True
     life: Life = Life(0, 0)
     peers: Mapping[str, Seen] = field(default_factory=dict)
-    began: tuple[tuple[int, int], ...] = ()  # starts, and syncs that the process found then; the last few, in order
-    cluster: tuple[str, ...] = ()  # all members, itself included; they never change. () = not noted yet
+    began: tuple[tuple[int, int], ...] = ()  # (start number, syncs found then) for the last few starts, in order
+    cluster: tuple[str, ...] = ()  # all members including this node, which never change; () until recorded
 
     def started(self, syncs: int) -> Member:
-        """The record after a start that found this many syncs in the journal."""
+        """Return the record after a start that found this many syncs in the journal."""
         life = Life(self.life.since, self.life.starts + 1)
         return replace(self, life=life, began=(*self.began, (life.starts, syncs))[-BEGAN_KEPT:])
 
@@ -63,17 +65,23 @@ class Member:
         return replace(self, peers={**self.peers, peer: replace(seen, syncs=syncs, began=())})
 
     def with_syncs(self, peer: str, life: Life, syncs: int) -> Member:
-        """Of the life that was met last: a later one, of which others have told, found more when it began than it is
-        compared with. Itself when that is nothing new."""
+        """Return the record with a peer's higher sync count, or unchanged if the count is not new.
+
+        Only a count for the `Life` that this node last saw is accepted. A count of a later one, reported by other
+        nodes, would exceed what that run found at its start, and the peer would wrongly look outdated.
+        """
         known = self.peers.get(peer)
         if known is None or known.life != life or known.syncs >= syncs:
             return self
         return replace(self, peers={**self.peers, peer: replace(known, syncs=syncs)})
 
     def is_outdated(self, peer: str, seen: Seen) -> bool:
-        """Whether the peer's data folder went back in time: this node has met a later life of it, or knows of more
-        syncs than the following life found at its start. The following life counts, not only the present one, because a
-        copied folder also counts up at each start."""
+        """Return whether a peer's data folder has gone back in time.
+
+        It has if this node has seen a later `Life` of it, or knows of more syncs than the next `Life` found at its
+        start. The next run is checked, and not only the current one, because a copied folder also counts up at each
+        start.
+        """
         known = self.peers.get(peer)
         if known is None:
             return False

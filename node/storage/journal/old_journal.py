@@ -1,6 +1,6 @@
-"""The journal of earlier versions, in an LMDB environment: read once, when a folder that has one is first opened.
+"""Reads the LMDB journal of earlier versions, once, when a folder that contains one is first opened.
 
-It goes only when everything of it is durable in the new form, so a start that breaks off before begins anew.
+The old journal is deleted only after all of it is durable in the new format, so an interrupted migration starts again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from node.storage.journal.groups import crc_of
 from node.storage.journal.member import Member, MemberRecordError, decode_member
 
 FILES = ("data.mdb", "lock.mdb")
-_OWNER = "owner"  # the lock of the folder, held by the caller
+_OWNER = "owner"  # the folder's lock file, which the caller holds
 _FORMAT = b"KBL1"
 _KEY = struct.Struct(">Q")
 _ENTRY = struct.Struct("<QI")
@@ -61,7 +61,10 @@ class OldJournal:
 
 
 def find_old_journal(path: Path, folder: Folder, cluster_id: str, node_id: str) -> OldJournal | None:
-    """None when there is none. What an adoption that broke off has left is removed."""
+    """Open the folder's old journal, or return None if it has none.
+
+    The files of an interrupted migration are deleted.
+    """
     names = folder.names()
     if FILES[0] not in names:
         return None

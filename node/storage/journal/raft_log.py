@@ -1,14 +1,18 @@
-"""The Raft journal: entries, term, vote, commit and membership, appended to preallocated files, by one write and one
-sync for each flush.
+"""Implements the Raft journal, which appends entries, term, vote, commit and membership to preallocated files.
 
-    raft_log.py      the log's rules            index.py     which group holds which entries
-    groups.py        the form of a group        identity.py  whose folder it is; what was synced last
-    segments.py      groups in files            spares.py    files for the next segments
-    disk/folder.py   the seam to the operating system
+Each flush is one write and one sync. All appends, truncations, compactions and votes between two `sync()` calls become
+durable together or not at all. The newest entries stay in memory, up to a limit in bytes, and older ones are read from
+disk. Every entry has a checksum over its index, term and bytes, which is verified when the journal is opened and
+whenever the entry is read from disk.
 
-Appending, truncating, compacting and voting between two sync() calls become durable together or not at all. The newest
-entries stay in memory, bounded in bytes; older ones are read back. Every entry carries a checksum over its index, term
-and bytes, checked when the journal is opened and whenever an entry is read back.
+This module has the log's rules. The other parts are:
+
+- groups.py: the on-disk format of a group, which is one sync's data.
+- segments.py: the files that hold the groups.
+- index.py: which group holds which entries.
+- identity.py: the folder's owner, and the last synced group.
+- spares.py: preallocated files for the next segments.
+- disk/folder.py: the interface to the operating system.
 """
 
 from __future__ import annotations
@@ -29,14 +33,14 @@ from node.storage.journal.segments import SEGMENT_BYTES, Position, Segments
 __all__ = ["RaftLog", "RaftLogCorruptError", "RaftLogError", "RaftLogIdentityError"]
 
 MEMORY_BYTES_MAX = 64 << 20
-_READ_BLOCKS_MAX = 256  # of small groups, in one read
-_ENTRY_BYTES = 16  # on disk, beside its data
-_OBJECT_BYTES = 200  # in memory, beside its data: of small entries the larger part
+_READ_BLOCKS_MAX = 256  # the most blocks of small groups in one read
+_ENTRY_BYTES = 16  # an entry's overhead on disk
+_OBJECT_BYTES = 200  # an entry's overhead in memory, which exceeds a small entry's data
 _ADOPTED_PER_SYNC_BYTES = 16 << 20
 
 
 class RaftLog:
-    """Owned by one thread. After a failed sync every further call refuses: what is on disk is unknown."""
+    """The Raft log on disk, for use by one thread. After a failed sync, it refuses to sync again."""
 
     def __init__(
         self,
@@ -49,20 +53,20 @@ class RaftLog:
         host: Host = SYSTEM_HOST,
         joins: bool = False,
     ) -> None:
-        """`joins`: a journal that is made now is of a lost member, which must not vote before it has caught up."""
+        """Open or create the journal. With `joins`, a new journal starts as a non-voter that must first catch up."""
         self.term, self.voted_for, self.commit_index = 0, "", 0
         self.base_index, self._base_term = 0, 0
         self.last_index = self.durable_index = 0
-        self._run_starts: list[int] = []  # where each run of entries of one term starts
+        self._run_starts: list[int] = []  # the first index of each run of entries with one term
         self._run_terms: list[int] = []
         self._memory: dict[int, tuple[int, bytes]] = {}
         self._memory_first = 1
         self._memory_bytes = 0
         self._memory_bytes_max = memory_bytes_max
         self._unsynced_bytes = 0
-        self._disk_last = 0  # above durable_index while a truncation is not synced
+        self._disk_last = 0  # exceeds durable_index while a truncation is not synced
         self._index = LogIndex()
-        self._changing = threading.Lock()  # the index and the list of segments, against check()
+        self._changing = threading.Lock()  # protects the index and the list of segments from check()
         self.member = Member(voter=not joins)
         self._member_dirty = False
         self._member_encoded = b""
@@ -98,17 +102,17 @@ class RaftLog:
 
     @property
     def syncs(self) -> int:
-        """Completed syncs over the journal's whole life, which is the number of the newest group."""
+        """Return the number of syncs that this journal has ever completed, which is the newest group's number."""
         return self._files().number
 
     @property
     def bytes_total(self) -> int:
-        """On disk, of the groups that hold entries which may still be read, and of what is not synced yet."""
+        """Return the size of the groups that hold uncompacted entries, plus that of the unsynced entries."""
         return self._index.bytes + self._unsynced_bytes
 
     @property
     def memory_first(self) -> int:
-        """Entries from here on are in memory, earlier ones are read from the disk."""
+        """Return the index of the first entry in memory. Earlier entries are read from disk."""
         return self._memory_first
 
     def term_at(self, index: int) -> int | None:
@@ -131,7 +135,7 @@ class RaftLog:
         bytes_max -= sum([len(data) for _, data in entries])
         for index in range(first + len(entries), last + 1):
             if index < self._memory_first:
-                break  # the disk part filled the batch
+                break  # the entries from disk filled the batch
             entry = self._memory[index]
             bytes_max -= len(entry[1])
             if bytes_max < 0 and entries:
@@ -171,7 +175,7 @@ class RaftLog:
         self._dirty = True
 
     def set_commit(self, index: int) -> None:
-        """Written with the next sync that happens anyway: after a crash it is learned again from the leader."""
+        """Set the commit index, which is written with the next sync. After a crash, the leader supplies it again."""
         self.commit_index = index
 
     def set_member(self, member: Member) -> None:
@@ -179,12 +183,17 @@ class RaftLog:
         self._member_dirty = self._dirty = True
 
     def remember(self, member: Member) -> None:
-        """What is known of peers. Like the commit, it is written with the next sync that happens anyway."""
+        """Set what is known about the peers.
+
+        Like the commit index, it is written with the next sync and forces none.
+        """
         self.member, self._member_encoded = member, b""
 
     def install(self, position: int, term: int) -> None:
-        """The state at `position` came from another node and is durable here: the log goes on behind it. What is known
-        to follow that very entry stays, for it may have been acknowledged."""
+        """Make the log continue after a snapshot at `position`, which is already durable on this node.
+
+        Later entries are kept if the log has the snapshot's last entry, because they may have been acknowledged.
+        """
         if position <= self.base_index:
             return
         self.commit_index = max(self.commit_index, position)
@@ -200,7 +209,7 @@ class RaftLog:
         self.sync()
 
     def compact(self, index: int) -> None:
-        """Forget entries up to `index`; the caller has checked that nobody needs them."""
+        """Discard the entries up to `index`. The caller must have checked that nobody needs them."""
         index = min(index, self.durable_index, self.commit_index)
         if index <= self.base_index:
             return
@@ -213,7 +222,7 @@ class RaftLog:
         self._dirty = True
 
     def sync(self) -> None:
-        """Returns when everything so far is on disk. Any error means that the node must stop."""
+        """Make all changes so far durable. Any error means that the node must stop."""
         if self._failed:
             raise RaftLogError("an earlier sync failed: what is on disk is unknown")
         if not self._dirty:
@@ -227,16 +236,19 @@ class RaftLog:
             self._shrink_memory(self._memory_first + 1)
 
     def close(self) -> None:
-        """Closes without a further sync: what was not synced was promised to nobody."""
+        """Close the journal without syncing. Unsynced changes were never acknowledged."""
         self._release()
 
     def room_bytes(self) -> int:
-        """Bytes that the journal may still grow, when the disk has no room for more files."""
+        """Return how many bytes the journal can still grow if the disk has no space for new files."""
         return self._files().room_bytes()
 
     def check(self, first: int, bytes_max: int) -> tuple[int, int]:
-        """Check what is stored from the group of entry `first` on, from any thread: (where to go on, 0 = nowhere; bytes
-        read). Groups without entries are checked with those before them, identity and note with the first ones."""
+        """Verify about `bytes_max` of the journal, from the group that holds entry `first`. This is thread-safe.
+
+        Return the next entry to check, or 0 at the end, and the bytes read. Groups without entries are checked with the
+        groups before them. The identity and the sync record are checked when `first` is 1.
+        """
         files, index = self._files(), self._index
         if first == 1:
             files.check_marks()
@@ -254,7 +266,7 @@ class RaftLog:
             with self._changing:
                 if begin.segment in files.used:
                     raise
-            return following, 0  # compacted away in the meantime
+            return following, 0  # it was compacted meanwhile
 
     def _read_disk(self, first: int, last: int, bytes_max: int) -> list[tuple[int, bytes]]:
         entries: list[tuple[int, bytes]] = []
@@ -310,7 +322,7 @@ class RaftLog:
             self._run_terms.pop()
 
     def _forget_runs(self, index: int) -> None:
-        """Up to `index`, which is compacted away."""
+        """Drop the term runs up to `index`, which has been compacted."""
         if index >= self.last_index:
             self._run_starts.clear()
             self._run_terms.clear()
@@ -364,7 +376,7 @@ class RaftLog:
             )
 
     def _adopt(self, old: OldJournal) -> None:
-        """Everything that an older version kept in LMDB."""
+        """Copy everything from the LMDB journal of an older version into this one."""
         self.term, self.voted_for, self.commit_index = old.term, old.voted_for, old.commit_index
         self.base_index, self._base_term = old.base_index, old.base_term
         self.last_index = self.durable_index = self._disk_last = old.base_index

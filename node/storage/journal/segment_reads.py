@@ -1,5 +1,7 @@
-"""Entries out of a segment. In quiet hours every entry has a group of its own, and a node that comes back after such
-hours needs thousands of them: groups that lie side by side are read in one piece."""
+"""Reads entries from a segment, with one read for adjacent groups.
+
+In quiet hours every entry has its own group, and a node that returns after such hours needs thousands of them.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +17,11 @@ from node.storage.journal.index import Found
 class Wanted(NamedTuple):
     first: int
     last: int
-    bytes_max: int  # exceeded only by a single entry
+    bytes_max: int  # may be exceeded only by a single entry
 
 
 def read_entries(file: File, key: bytes, run: Sequence[Found], wanted: Wanted) -> list[tuple[int, bytes]]:
-    """At least one. Raises RaftLogCorruptError."""
+    """Read at least one of the wanted entries from adjacent groups. Raise RaftLogCorruptError if they are damaged."""
     if len(run) == 1:
         return _read_group(file, key, run[0].place, wanted)
     begin, end = run[0].place.block, run[-1].place.block + run[-1].place.blocks
@@ -42,7 +44,7 @@ def read_entries(file: File, key: bytes, run: Sequence[Found], wanted: Wanted) -
 
 
 def _read_group(file: File, key: bytes, place: Place, wanted: Wanted) -> list[tuple[int, bytes]]:
-    """A group may have many megabytes, so only the wanted entries are read."""
+    """Read only the wanted entries of one group, which may be many megabytes in size."""
     offset = place.block * BLOCK
     data = file.read(BLOCK, offset)
     head, _ = measure(data)
@@ -62,7 +64,7 @@ def _checked(group: Group | None, place: Place) -> Group:
 
 
 def _extent(group: Group, wanted: Wanted) -> tuple[int, int, int]:
-    """Bytes of the group's entries before the first that is wanted; bytes, and number, of those that fit."""
+    """Return the bytes to skip before the first wanted entry, and the size and number of the entries that fit."""
     begin = wanted.first - group.first
     sizes = [row[1] for row in group.rows[: wanted.last - group.first + 1]]
     size, end = sizes[begin], begin + 1

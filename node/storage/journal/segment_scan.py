@@ -1,4 +1,4 @@
-"""Going through the groups of one segment's file."""
+"""Scans the groups in one segment file."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _CHUNK_BYTES = 1 << 20
 
 
 class _Reader:
-    """A file in large pieces."""
+    """A buffer that reads a file in large pieces."""
 
     def __init__(self, file: File) -> None:
         self._file = file
@@ -25,7 +25,7 @@ class _Reader:
 
 
 def walk(file: File, key: bytes, segment: int, block: int = 0, stop: int | None = None) -> Iterator[tuple[Group, int]]:
-    """Groups from `block` on until `stop` or the first invalid one, each with its first damaged entry (0 = none)."""
+    """Yield the groups from `block` until `stop` or an invalid group, each with its first damaged entry or 0."""
     reader, number = _Reader(file), segment if block == 0 else 0
     while stop is None or block < stop:
         _, size = measure(reader.read(BLOCK, block * BLOCK))
@@ -40,7 +40,7 @@ def walk(file: File, key: bytes, segment: int, block: int = 0, stop: int | None 
 
 
 def has_group_behind(file: File, key: bytes, segment: int, block: int) -> bool:
-    """Behind `block`, where the next group would begin: there may be a torn one with a sound head."""
+    """Return whether a valid group starts after `block`. A group at `block` itself may be a torn write."""
     for offset in range((block + 1) * BLOCK, file.size, _CHUNK_BYTES):
         data = file.read(_CHUNK_BYTES, offset)
         at = data.find(MAGIC)

@@ -1,10 +1,13 @@
-"""The journal's groups in files of a fixed size, each named after the number of its first group. A group is written and
-synced in one piece; a file is only begun once every group before its first one is synced.
+"""Stores the journal's groups in segment files of a fixed size, each named after the number of its first group.
 
-Opening goes through all groups. An invalid one ends the journal (a torn write: nobody was promised anything of it) only
-if nothing shows that it was synced: no valid group behind it, no segment that was begun after it, no note of it
-(identity.py). Otherwise it is damage. A segment that does not go on where the one before ended starts the journal
-anew: the ones before it were given up, and came back with a crash, or what is missing of them is missed by the log.
+A group is written and synced in one piece. A new file is started only after all earlier groups are synced.
+
+Opening scans all groups. An invalid group is treated as a torn, unacknowledged write that ends the journal only if
+nothing shows that it was synced: no valid group after it, no later segment, and no sync record (see identity.py).
+Otherwise it is damage.
+
+A segment that does not continue the previous one restarts the journal. Either the earlier segments had been released
+and a crash brought them back, or entries are really missing, which the log then detects.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ def segments_in(folder: Folder) -> list[int]:
 
 
 class Segments:
-    """Written by one thread; `verify` may run in any other."""
+    """The journal's segment files. One thread writes them, and `verify` may run on any other."""
 
     def __init__(
         self,
@@ -60,13 +63,12 @@ class Segments:
         self._spares = Spares(folder, segment_bytes, start)
         self._note = SyncedNote(folder)
         self._file: File | None = None
-        self._segment = self._end = self._capacity = 0  # of the newest one; the latter two in blocks
-        self.number = 0  # of the newest group
-        self.used: dict[int, int] = {}  # segment -> blocks with groups in them, oldest first
+        self._segment = self._end = self._capacity = 0  # the newest segment, with its end and capacity in blocks
+        self.number = 0  # the newest group's number
+        self.used: dict[int, int] = {}  # segment -> blocks in use, oldest first
 
     def load(self) -> Iterator[Group]:
-        """Every group, oldest first. Afterwards the newest ones are durable, even if the previous process's last sync
-        failed."""
+        """Yield every group, oldest first. Afterwards they are all durable, even if the last process's sync failed."""
         newest: Group | None = None
         for segment in segments_in(self._folder):
             for group, damaged in walk(self._follow(segment), self._key, segment):
@@ -83,7 +85,7 @@ class Segments:
         self._spares.prepare()
 
     def append(self, state: State, first: int, entries: Sequence[tuple[int, bytes]]) -> Place:
-        """Synced when it returns."""
+        """Write and sync one group, and return its place."""
         number, blocks = self.number + 1, blocks_of(state, entries)
         is_new = self._file is None or self._end + blocks > self._capacity
         if is_new:
@@ -100,7 +102,7 @@ class Segments:
         return place
 
     def read(self, run: Sequence[Found], first: int, last: int, bytes_max: int) -> list[tuple[int, bytes]]:
-        """Entries from `first` on, out of groups that lie side by side, within `bytes_max`, but at least one."""
+        """Read entries from `first` on out of adjacent groups, up to `bytes_max` but at least one."""
         file = self._folder.open(name_of(run[0].place.segment))
         try:
             return read_entries(file, self._key, run, Wanted(first, last, bytes_max))
@@ -108,8 +110,10 @@ class Segments:
             file.close()
 
     def verify(self, begin: Position, end: Position, used: Mapping[int, int]) -> int:
-        """Every group between the two, with `used` as it was when they were true; returns bytes. Raises
-        RaftLogCorruptError, or FileNotFoundError when a segment has been given up since."""
+        """Verify every group from `begin` to `end`, and return the bytes read. `used` must be from the same moment.
+
+        Raise RaftLogCorruptError on damage, or FileNotFoundError if a segment has been released meanwhile.
+        """
         size = 0
         for segment in [number for number in used if begin.segment <= number <= end.segment]:
             block = begin.block if segment == begin.segment else 0
@@ -128,12 +132,12 @@ class Segments:
         return size
 
     def check_marks(self) -> None:
-        """The two small files beside the segments, from any thread."""
+        """Verify the identity file and the sync record. This is thread-safe."""
         check_identity(self._folder, self._key)
         self._note.check()
 
     def give_up_before(self, needed: int) -> None:
-        """Nothing in older segments is needed any more."""
+        """Release the segments before `needed` for recycling or deletion."""
         for segment in [number for number in self.used if number < needed]:
             del self.used[segment]
             self._spares.give(name_of(segment))
@@ -169,7 +173,7 @@ class Segments:
             before.close()
 
     def _check_end(self) -> None:
-        """Behind the last valid group: is what follows a torn write, or damage?"""
+        """Raise RaftLogCorruptError if what follows the last valid group is damage instead of a torn write."""
         if self._note.number > self.number:
             raise RaftLogCorruptError(f"group {self._note.number} was synced, but the journal ends with {self.number}")
         if self._file is None:
@@ -180,7 +184,7 @@ class Segments:
             self._undo_begin()
 
     def _undo_begin(self) -> None:
-        """A segment was begun and nothing of it was written. The group before it was synced, and must be there."""
+        """Delete a segment that was started but has no valid group. The group before it was synced, and must exist."""
         if self._segment != self.number + 1:
             raise RaftLogCorruptError(
                 f"{name_of(self._segment)} was begun, but the journal before it ends with {self.number}"
@@ -189,14 +193,17 @@ class Segments:
         self._file = None
         del self.used[self._segment]
         self._folder.remove(name_of(self._segment))
-        self._folder.sync()  # before that number is written elsewhere
+        self._folder.sync()  # before that group number is written elsewhere
         if self.used:
             end = self.used[segment := max(self.used)]
             self._follow(segment)
             self._end = self.used[segment] = end
 
     def _write_again(self, newest: Group) -> None:
-        """After a failed sync the kernel may show bytes that are not on the disk, and sync them without an error."""
+        """Rewrite and sync the newest group.
+
+        After a failed sync, the kernel may show bytes that are not on disk, and a later sync would report no error.
+        """
         place, file = newest.place, self._open_file()
         if newest.number > self._note.number:
             file.write([file.read(place.blocks * BLOCK, place.block * BLOCK)], place.block * BLOCK)

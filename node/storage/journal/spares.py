@@ -1,6 +1,6 @@
-"""Files for the journal's next segments, made in the background before they are needed: old segments that are not
-needed any more, or new files of zeros. Overwriting a file that has its place on the disk takes one sync, and its size
-and place need not be written again.
+"""Prepares the files for the journal's next segments in the background, by recycling old segments or zeroing new files.
+
+Overwriting a file whose blocks are allocated takes only one sync, because its size and block map do not change.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _ROOM_UNKNOWN = 1 << 62
 
 
 class Spares:
-    """Owned by the journal's thread; only the making of a new one runs beside it."""
+    """The journal's spare files. Only the journal's thread uses it; a background thread creates new files."""
 
     def __init__(
         self, folder: Folder, segment_bytes: int, start: Callable[[Callable[[], None], str], Background]
@@ -29,7 +29,7 @@ class Spares:
         self._numbers = itertools.count(1)
         self._names: list[str] = []
         self._making: Background | None = None
-        self._shortage: OSError | None = None  # why the last one could not be made
+        self._shortage: OSError | None = None  # why the last file could not be created
         for name in folder.names():
             if name.startswith(_MAKING):
                 folder.remove(name)
@@ -39,12 +39,12 @@ class Spares:
                 folder.remove(name)
 
     def prepare(self) -> None:
-        """Start making a spare file unless one exists; returns at once."""
+        """Start creating a spare file in the background, unless one exists."""
         if not self._names and (self._making is None or not self._making.is_alive()):
             self._making = self._start(self._make, "journal-spare")
 
     def obtain(self, name: str, size: int) -> File:
-        """A file of at least that size, called so. Its name is durable once the folder is synced."""
+        """Return a file of at least `size` bytes under this name, which is durable once the folder is synced."""
         if size <= self._segment_bytes and not self._names and self._making is not None:
             self._making.join()
         if size <= self._segment_bytes and self._names:
@@ -59,7 +59,7 @@ class Spares:
         return file
 
     def give(self, name: str) -> None:
-        """A file that is not needed any more: kept for later, or removed."""
+        """Keep a file that is no longer needed as a spare, or delete it."""
         if not self._is_wanted(name):
             self._folder.remove(name)
             return
@@ -76,7 +76,7 @@ class Spares:
             file.close()
 
     def room_bytes(self) -> int:
-        """Bytes left in spare files once no new one can be made; until then only the disk's free space counts."""
+        """Return the bytes left in spare files if no new one can be created, and otherwise a huge number."""
         if self._shortage is None:
             return _ROOM_UNKNOWN
         self.prepare()
