@@ -48,7 +48,7 @@ from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import rules_in_force
 from node.service.fraud.thresholds import Thresholds, thresholds_in_force
-from node.service.installed import PRODUCTS
+from node.service.installed import APPROVAL_POLICIES, PRODUCTS
 from node.service.jobs.archiving import Archiver
 from node.service.jobs.expiry import Expiry
 from node.service.jobs.rules import RulesRunner
@@ -269,7 +269,7 @@ class Node:
         )  # fmt: skip
         review_pb2_grpc.add_ReviewServiceServicer_to_server(review, services)
         configuration = ConfigServicer(
-            self._store, admission, barrier, guard, self._tariffs, time_ns, config.fraud_rules
+            self._store, admission, barrier, guard, self._tariffs, time_ns, config.fraud_rules, APPROVAL_POLICIES
         )
         config_pb2_grpc.add_ConfigServiceServicer_to_server(configuration, services)
         # A view of its own, since threads read the feed.

@@ -13,6 +13,7 @@ from node.payments import kinds, tariffs
 from node.service import products
 from node.service.approvals import allowances, maker_checker_rules
 from node.service.operations.account_lookup import DELEGATIONS
+from node.service.operations.approvals import PAYOUT
 from node.service.payments import extensions
 from node.service.payments.long_references import REFERENCE_FINDERS
 from node.service.product import Product, Setting
@@ -63,3 +64,4 @@ PRODUCTS: dict[str, Product] = {
     name: _install(importlib.import_module(f"{products.__name__}.{name}.product").PRODUCT)
     for name in sorted(module.name for module in pkgutil.iter_modules(products.__path__))
 }
+APPROVAL_POLICIES = [PAYOUT, *(policy for product in PRODUCTS.values() for policy in product.approval_policies)]

@@ -13,6 +13,7 @@ from prometheus_client.registry import Collector
 from node.consensus.contract import Consensus
 from node.payments.kinds import KindTerms
 from node.service.api_keys.keys import Keys
+from node.service.approvals.maker_checker import Policy
 from node.service.config import NodeConfig
 from node.service.operations.account_lookup import Delegation
 from node.service.operations.kinds import OrderKind
@@ -88,6 +89,7 @@ class Product:
     payment_types: Sequence[PaymentType] = ()
     settings: Sequence[Setting] = ()
     notifications: Sequence[Notification] = ()
+    approval_policies: Sequence[Policy] = ()
     services: Sequence[Service] = ()
     permissions: Permissions = field(default_factory=dict)
     api_orders: Callable[[NodeParts], Mapping[str, OrderKind]] = lambda parts: {}  # by their field in Order

@@ -8,9 +8,9 @@ import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2
 
+from node.service.approvals.maker_checker import approvers_missing
 from node.service.fraud.rules import rules_of
 from node.service.payments.stages.who import order_to_quote
-from node.service.products.fraud_review.opinions import RELEASE, Opinion, agreeing
 from tests.service.books import open_books
 
 
@@ -34,4 +34,4 @@ async def test_national_forms_in_lists_look_ups_and_payments(tmp_path: Path) -> 
 
 
 def test_two_spellings_of_an_analyst_are_one_opinion() -> None:
-    assert agreeing([Opinion(name, RELEASE, "") for name in ("amina", "Amina", "%61mina", "baraka")], RELEASE) == 2
+    assert approvers_missing(3, ("amina", "Amina", "%61mina", "baraka")) == 1

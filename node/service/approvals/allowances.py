@@ -1,9 +1,11 @@
-"""How much one of the console's people may move in a day without a second person. It is a sum and not a size, so that
-many small steps lead no further than one large one. The document `allowances` has a currency as its key:
+"""Daily allowances: how much money one console user may move without a second person.
 
-    float = 50000      e-money issued or taken back
-    reversal = "500"   reversals that their proposer approves
-    bulk = 0           batches that their submitter approves
+The limit is a daily total, so splitting a large amount into small ones gains nothing. The document `allowances` has a
+currency as its key:
+
+    float = 50000      e-money that is issued or redeemed
+    reversal = "500"   reversals that their maker approves
+    bulk = 0           batches that their maker approves
 """
 
 from __future__ import annotations
@@ -11,19 +13,29 @@ from __future__ import annotations
 import hashlib
 import tomllib
 from collections.abc import Callable
+from typing import NamedTuple
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
-from node.ledger.statuses import CommandStatus
 from node.service.limits import ALLOWANCE_USES_MAX
-from node.service.records.puts import Puts
+from node.service.records.codecs import TEXT, TEXT_KEY
+from node.service.records.record_type import RecordType
+from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
-from node.service.rpc.auth import AuthContext, person_key, person_of, role_of
+from node.service.rpc.auth import person_key
 from node.service.rpc.errors import NotAppliedError
 from node.service.rpc.roles import STAFF
 from node.storage.books.ledger_store import LedgerStore
 
-KIND, _USES = "allowances", "allowance_uses"
+KIND = "allowances"
+USES = RecordType("allowance_uses", TEXT_KEY, TEXT)  # one line for each use, by day, currency, allowance and person
 FLOAT, REVERSAL, BULK = NAMES = "float", "reversal", "bulk"
+
+
+class Use(NamedTuple):
+    allowance: str  # one of NAMES
+    ledger: int
+    amount_minor: int
+    use_id: bytes  # a retry has the same ID and is not counted again
 
 
 def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
@@ -56,27 +68,27 @@ class Allowances:
     def __init__(self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int]) -> None:
         self._store, self._admission, self._time_ns = store, admission, time_ns
 
-    async def take(self, shown: AuthContext, name: str, ledger: int, amount_minor: int, use_id: bytes) -> bool:
-        """Whether the caller may do it alone. It is written down before it is done, and counts once for its id."""
-        currency = BY_NUMBER[ledger]
+    async def take(self, person: str, role: str, use: Use, *, dry_run: bool = False) -> bool:
+        """Return whether the person's allowance covers the use, and record the use unless `dry_run` is set."""
+        currency = BY_NUMBER[use.ledger]
         document = self._store.document(KIND, currency.letters)
-        if role_of(shown) not in STAFF or document is None:
+        if role not in STAFF or document is None:
             return False
-        person, now_ns = person_of(shown), self._time_ns()
-        key = f"{currency.clock.date_of(now_ns)}/{currency.letters}/{name}/{_short(person_key(person).encode())}"
-        before = self._store.document(_USES, key)
-        uses = before.body.decode().splitlines() if before is not None else []
-        use = f"{_short(use_id)} {amount_minor}"
-        if use in uses:
+        transaction = Transaction(self._store, self._time_ns(), person)
+        day = currency.clock.date_of(transaction.now_ns)
+        key = f"{day}/{currency.letters}/{use.allowance}/{_short(person_key(person).encode())}"
+        lines, line = (transaction.read(USES, key) or "").splitlines(), f"{_short(use.use_id)} {use.amount_minor}"
+        if line in lines:
             return True
-        sum_minor = amount_minor + sum(int(one.split()[1]) for one in uses)
-        if sum_minor > allowances_from(document.body, currency).get(name, 0) or len(uses) >= ALLOWANCE_USES_MAX:
+        total_minor = use.amount_minor + sum(int(one.split()[1]) for one in lines)
+        if (
+            total_minor > allowances_from(document.body, currency).get(use.allowance, 0)
+            or len(lines) >= ALLOWANCE_USES_MAX
+        ):
             return False
-        puts = Puts(person, now_ns)
-        puts.add(_USES, key, "\n".join([*uses, use]).encode(), before.version if before is not None else 0)
-        (outcome,) = (await self._admission.submit(commands=puts.commands)).commands
-        if outcome.status != CommandStatus.OK:
-            raise NotAppliedError("the same person does something else at this moment; nothing was applied")
+        transaction.put(USES, key, "\n".join([*lines, line]))
+        if not dry_run and not await transaction.commit(self._admission):
+            raise NotAppliedError("another request of yours is in progress; nothing was applied, so try again")
         return True
 
 

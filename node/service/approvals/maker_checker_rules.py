@@ -23,7 +23,7 @@ from node.service.fraud import mode as fraud_mode
 from node.service.fraud import thresholds as fraud_thresholds
 from node.service.fraud.thresholds import thresholds_from, thresholds_in_force
 from node.service.records.in_force import InForce
-from node.service.transfers.reservation_owners import Marks, whole_chains
+from node.service.rpc.codec import Marks, whole_chains
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "two_persons", "all"

@@ -1,11 +1,10 @@
-"""What waits for a second person. Somebody asks for what two must agree on: it becomes a document of the ledger, and
-happens once another person, who has seen what it changes, approves.
+"""The generic store for maker-checker requests. A proposal holds the commands and transfers that its approval applies.
 
-The decision and what it decides are one log entry. An approval brings the commands and transfers themselves, a refusal
-uses up their ids: so the first decision in the log is the only one, whoever led and whoever asked again.
+The decision and its effects are one log entry. An approval carries the commands and transfers themselves, and a
+rejection uses up their IDs. Therefore only the first decision in the log has any effect, even across a leader change.
 
-    <day>-<hash>            what was proposed, by its author (raft.proto, Proposed)
-    <day>-<hash>/decision   approve or refuse, by its author
+    <day>-<hash>            the proposal (raft.proto, Proposed); its author is the maker
+    <day>-<hash>/decision   approve or refuse; its author is the checker
 """
 
 from __future__ import annotations
@@ -14,9 +13,10 @@ import hashlib
 import re
 import time
 import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
+from itertools import islice
 
 import numpy as np
 from kibubu.config.v1 import config_pb2
@@ -24,76 +24,148 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX
-from node.ledger.history import Document, Int64s
+from node.ledger.history import Int64s
 from node.ledger.records import TRANSFER, TRANSFER_WORDS
-from node.ledger.statuses import CommandStatus, Status
+from node.ledger.statuses import CommandStatus, Status, TransferCode
+from node.service.approvals import staff_rules
+from node.service.approvals.listing import STATES, rejection_reason
+from node.service.approvals.maker_checker import (
+    Decision,
+    Objection,
+    Policy,
+    Request,
+    State,
+    derived_request_id,
+    objections,
+    write_once,
+)
 from node.service.approvals.summaries import Texts, texts_of
 from node.service.limits import PROPOSALS_SHOWN_MAX
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType, RecordVersion
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import is_same_person
 from node.service.rpc.codec import reply_status, status_name
 from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.roles import APPROVERS, CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
-KIND = "proposal"  # not among the kinds that ConfigService takes
-LAPSES_DAYS = 7  # in which somebody must decide
+PROPOSAL = RecordType("proposal", TEXT_KEY, BYTES)
+EXPIRY_DAYS = 7
+_DAY_NS = 86_400 * 10**9
 _ID = re.compile(r"[0-9]{8}-[0-9a-f]{10}", re.ASCII)
 _APPROVE, _REFUSE = b"approve", b"refuse"
-_WAITS, _LAPSED = config_pb2.PROPOSAL_STATE_WAITS, config_pb2.PROPOSAL_STATE_LAPSED
-_STATES = {_APPROVE: config_pb2.PROPOSAL_STATE_APPROVED, _REFUSE: config_pb2.PROPOSAL_STATE_REFUSED}
+_DECIDED = {_APPROVE: State.APPROVED, _REFUSE: State.REJECTED}
+_ERRORS = {  # in order of precedence
+    Objection.EXPIRED: f"proposal_id: nobody decided within {EXPIRY_DAYS} days; it must be asked for anew",
+    Objection.OWN_REQUEST: "proposal_id: must be approved by another person than who proposed it",
+    Objection.CHANGED: "digest: this is not what was looked at; look again",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    header: Document
+    header: RecordVersion[bytes]
     proposed: raft_pb2.Proposed
-    decision: Document | None
+    decision: RecordVersion[bytes] | None
+
+    @property
+    def policy_name(self) -> str:
+        """Proposals of the built-in policies store no name, so their content determines it."""
+        codes = np.frombuffer(self.proposed.transfers, TRANSFER)["code"]
+        built_in = CONFIGURATION if not len(codes) else FLOAT if (codes == TransferCode.ISSUE).all() else TRANSFERS
+        return self.proposed.policy or built_in.name
+
+
+@dataclass(frozen=True)
+class ProposalPolicy(Policy):
+    """A policy whose requests are created with `Proposals.propose` and decided with the call DecideProposal."""
+
+    name: str
+    summarise: Callable[[LedgerStore, raft_pb2.Proposed], Texts]
+    roles: frozenset[str] = frozenset()  # any of care, finance and operations
+    maker_may_reject = True
+
+    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+        stored = _find(store, request_id)
+        return self.request_of(store, stored) if stored is not None and stored.policy_name == self.name else None
+
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+        undecided = (one for one in _recent(store, now_ns) if one.decision is None)
+        return (self.request_of(store, one) for one in undecided if one.policy_name == self.name)
+
+    def request_of(self, store: LedgerStore, stored: Stored, texts: Texts | None = None) -> Request:
+        header, decision, texts = stored.header, stored.decision, texts or self.summarise(store, stored.proposed)
+        shown = "\x1f".join((header.author, texts.what, texts.now, texts.proposed)).encode()
+        return Request(
+            request_id=header.key, summary=texts.what, maker=header.author, create_time_ns=header.timestamp_ns,
+            expire_time_ns=header.timestamp_ns + EXPIRY_DAYS * _DAY_NS,
+            state=State.PENDING if decision is None else _DECIDED[decision.body],
+            digest=hashlib.sha256(header.body + shown).hexdigest(),
+            checker=decision.author if decision is not None else "", decision=decision,
+        )  # fmt: skip
+
+
+BUILT_IN = CONFIGURATION, FLOAT, TRANSFERS = [  # configuration includes changes to accounts and API keys
+    ProposalPolicy(name, texts_of, APPROVERS) for name in ("configuration", "float", "transfer")
+]
 
 
 class Proposals:
-    def __init__(self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = time.time_ns) -> None:
-        self._store = store
-        self._admission = admission
-        self._time_ns = time_ns
+    def __init__(
+        self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = time.time_ns,
+        policies: Sequence[Policy] = (),
+    ) -> None:  # fmt: skip
+        """`policies`: those of the products. They are needed to show and decide proposals, but not to create them."""
+        self._store, self._admission, self._time_ns = store, admission, time_ns
+        self._policies = {one.name: one for one in (*policies, *BUILT_IN) if isinstance(one, ProposalPolicy)}
 
-    # --- asking -------------------------------------------------------------------------------------------------------
+    # --- proposing ----------------------------------------------------------------------------------------------------
+
+    async def propose(
+        self, policy: ProposalPolicy, maker: str, commands: Sequence[raft_pb2.Command] = (), transfers: bytes = b""
+    ) -> Request:
+        """Store a product's proposal, and return it in its current state. Raises a ServiceError."""
+        proposal_id, command = self.proposing(maker, commands, transfers, policy.name)
+        if self.find(proposal_id) is None:
+            await self._admission.submit(commands=[command])
+        if (request := policy.find(self._store, proposal_id)) is None:
+            raise InvalidRequestError("maker: the ledger did not accept this name as the author of a proposal")
+        return request
 
     def proposing(
-        self, maker: str, commands: Sequence[raft_pb2.Command] = (), transfers: bytes = b""
+        self, maker: str, commands: Sequence[raft_pb2.Command] = (), transfers: bytes = b"", policy: str = ""
     ) -> tuple[str, raft_pb2.Command]:
-        """Its id, and the command that writes it down. The same again is the same one, also on the day after."""
+        """Return the proposal's ID and the command that stores it. A retry until the next day gets the same ID."""
         content = b"\x1f".join([maker.encode(), *(one.SerializeToString(deterministic=True) for one in commands)])
-        own = hashlib.blake2b(content + transfers, digest_size=5).hexdigest()
-        today = datetime.fromtimestamp(self._time_ns() // 1_000_000_000, UTC)
-        days = [f"{today - timedelta(days=ago):%Y%m%d}-{own}" for ago in (0, 1)]
-        proposal_id = next((one for one in days if self._store.document(KIND, one) is not None), days[0])
-        proposed = raft_pb2.Proposed(transfers=transfers)
-        for number, command in enumerate(commands):
-            proposed.commands.add().CopyFrom(self._as_it_will_be(command, proposal_id, number))
+        own = hashlib.blake2b(content + transfers + policy.encode(), digest_size=5).hexdigest()
+        days = [f"{_day(self._time_ns() - ago * _DAY_NS)}-{own}" for ago in (0, 1)]
+        proposal_id = next((one for one in days if PROPOSAL.version(self._store, one)), days[0])
+        applied = [self._as_it_will_be(command, proposal_id, number) for number, command in enumerate(commands)]
+        proposed = raft_pb2.Proposed(commands=applied, transfers=transfers, policy=policy)
         body = zlib.compress(proposed.SerializeToString(deterministic=True))
         if len(body) > BODY_BYTES_MAX:
             raise InvalidRequestError("too much for one proposal, which another person must look through: ask for less")
-        return proposal_id, _put(proposal_id, body, maker)
+        return proposal_id, write_once(PROPOSAL, proposal_id, body, maker, PROPOSAL.name)
 
     def _as_it_will_be(self, command: raft_pb2.Command, proposal_id: str, number: int) -> raft_pb2.Command:
-        """With an id of its own; a document replaces the version that is in force now, since that is what is shown."""
+        """Give a command its own request ID. A write replaces only the current version, which the checker sees."""
         copy = raft_pb2.Command()
         copy.CopyFrom(command)
-        copy.request_id = _digest("does", proposal_id, str(number))
+        copy.request_id = derived_request_id(PROPOSAL.name, "does", proposal_id, str(number))
         if copy.WhichOneof("action") == "put_document" and not copy.put_document.HasField("replaces_version"):
             before = self._store.document(copy.put_document.kind, copy.put_document.key)
             copy.put_document.replaces_version = before.version if before is not None else 0
         return copy
 
     async def propose_transfers(self, maker: str, transfers: bytes) -> tuple[str, Status]:
-        """Its id, and what each transfer is told; OK = they may be sent as they are: they were applied before, and
-        nothing happens twice."""
+        """Return the proposal's ID and the transfers' status. OK means that sending them is only a safe retry."""
         proposal_id, command = self.proposing(maker, transfers=transfers)
         stored = self.find(proposal_id)
         if stored is None and self._store.references(_ids(transfers)).all():
             return "", Status.OK
         if stored is not None and stored.proposed.transfers != transfers:
-            # An id is short enough for its maker to find two with the same: the approval is of the stored ones alone.
+            # A maker could find two sets of transfers with the same short ID. Only the stored set is approved.
             raise InvalidRequestError("transfers: another proposal has the id that these would get; give them new ids")
         if stored is None:
             await self._admission.submit(commands=[command])
@@ -103,10 +175,9 @@ class Proposals:
         return proposal_id, Status.WAITS_FOR_ANOTHER_PERSON
 
     def fill_result(self, proposal_id: str, result: ledger_pb2.CommandResult | config_pb2.PutDocumentResponse) -> int:
-        """For the proposer, once it is logged: it waits, was refused, or what came of it; then also the number
-        that it has from the ledger."""
+        """Put a stored proposal's status into the maker's response, and return its account number or version."""
         stored = self.find(proposal_id)
-        if stored is None:  # by its form: the status says why
+        if stored is None:  # the ledger refused it, and the response already says why
             return 0
         status, number = CommandStatus.WAITS_FOR_ANOTHER_PERSON, 0
         if stored.decision is not None:
@@ -119,72 +190,58 @@ class Proposals:
 
     # --- deciding -----------------------------------------------------------------------------------------------------
 
-    async def decide(self, stored: Stored, checker: str, digest: str, *, approve: bool) -> config_pb2.Proposal:
-        """As it is then: of two who decide at once, one sees the other's decision. Raises InvalidRequestError, and what
-        admission raises."""
-        shown = self.described(stored)
-        if shown.state == _LAPSED:
+    async def decide(self, stored: Stored, decision: Decision) -> config_pb2.Proposal:
+        """Apply a decision, and return the proposal with the decision that came first. Raises a ServiceError."""
+        request = (policy := self._policy_of(stored)).request_of(self._store, stored)
+        _check_role(policy, stored, decision)
+        found = objections(policy, request, decision, self._time_ns())
+        if Objection.ALREADY_DECIDED in found:
+            return self.described(stored)
+        if found:
+            raise InvalidRequestError(next(text for objection, text in _ERRORS.items() if objection in found))
+        key, commands, transfers = f"{stored.header.key}/decision", stored.proposed.commands, stored.proposed.transfers
+        if decision.approve:
+            verdict, effects = _APPROVE, [_by_both(one, decision.person) for one in commands]
+        else:
+            verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], _ids_used_up(transfers)
+        written = write_once(PROPOSAL, key, verdict, decision.person, PROPOSAL.name)
+        await self._admission.submit(commands=[written, *effects], transfers=transfers)
+        return self.described(Stored(stored.header, stored.proposed, PROPOSAL.newest(self._store, key)))
+
+    def _policy_of(self, stored: Stored) -> ProposalPolicy:
+        if (policy := self._policies.get(stored.policy_name)) is None:
             raise InvalidRequestError(
-                f"proposal_id: nobody decided within {LAPSES_DAYS} days; it must be asked for anew"
+                f"proposal_id: this node does not know the policy {stored.policy_name}; upgrade it"
             )
-        if shown.state != _WAITS:
-            return shown
-        if not checker or (approve and is_same_person(checker, stored.header.author)):
-            raise InvalidRequestError("proposal_id: must be approved by another person than who proposed it")
-        if digest != shown.digest:
-            raise InvalidRequestError("digest: this is not what was looked at; look again")
-        key, verdict = f"{stored.header.key}/decision", _APPROVE if approve else _REFUSE
-        logged = [_by_both(one, checker) if approve else _used_up(one) for one in stored.proposed.commands]
-        transfers = stored.proposed.transfers
-        await self._admission.submit(
-            commands=[_put(key, verdict, checker), *logged], transfers=transfers if approve else _ids_used_up(transfers)
-        )
-        decision = self._store.document(KIND, key)
-        return self.described(Stored(stored.header, stored.proposed, decision))
+        return policy
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
     def find(self, proposal_id: str) -> Stored | None:
-        header = self._store.document(KIND, proposal_id) if _ID.fullmatch(proposal_id) else None
-        if header is None:
-            return None
-        proposed = raft_pb2.Proposed.FromString(zlib.decompress(header.body))
-        return Stored(header, proposed, self._store.document(KIND, f"{proposal_id}/decision"))
+        return _find(self._store, proposal_id)
 
     def listed(self, *, decided: bool) -> list[config_pb2.Proposal]:
-        """Of the last days, oldest day first: what waits, or all. Reads much: for a thread."""
-        first = datetime.fromtimestamp(self._time_ns() // 1_000_000_000, UTC) - timedelta(days=LAPSES_DAYS + 1)
-        after, found = f"{first:%Y%m%d}", list[config_pb2.Proposal]()
-        while (page := self._store.documents(KIND, after)) and len(found) < PROPOSALS_SHOWN_MAX:
-            after = page[-1].key
-            for stored in (self.find(one.key) for one in page):
-                if stored is not None and (decided or stored.decision is None):
-                    shown = self.described(stored)
-                    if decided or shown.state == _WAITS:
-                        shown.ClearField("now")
-                        shown.ClearField("asked")
-                        found.append(shown)
-        return found[:PROPOSALS_SHOWN_MAX]
+        """Return the pending proposals or all recent ones, oldest day first. This is slow, so call it in a thread."""
+        known = (one for one in _recent(self._store, self._time_ns()) if one.policy_name in self._policies)
+        shown = (self.described(one, in_full=False) for one in known if decided or one.decision is None)
+        return [*islice((one for one in shown if decided or one.state == STATES[State.PENDING]), PROPOSALS_SHOWN_MAX)]
 
-    def described(self, stored: Stored) -> config_pb2.Proposal:
-        header, decision = stored.header, stored.decision
-        texts = texts_of(self._store, stored.proposed)
-        age_ns = self._time_ns() - header.timestamp_ns
+    def described(self, stored: Stored, *, in_full: bool = True) -> config_pb2.Proposal:
+        texts = (policy := self._policy_of(stored)).summarise(self._store, stored.proposed)
+        request = policy.request_of(self._store, stored, texts)
         shown = config_pb2.Proposal(
-            proposal_id=header.key, state=_LAPSED if age_ns > LAPSES_DAYS * 86_400 * 10**9 else _WAITS,
-            what=texts.what, now=texts.now, asked=texts.proposed, digest=_digest_of(header, texts), maker=header.author,
-            propose_time_ns=header.timestamp_ns,
+            proposal_id=request.request_id, state=STATES[request.state_at(self._time_ns())], what=texts.what,
+            digest=request.digest, maker=request.maker, propose_time_ns=request.create_time_ns, checker=request.checker,
+            decide_time_ns=stored.decision.timestamp_ns if stored.decision is not None else 0,
+            outcome=self._outcome(stored.proposed) if request.state is State.APPROVED else "",
         )  # fmt: skip
-        if decision is not None:
-            shown.state, shown.checker, shown.decide_time_ns = (
-                _STATES[decision.body], decision.author, decision.timestamp_ns,
-            )  # fmt: skip
-            shown.now = ""
-            shown.outcome = self._outcome(stored.proposed) if decision.body == _APPROVE else ""
+        if in_full:
+            shown.now, shown.asked = texts.now if stored.decision is None else "", texts.proposed
+            shown.rejection_reason = rejection_reason(self._store, request)
         return shown
 
     def _outcome(self, proposed: raft_pb2.Proposed) -> str:
-        """The first rule that was broken, or ok."""
+        """Return the first ledger rule that the approved changes broke, or "ok"."""
         for command in proposed.commands:
             done = self._store.remembered(command.request_id)
             if done is not None and done.outcome.status is not CommandStatus.OK:
@@ -196,23 +253,35 @@ class Proposals:
         return "ok"
 
 
-def _digest(*parts: str) -> bytes:
-    return hashlib.blake2b("\x1f".join(("proposal", *parts)).encode(), digest_size=16).digest()
+def _check_role(policy: ProposalPolicy, stored: Stored, decision: Decision) -> None:
+    """A maker may always withdraw a proposal. Otherwise a console user needs one of the policy's roles."""
+    if decision.role in STAFF - policy.roles and not is_same_person(decision.person, stored.header.author):
+        who = "customer care" if decision.role == CARE else f"the role {decision.role}"
+        raise InvalidRequestError(f"proposal_id: {who} may only take back its own")
+    if not stored.proposed.policy:
+        staff_rules.check_second_person(decision.role, stored.proposed)
 
 
-def _digest_of(header: Document, texts: Texts) -> str:
-    shown = "\x1f".join((header.author, texts.what, texts.now, texts.proposed)).encode()
-    return hashlib.sha256(header.body + shown).hexdigest()
+def _find(store: LedgerStore, proposal_id: str) -> Stored | None:
+    header = PROPOSAL.newest(store, proposal_id) if _ID.fullmatch(proposal_id) else None
+    if header is None:
+        return None
+    proposed = raft_pb2.Proposed.FromString(zlib.decompress(header.body))
+    return Stored(header, proposed, PROPOSAL.newest(store, f"{proposal_id}/decision"))
 
 
-def _put(key: str, body: bytes, author: str) -> raft_pb2.Command:
-    """Only where there is none yet. The request's id follows from its content, so a retry is the same."""
-    put = raft_pb2.PutDocument(kind=KIND, key=key, body=body, author=author, replaces_version=0)
-    return raft_pb2.Command(request_id=_digest("put", key, author, hashlib.sha256(body).hexdigest()), put_document=put)
+def _recent(store: LedgerStore, now_ns: int) -> Iterator[Stored]:
+    """Yield the proposals of all days from which one could still be pending."""
+    for page in PROPOSAL.pages(store, _day(now_ns - (EXPIRY_DAYS + 1) * _DAY_NS)):
+        yield from filter(None, (_find(store, one.key) for one in page))
+
+
+def _day(time_ns: int) -> str:
+    return f"{datetime.fromtimestamp(time_ns // 10**9, UTC):%Y%m%d}"
 
 
 def _by_both(command: raft_pb2.Command, checker: str) -> raft_pb2.Command:
-    """A document's history names both persons."""
+    """Name both the maker and the checker as the author of a record."""
     if command.WhichOneof("action") != "put_document":
         return command
     copy = raft_pb2.Command()
@@ -224,17 +293,17 @@ def _by_both(command: raft_pb2.Command, checker: str) -> raft_pb2.Command:
 
 
 def _used_up(command: raft_pb2.Command) -> raft_pb2.Command:
-    """Another command under its id, which does nothing but being remembered."""
+    """Return a command that has no effect except to use up the same request ID."""
     return raft_pb2.Command(request_id=command.request_id, note_declined=raft_pb2.NoteDeclined())
 
 
 def _ids(transfers: bytes) -> Int64s:
-    """Low and high word of each."""
+    """Return the low and the high word of each transfer's ID."""
     return np.frombuffer(transfers, "<i8").reshape(-1, TRANSFER_WORDS)[:, :2]
 
 
 def _ids_used_up(transfers: bytes) -> bytes:
-    """Transfers under the same ids that the ledger refuses by their form."""
+    """Return malformed transfers with the same IDs, which the ledger refuses and remembers."""
     ids = _ids(transfers)
     used = np.zeros((len(ids), TRANSFER_WORDS), "<i8")
     used[:, :2] = ids

@@ -11,16 +11,17 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import RELATIONS
-from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.approvals.maker_checker_rules import TwoPersonRules
-from node.service.records.puts import Puts
+from node.service.records.codecs import NUMBER_KEY, TEXT
+from node.service.records.record_type import RecordType
+from node.service.records.transaction import Transaction
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
 DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")  # that they read, and put with a second person
-_OF_KEYS = (API_KEY.name, BUSINESS_ACCOUNT.name)
-CHANGES = "staff_changes"
+_OF_KEYS = ("api_key", "api_account")  # the record types of API keys, which the layer above declares
+CHANGES = RecordType("staff_changes", NUMBER_KEY, TEXT)  # who changed an account, by account number
 OUTLETS = (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
 HOLDERS = (AccountKind.CUSTOMER, *OUTLETS)
 _FROZEN, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.PIN_LOCKED)
@@ -62,16 +63,18 @@ def needs_two(two_persons: TwoPersonRules, update: ledger_pb2.AccountUpdate) -> 
     return update.HasField("set_tier") or (unlocks and two_persons.of_later_pin(update.account_number))
 
 
-def signatures(updates: Iterable[ledger_pb2.AccountUpdate], person: str, now_ns: int) -> list[raft_pb2.Command]:
+def signatures(
+    store: LedgerStore, updates: Iterable[ledger_pb2.AccountUpdate], person: str, now_ns: int
+) -> list[raft_pb2.Command]:
     """A change of an account names nobody, so a document in the same entry does: its key is the account's number.
     Their ids are random, since a caller could use up beforehand one that follows from the request."""
-    puts = Puts(person, now_ns)
+    transaction = Transaction(store, now_ns, person)
     for update in updates:
         change = str(update.WhichOneof("change"))
         if change == "change_flags":
             change += f" +{update.change_flags.add} -{update.change_flags.remove}"
-        puts.add(CHANGES, str(update.account_number), change.encode())
-    return puts.commands
+        transaction.overwrite(CHANGES, update.account_number, change)
+    return transaction.commands()
 
 
 def check_new_account(store: LedgerStore, new: ledger_pb2.NewAccount) -> None:

@@ -1,4 +1,4 @@
-"""What a proposal changes, in words that the second person can check: how it is now, and how it would be."""
+"""Describes requests in words that a checker can verify."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from node.storage.books.ledger_store import LedgerStore
 
 @dataclass(frozen=True, slots=True)
 class Texts:
-    what: str
-    now: str
-    proposed: str
+    what: str  # a one-line summary
+    now: str = ""  # the current value of what would change
+    proposed: str = ""
 
 
 def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
@@ -35,10 +35,10 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
         lines = [action.name, currency, f"tier {action.tier}", *(f"{one.key}:{one.value}" for one in action.handles)]
         return Texts(f"{action.name}: a new account", "", "".join(f"{line}\n" for line in lines))
     row = store.columns[action.account_number].copy()
-    what = f"{_account(store, action.account_number)}: "
+    what = f"{account_text(store, action.account_number)}: "
     if kind == "set_overdraft_limit":
         now, new = (
-            _money(int(row[Column.LEDGER]), minor)
+            money_text(int(row[Column.LEDGER]), minor)
             for minor in (int(row[Column.OVERDRAFT_LIMIT]), action.overdraft_limit_minor)
         )
         return Texts(f"{what}overdraft limit", f"{now}\n", f"{new}\n")
@@ -69,22 +69,25 @@ def _of_transfers(store: LedgerStore, transfers: Records) -> Texts:
         sums[ledger] = sums.get(ledger, 0) + minor
         ends = int(one["flags"]) & (TransferFlag.POST | TransferFlag.VOID)
         how = " reserved" if int(one["flags"]) & TransferFlag.PENDING else " of a reservation" if ends else ""
-        parties = f"from {_account(store, int(one['debit_account']))} to {_account(store, int(one['credit_account']))}"
+        debit, credit = (account_text(store, int(one[side])) for side in ("debit_account", "credit_account"))
         narrative = bytes(one["narrative"]).rstrip(b"\0").decode(errors="replace")
-        lines.append(
-            f"{_money(ledger, minor)}{how} {parties}, code {int(one['code'])}{f': {narrative}' if narrative else ''}\n"
-        )
-    total = " and ".join(_money(ledger, minor) for ledger, minor in sums.items())
+        details = f"code {int(one['code'])}{f': {narrative}' if narrative else ''}"
+        lines.append(f"{money_text(ledger, minor)}{how} from {debit} to {credit}, {details}\n")
+    total = " and ".join(money_text(ledger, minor) for ledger, minor in sums.items())
     return Texts(f"{len(lines)} transfer{'s' if len(lines) > 1 else ''} of {total}", "", "".join(lines))
 
 
-def _account(store: LedgerStore, number: int) -> str:
+def payment_text(store: LedgerStore, ledger: int, amount_minor: int, payer: int, payee: int) -> str:
+    return f"{money_text(ledger, amount_minor)} from {account_text(store, payer)} to {account_text(store, payee)}"
+
+
+def account_text(store: LedgerStore, number: int) -> str:
     profile = store.profile(number) if number else None
     handle = next((f" {key}:{value}" for key, value in profile.handles), "") if profile is not None else ""
     return f"{profile.name if profile is not None else 'account'}{handle} (#{number})"
 
 
-def _money(ledger: int, minor: int) -> str:
+def money_text(ledger: int, minor: int) -> str:
     currency = BY_NUMBER.get(ledger)
     return f"{currency.letters} {currency.plain(minor)}" if currency is not None else f"{minor} minor units of {ledger}"
 
@@ -98,7 +101,7 @@ def _tier(store: LedgerStore, number: int) -> str:
         "a day": tier.day_minor,
         "the balance": tier.balance_maximum_minor,
     }
-    lines = (f"{name}: {_money(tier.ledger, minor)}\n" for name, minor in limits.items() if minor != usage.NO_LIMIT)
+    lines = (f"{name}: {money_text(tier.ledger, minor)}\n" for name, minor in limits.items() if minor != usage.NO_LIMIT)
     return f"tier {number}, {tier.name}\n{''.join(lines)}"
 
 

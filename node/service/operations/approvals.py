@@ -1,19 +1,25 @@
-"""The second person: which operations wait for one, and who may be it. What waits is listed in one document for each
-business, ids in the order of their arrival."""
+"""The maker-checker policy for a business's payouts: which operations need approval, and who may decide them."""
 
 from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
 
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_RATE_LIMITED
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, Key
 from kibubu.business.v1.operations_pb2 import DECISION_APPROVE, DECISION_CANCEL, WAIT_APPROVAL, Decision, Operation
 
+from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.api_keys.keys import Keys
+from node.service.approvals import maker_checker
+from node.service.approvals.maker_checker import Objection, Policy, Request, State, id_in, objections
+from node.service.approvals.summaries import account_text, money_text
 from node.service.operations.draft import Draft
 from node.service.operations.operation_limits import APPROVAL_S, AWAITING_APPROVAL_MAX
 from node.service.operations.parties import CREDENTIAL, own_account, require
 from node.service.operations.refusals import RefusedError
-from node.service.operations.stored import ID_BYTES
+from node.service.operations.stored import ID_BYTES, OPERATION
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.auth import is_same_person
@@ -21,6 +27,51 @@ from node.storage.books.ledger_store import LedgerStore
 
 _AWAITING = RecordType("operations-awaiting-approval", TEXT_KEY, BYTES)  # operation IDs, by business
 _RETRY_S = 60
+NOT_DECIDED_IN_TIME = "no second person decided in time"
+
+
+class PayoutPolicy(Policy):
+    """Operators and the business's own approvers decide a payout. Its maker may cancel it, but not reject it."""
+
+    name = "payout"
+
+    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+        record = OPERATION.newest(store, id_in(request_id).to_bytes(ID_BYTES, "big"))
+        if record is None or _state_of(operation := record.value) is None:
+            return None
+        return replace(_request_of(operation), summary=_summary_of(store, operation), decision=record)
+
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+        return filter(None, (self.find(store, one.hex()) for one in waiting(store, "")))
+
+
+PAYOUT = PayoutPolicy()
+
+
+def _state_of(operation: Operation) -> State | None:
+    """Return None for an operation that never needed approval."""
+    if operation.wait == WAIT_APPROVAL:
+        return State.PENDING
+    if operation.decision:
+        return State.APPROVED if operation.decision == DECISION_APPROVE else State.REJECTED
+    return State.EXPIRED if operation.refusal.sentence == NOT_DECIDED_IN_TIME else None
+
+
+def _request_of(operation: Operation) -> Request:
+    return Request(
+        request_id=operation.operation_id.hex(), summary="", maker=operation.maker,
+        create_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns,
+        state=_state_of(operation) or State.APPROVED, checker=operation.canceller or operation.checker,
+    )  # fmt: skip
+
+
+def _summary_of(store: LedgerStore, operation: Operation) -> str:
+    batch, payee = operation.batch, operation.transaction.payee
+    amount_minor = batch.total_minor or operation.transaction.amount_minor or operation.spending.amount_minor
+    money = money_text(int(store.columns[operation.account_number, Column.LEDGER]), amount_minor)
+    to = f" to {account_text(store, payee.account_number)}" if payee.account_number else ""
+    rows = f" in a batch of {batch.accepted_rows} rows" if batch.accepted_rows else ""
+    return f"{operation.business}: pay {money} from {account_text(store, operation.account_number)}{to}{rows}"
 
 
 def is_needed(key: Key, operation: Operation) -> bool:
@@ -45,7 +96,7 @@ def remove(draft: Draft, operation: Operation) -> None:
 
 
 def waiting(store: LedgerStore, business: str) -> list[bytes]:
-    """Of all businesses where none is named."""
+    """Return the IDs of the operations that wait for approval, of all businesses if `business` is empty."""
     if business:
         return _ids(_AWAITING.read_or_empty(store, business))
     return [one for page in _AWAITING.pages(store) for listed in page for one in _ids(listed.value)]
@@ -56,13 +107,18 @@ def _ids(body: bytes) -> list[bytes]:
 
 
 def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType, person: str, key: Key | None) -> None:
-    """An operator has no key. A key that has got another holder is still the key that asked."""
+    """Raise RefusedError unless the person may decide. `key` is None for an operator.
+
+    The key that made the request never counts as a second person, even if it has a new holder.
+    """
     is_own_key = key is not None and key.key_id == operation.key_id
     if decision == DECISION_CANCEL and is_own_key:
         return
     if key is not None:
         require(key, RIGHT_APPROVE)
-    if decision != DECISION_CANCEL and (is_own_key or is_same_person(person, operation.maker)):
+    checked = maker_checker.Decision(person, "", approve=decision == DECISION_APPROVE)
+    is_maker = is_own_key or Objection.OWN_REQUEST in objections(PAYOUT, _request_of(operation), checked, 0)
+    if decision != DECISION_CANCEL and is_maker:
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"another person than {operation.maker} must decide")
     if decision == DECISION_APPROVE and any(
         is_same_person(person, one) for one in keys.secret_makers(operation.key_id)
@@ -75,8 +131,11 @@ def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType,
 
 
 def _is_in_one_hand(keys: Keys, operation: Operation, key: Key) -> bool:
-    """Only by secrets that a business's people made: an operator makes both keys of many a business. The maker's name
-    counts too, since somebody who is invited anew has another key."""
+    """Return whether one of the business's people has seen the secrets of both keys.
+
+    Operators do not count, because they often create both keys. The maker's name counts, because a person who is
+    invited again gets a new key.
+    """
     hands = keys.hands_on(key.key_id)
     is_of_maker = len(hands) > 1 and any(is_same_person(operation.maker, one) for one in keys.secret_makers(key.key_id))
     return is_of_maker or not hands.isdisjoint(keys.hands_on(operation.key_id))

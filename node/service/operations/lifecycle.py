@@ -88,7 +88,7 @@ class Life:
             elif draft.now_ns < operation.expire_time_ns:
                 step = Next(operation.expire_time_ns)
             else:
-                raise RefusedError(common.REASON_EXPIRED, "", "no second person decided in time")
+                raise RefusedError(common.REASON_EXPIRED, "", approvals.NOT_DECIDED_IN_TIME)
         except RefusedError as error:
             draft.rollback(savepoint)
             self._end_as_failed(draft, operation, error, counted_minor)

@@ -109,7 +109,7 @@ class PaymentPast:
                 if self.moved(out):
                     return out
                 number += 1
-            end = self._ending(stored)
+            end = self.ending(stored)
             out = self.payment_of(end) if end is not None else None
             if out is not None and int(out.record["signer"]) == Signer.NOBODY:  # else an agent paid it out in cash
                 return out
@@ -186,10 +186,10 @@ class PaymentPast:
 
     def end_narrative(self, stored: StoredPayment) -> bytes:
         """Returns the narrative that `ending_legs` gave the end of a reservation; empty if it did not end that way."""
-        end = self._ending(stored)
+        end = self.ending(stored)
         return bytes(end.record["narrative"]).rstrip(b"\0") if end is not None else b""
 
-    def _ending(self, stored: StoredPayment) -> StoredTransfer | None:
+    def ending(self, stored: StoredPayment) -> StoredTransfer | None:
         """Returns the first of the `ending_legs` that ended this payment's reservation, if any did."""
         payment_id = id_of(stored)
         tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))

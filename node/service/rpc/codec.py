@@ -5,9 +5,11 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 
+import numpy as np
+import numpy.typing as npt
 from kibubu.ledger.v1 import ledger_pb2
 
-from node.ledger.records import REPLY, OutcomeFlag, Records
+from node.ledger.records import REPLY, OutcomeFlag, Records, TransferFlag
 from node.ledger.statuses import Status
 from node.service.limits import NARRATIVE_BYTES_MAX
 from node.service.rpc.errors import InvalidRequestError
@@ -18,6 +20,7 @@ _WORD_MAX = (1 << 64) - 1
 _STATUS_NAMES = {status.value: status.name.lower() for status in Status}
 _ROW_BY_ROW_MAX = 4
 NOT_FOUND = 65_535  # in TransferResult.status: no transfer has this id
+Marks = npt.NDArray[np.bool_]  # one for each transfer
 
 
 def id_from_bytes(raw: bytes, field: str, *, may_be_empty: bool = False) -> int:
@@ -157,3 +160,10 @@ def stored_message(stored: StoredTransfer | None) -> ledger_pb2.StoredTransfer:
             credit_available_minor=int(outcome["credit_available_minor"]),
         ),
     )
+
+
+def whole_chains(marked: Marks, flags: npt.NDArray[np.uint16]) -> Marks:
+    """Extend the marks to all transfers that are linked to a marked one."""
+    chain_ends = np.flatnonzero(flags & TransferFlag.LINKED == 0)
+    chain = np.searchsorted(chain_ends, np.arange(len(flags)))
+    return np.isin(chain, chain[marked])

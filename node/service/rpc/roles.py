@@ -55,6 +55,7 @@ grant({
         "PutDocument": {FINANCE},
         "PreviewDocument GetTariff QuoteTariff ListDocuments": APPROVERS,
         "GetDocument ListProposals GetProposal DecideProposal": APPROVERS | {CARE},
+        "ListApprovals GetApproval": STAFF,
     },
     "kibubu.staff.v1.StaffService": {ALL_METHODS: {"operator"}, "TextAgain": {CARE}},
     "kibubu.audit.v1.AuditService": {ALL_METHODS: {"operator", "auditor"}},

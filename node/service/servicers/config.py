@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
@@ -20,17 +20,19 @@ from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
 from node.service.approvals import staff_rules
+from node.service.approvals.listing import find_approval, pending_approvals
+from node.service.approvals.maker_checker import Decision, Policy
 from node.service.approvals.maker_checker_rules import TwoPersonRules
-from node.service.approvals.proposals import Proposals
+from node.service.approvals.proposals import BUILT_IN, Proposals
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
 from node.service.rpc.admission import Admission
-from node.service.rpc.auth import is_same_person, person_of, role_of
+from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.rpc.roles import CARE, STAFF
+from node.service.rpc.roles import STAFF
 from node.service.settings.changes import DocumentChanges
 from node.service.settings.kinds import KINDS
 from node.service.settings.tariffs import TariffsInForce
@@ -49,8 +51,9 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         tariffs: TariffsInForce,
         time_ns: Callable[[], int] = time.time_ns,
         fraud_rules: FraudRules = NO_LISTS,
+        policies: Sequence[Policy] = (),
     ) -> None:
-        """`fraud_rules`: of this node's configuration."""
+        """`fraud_rules`: from this node's configuration. `policies`: the approval policies of all products."""
         self._tariffs = tariffs
         self._changes = DocumentChanges(store, tariffs, time_ns, fraud_rules)
         self._time_ns = time_ns
@@ -59,7 +62,10 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self._barrier = barrier
         self._guard = guard
         self._two_persons = TwoPersonRules(store)
-        self._proposals = Proposals(store, admission, time_ns)
+        self._proposals = Proposals(store, admission, time_ns, policies)
+        self._policies = [*BUILT_IN, *policies]
+        if len({one.name for one in self._policies}) < len(self._policies):
+            raise ValueError("policies: two approval policies have the same name")
 
     async def PutDocument(  # noqa: N802
         self, request: config_pb2.PutDocumentRequest, context: Any
@@ -174,12 +180,28 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             stored = self._proposals.find(request.proposal_id)
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")
-            checker = person_of(context.auth_context())
-            if role_of(context.auth_context()) == CARE and not is_same_person(checker, stored.header.author):
-                raise InvalidRequestError("proposal_id: customer care may only take back its own")
-            staff_rules.check_second_person(role_of(context.auth_context()), stored.proposed)
-            decided = await self._proposals.decide(stored, checker, request.digest, approve=request.approve)
-            return config_pb2.DecideProposalResponse(proposal=decided)
+            decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
+            return config_pb2.DecideProposalResponse(proposal=await self._proposals.decide(stored, decision))
+
+    async def ListApprovals(  # noqa: N802
+        self, request: config_pb2.ListApprovalsRequest, context: Any
+    ) -> config_pb2.ListApprovalsResponse:
+        async with self._guard.call("ListApprovals", context):
+            await self._barrier()
+            return await asyncio.to_thread(pending_approvals, self._store, self._policies_of(context), self._time_ns())
+
+    async def GetApproval(  # noqa: N802
+        self, request: config_pb2.GetApprovalRequest, context: Any
+    ) -> config_pb2.GetApprovalResponse:
+        async with self._guard.call("GetApproval", context):
+            await self._barrier()
+            return await asyncio.to_thread(
+                find_approval, self._store, self._policies_of(context), request.request_id, self._time_ns()
+            )
+
+    def _policies_of(self, context: Any) -> list[Policy]:
+        role = role_of(context.auth_context())
+        return [one for one in self._policies if role not in STAFF or role in one.roles]
 
     async def GetDocument(  # noqa: N802
         self, request: config_pb2.GetDocumentRequest, context: Any

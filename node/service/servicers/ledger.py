@@ -198,7 +198,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if role in STAFF:
                 at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # those name their maker
                 new = (one for one in at_once if self._store.remembered(one.request_id) is None)
-                beside += staff_rules.signatures(new, person, self._time_ns())
+                beside += staff_rules.signatures(self._store, new, person, self._time_ns())
             applied = await self._admission.submit(commands=[*commands, *beside])
             results = _command_results(applied)[: len(commands)]
             for i, proposal_id in proposals.items():

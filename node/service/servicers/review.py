@@ -1,4 +1,4 @@
-"""ReviewService: an analyst releases or refuses what the fraud check has held; the verdict goes through the log."""
+"""ReviewService: analysts decide held payments, and staff propose and decide reversals."""
 
 from __future__ import annotations
 
@@ -7,32 +7,28 @@ from typing import Any
 
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
-from node.ledger import layout
-from node.ledger.records import OutcomeFlag, TransferFlag
-from node.ledger.statuses import PaymentStatus, Status, TransferCode
-from node.service.approvals.allowances import REVERSAL, Allowances
+from node.ledger.records import OutcomeFlag, Records
+from node.ledger.statuses import PaymentStatus, Status
+from node.service.approvals.maker_checker import Decision
 from node.service.limits import ANALYST_BYTES_MAX, REVIEW_COMMENT_BYTES_MAX, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
-from node.service.payments.history import id_of, receipt_text
+from node.service.payments.history import id_of
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 from node.service.products.fraud_review.labels import Labels
-from node.service.products.fraud_review.opinions import REFUSE, RELEASE, Opinion
-from node.service.products.fraud_review.queue import ReviewQueue, maker_of
-from node.service.products.fraud_review.verdicts import Verdicts
+from node.service.products.fraud_review.queue import ReviewQueue
+from node.service.products.fraud_review.verdicts import REFUSE, RELEASE, Opinion, Verdicts
 from node.service.products.reversals.orders import propose_reversal
-from node.service.records.puts import Puts
+from node.service.products.reversals.review import ReversalDecisions, pending_reversals
 from node.service.rpc.admission import Admission
-from node.service.rpc.auth import is_same_person, person_of, role_of
+from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size, status_name
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.rpc.roles import STAFF
 from node.storage.books.held_chains import HeldChain
 from node.storage.books.ledger_store import StoredPayment
 
-FIRST_APPROVAL = "reversal_approval"  # a document without a body, whose key is the reversal's id
 _DONE = {
     review_pb2.VERDICT_RELEASE: review_pb2.REVIEW_STATE_RELEASED,
     review_pb2.VERDICT_REFUSE: review_pb2.REVIEW_STATE_REFUSED,
@@ -57,10 +53,9 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         self._verdicts = verdicts
         self._view = view
         self._pipeline = pipeline
-        self._admission = admission
         self._barrier = barrier
         self._guard = guard
-        self._allowances = Allowances(view.store, admission, view.time_ns)
+        self._reversals = ReversalDecisions(view, admission)
 
     async def ListHeldPayments(  # noqa: N802
         self, request: review_pb2.ListHeldPaymentsRequest, context: Any
@@ -113,15 +108,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                     state=review_pb2.REVIEW_STATE_WAITING,
                     analysts_missing=decided.missing,
                 )
-            first = decided.reply
-            status = Status(int(first["status"]))
-            return review_pb2.DecideHeldPaymentResponse(
-                status=status,
-                status_name=status_name(status),
-                state=_DONE[request.verdict] if status is Status.OK else self._queue.state(stored),
-                duplicate=bool(int(first["flags"]) & OutcomeFlag.DUPLICATE),
-                position=int(first["position"]),
-            )
+            return review_pb2.DecideHeldPaymentResponse(**self._result(stored, request.verdict, decided.reply))
 
     async def ListLabels(  # noqa: N802
         self, request: review_pb2.ListLabelsRequest, context: Any
@@ -142,7 +129,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
             only = id_from_bytes(request.payment_id, "payment_id") if request.payment_id else 0
-            reversals, total = await asyncio.to_thread(self._queue.reversals, size, only)
+            reversals, total = await asyncio.to_thread(pending_reversals, self._view.store, size, only)
             return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
 
     async def ProposeReversal(  # noqa: N802
@@ -170,75 +157,29 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 raise InvalidRequestError("verdict: must be release or refuse")
             approver = _person(request.approver, "approver", context)
             await self._barrier()
-            stored = self._queue.reversal(payment_id) or self._reversal_of(payment_id)
-            if stored is None:
-                raise InvalidRequestError(
-                    "payment_id: no reversal that reserved money has this id, or is of this payment"
-                )
-            release = request.verdict == review_pb2.VERDICT_RELEASE
-            is_maker = is_same_person(approver.decode(), maker_of(stored).decode(errors="replace"))
-            if is_maker and not (release and await self._may_reverse_alone(stored, context)):
-                raise InvalidRequestError("approver: must not be who proposed the reversal")
-            if release and not maker_of(stored) and not await self._is_seconded(stored, context):
+            stored, approve = self._reversals.find(payment_id), request.verdict == review_pb2.VERDICT_RELEASE
+            reply = await self._reversals.decide(
+                stored, Decision(approver.decode(), role_of(context.auth_context()), approve)
+            )
+            if reply is None:
                 waits = Status.WAITS_FOR_ANOTHER_PERSON
                 return review_pb2.DecideReversalResponse(
                     status=waits, status_name=status_name(waits), state=review_pb2.REVIEW_STATE_WAITING
                 )
-            end = TransferFlag.POST if release else TransferFlag.VOID
-            narrative = (b"approve:" if release else b"refuse:") + approver
-            packed = self._view.past.pack_end(stored, narrative, end, TransferCode.REVERSAL_END)
-            first = (await self._verdicts.end(packed))[0]
-            status = Status(int(first["status"]))
-            return review_pb2.DecideReversalResponse(
-                status=status,
-                status_name=status_name(status),
-                state=_DONE[request.verdict] if status is Status.OK else self._queue.state(stored),
-                duplicate=bool(int(first["flags"]) & OutcomeFlag.DUPLICATE),
-                position=int(first["position"]),
-            )
+            return review_pb2.DecideReversalResponse(**self._result(stored, request.verdict, reply))
 
-    async def _may_reverse_alone(self, stored: StoredPayment, context: Any) -> bool:
-        if (state := self._queue.state(stored)) != review_pb2.REVIEW_STATE_WAITING:
-            # Nothing moves any more, so no allowance is used; a retry hears its outcome on any later day.
-            return state == review_pb2.REVIEW_STATE_RELEASED and role_of(context.auth_context()) in STAFF
-        ledger = int(stored.record["ledger"])
-        if (stored.transfers["ledger"] != ledger).any():  # an allowance is in one currency, so this needs two people
-            return False
-        amount_minor = int(stored.transfers["amount_minor"].sum())
-        use_id = id_of(stored).to_bytes(16, "big")
-        return await self._allowances.take(context.auth_context(), REVERSAL, ledger, amount_minor, use_id)
-
-    async def _is_seconded(self, stored: StoredPayment, context: Any) -> bool:
-        """Of a reversal that the payer asked for. The payer is no second person, since it may be the approver's own
-        phone: beyond the allowance the first of the staff who approves is noted, and another one releases it."""
-        shown, key = context.auth_context(), f"{id_of(stored):032x}"
-        if role_of(shown) not in STAFF or self._queue.state(stored) != review_pb2.REVIEW_STATE_WAITING:
-            return True
-        store, person = self._view.store, person_of(shown)
-        first = store.document(FIRST_APPROVAL, key)
-        if first is not None and not is_same_person(person, first.author):
-            return True
-        if await self._may_reverse_alone(stored, context):
-            return True
-        if first is None:
-            puts = Puts(person, self._view.time_ns())
-            puts.add(FIRST_APPROVAL, key, b"", 0)
-            await self._admission.submit(commands=puts.commands)
-            first = store.document(FIRST_APPROVAL, key)  # of two at once, it is the other one's
-        return first is not None and not is_same_person(person, first.author)
-
-    def _reversal_of(self, original_id: int) -> StoredPayment | None:
-        """The one that waits; where none does the last, so that a retry hears how it was decided."""
-        past = self._view.past
-        original = past.payment(original_id)
-        if original is None:
-            return None
-        reserved = [one for one in past.reversals_of(past.paid_out(original)) if past.end(one)]
-        waiting = [one for one in reserved if past.end(one) == layout.ACTIVE]
-        if len(waiting) > 1:
-            receipts = ", ".join(receipt_text(self._view.store, one) for one in waiting)
-            raise InvalidRequestError(f"payment_id: several reversals of this payment wait; name one of {receipts}")
-        return (waiting or reserved)[-1] if reserved else None
+    def _result(
+        self, stored: StoredPayment | HeldChain, verdict: review_pb2.Verdict.ValueType, reply: Records
+    ) -> dict[str, Any]:
+        """Return the response fields for the ledger's reply to a decision."""
+        status = Status(int(reply["status"]))
+        return {
+            "status": status,
+            "status_name": status_name(status),
+            "state": _DONE[verdict] if status is Status.OK else self._queue.state(stored),
+            "duplicate": bool(int(reply["flags"]) & OutcomeFlag.DUPLICATE),
+            "position": int(reply["position"]),
+        }
 
 
 def _person(name: str, field: str, context: Any) -> bytes:

@@ -16,7 +16,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service.approvals import staff_rules
-from node.service.approvals.allowances import FLOAT, Allowances
+from node.service.approvals.allowances import FLOAT, Allowances, Use
 from node.service.approvals.maker_checker_rules import TwoPersonRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import INTEREST_ATTEMPTS_MAX, TEXT_COPIES_MAX
@@ -24,7 +24,7 @@ from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.notices import TEXT_COPY
 from node.service.products.treasury import interest
 from node.service.rpc.admission import Admission
-from node.service.rpc.auth import AuthContext, person_of
+from node.service.rpc.auth import AuthContext, person_of, role_of
 from node.service.rpc.codec import id_from_bytes, pack_transfers, status_name
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
@@ -59,13 +59,16 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             return pb.MoveFloatResponse(status_name=status_name(status), proposal_id=proposal_id)
 
     async def _may_move_alone(self, transfer: ledger_pb2.Transfer, packed: bytes, shown: AuthContext) -> bool:
-        """A retry takes the way of the first try. What waits stays so under the next day's allowance, or the second
-        person would refuse money that has moved."""
+        """Return whether the caller's allowance covers the transfer, and use the allowance if it does.
+
+        A retry of a proposal never uses the next day's allowance, or the checker could reject money that has moved.
+        """
         is_known = self._store.lookup_transfer(int.from_bytes(transfer.id, "big")) is not None
         proposal_id, _ = self._proposals.proposing(person_of(shown), transfers=packed)
         if is_known or self._proposals.find(proposal_id) or self._two_persons.of_transfers(packed) is not None:
             return False
-        return await self._allowances.take(shown, FLOAT, transfer.ledger, transfer.amount_minor, packed)
+        use = Use(FLOAT, transfer.ledger, transfer.amount_minor, packed)
+        return await self._allowances.take(person_of(shown), role_of(shown), use)
 
     def _float_transfer(self, request: pb.MoveFloatRequest) -> ledger_pb2.Transfer:
         number = request.account_number

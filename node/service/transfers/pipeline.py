@@ -41,10 +41,11 @@ from node.service.limits import (
 )
 from node.service.rpc.actors import Actor, by_transfers, current_actor, write_for
 from node.service.rpc.admission import Admission
+from node.service.rpc.codec import whole_chains
 from node.service.rpc.errors import UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.transfers.archived_ids import ArchivedIds
-from node.service.transfers.reservation_owners import RawEnds, Statuses, may_be_refused, whole_chains
+from node.service.transfers.reservation_owners import RawEnds, Statuses, may_be_refused
 from node.storage.books.ledger_store import LedgerStore
 
 _SECOND_NS = 1_000_000_000

@@ -33,7 +33,6 @@ _BY_REVIEW = (int(PaymentStatus.HELD_FOR_REVIEW), int(PaymentStatus.REVERSAL_IS_
 _HOLDS = (int(FraudDecision.HOLD), int(FraudDecision.HOLD_UNSCORED))
 _RECORD, _CODE_AT = TRANSFER.itemsize, 88  # the flags are two bytes behind the code
 _LOOKED_THROUGH_MAX = 8 * _RECORD  # bytes
-Marks = npt.NDArray[np.bool_]
 Statuses = npt.NDArray[np.int64]  # of each transfer; OK = it may go on
 
 
@@ -87,13 +86,6 @@ class RawEnds:
         for at, low, high in zip(ends.tolist(), *named.T.tolist(), strict=True):
             if (low, high) in made:
                 refusals[at] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
-
-
-def whole_chains(marked: Marks, flags: npt.NDArray[np.uint16]) -> Marks:
-    """With those that are linked to one that is marked: a chain stands together."""
-    chain_ends = np.flatnonzero(flags & TransferFlag.LINKED == 0)
-    chain = np.searchsorted(chain_ends, np.arange(len(flags)))
-    return np.isin(chain, chain[marked])
 
 
 def _named(ends: Records) -> Int64s:

@@ -15,6 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.service.api_keys import limits
 from node.service.api_keys.keys import Keys
+from node.service.approvals.maker_checker import Decision
 from node.service.approvals.proposals import Proposals
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
@@ -64,7 +65,9 @@ class Office(ServedNode):
 
     async def decide(self, proposal_id: str, person: str, *, approve: bool = True) -> None:
         stored = self._proposals.find(proposal_id)
-        await self._proposals.decide(stored, person, self._proposals.described(stored).digest, approve=approve)
+        await self._proposals.decide(
+            stored, Decision(person, "operator", approve, self._proposals.described(stored).digest)
+        )
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import CommandStatus, Status
 from node.service.approvals.maker_checker_rules import two_persons_from
-from node.service.approvals.proposals import LAPSES_DAYS
+from node.service.approvals.proposals import EXPIRY_DAYS
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.read_barrier import ReadBarrier
@@ -322,7 +322,7 @@ async def test_what_nobody_decides_lapses(office: Operators) -> None:
         return [one.proposal_id for one in answer.proposals]
 
     assert await listed() == [told.proposal_id]
-    office.now_ns += (LAPSES_DAYS * 86_400 + 1) * 10**9
+    office.now_ns += (EXPIRY_DAYS * 86_400 + 1) * 10**9
     assert (await listed(), await listed(decided=True)) == ([], [told.proposal_id])
     with pytest.raises(grpc.aio.AioRpcError, match="nobody decided within 7 days"):
         await office.decide("baraka", told.proposal_id)

@@ -39,7 +39,7 @@ async def create(desk: Desk, who: str = OPERATIONS, **changes: Any) -> Any:
 def signed(desk: Desk) -> list[str]:
     return [
         f"{one.author}: {one.body.decode()}"
-        for one in desk.store.document_versions(staff_rules.CHANGES, str(desk.me.account))
+        for one in desk.store.document_versions(staff_rules.CHANGES.name, str(desk.me.account))
     ][::-1]
 
 
@@ -146,7 +146,7 @@ async def test_other_documents_are_neither_read_nor_put(desk: Desk) -> None:
     others = set(KINDS) - set(staff_rules.DOCUMENTS)
     assert "two_persons" in others
     assert set(staff_rules.DOCUMENTS) <= set(KINDS)
-    for kind in (*others, "allowance_uses", staff_rules.CHANGES, "proposal", ""):
+    for kind in (*others, "allowance_uses", staff_rules.CHANGES.name, "proposal", ""):
         for method in ("PutDocument", "PreviewDocument", "GetDocument", "ListDocuments"):
             with pytest.raises(AbortedError, match="the role finance has only"):
                 await desk.call(method, FINANCE, kind=kind)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from kibubu.review.v1 import review_pb2 as pb
 
-from node.ledger.history import Document
 from node.service import limits
-from node.service.products.fraud_review.opinions import OPINIONS_MAX, Opinion, TooManyOpinionsError, command_for
+from node.service.products.fraud_review.verdicts import OPINIONS, OPINIONS_MAX, Opinion, command_for
+from node.service.rpc.errors import InvalidRequestError
 from tests.service.limits.borders import at_most, text_of
 from tests.service.products.fraud_review.test_servicer import RELEASE, Office, certificates, office, warm
 
@@ -29,15 +29,15 @@ async def test_bytes_of_an_analysts_name_and_comment(office: Office) -> None:
 
 
 def test_analysts_of_one_payment() -> None:
-    document = None
-    for number in range(1, OPINIONS_MAX + 1):
-        command = command_for(1, document, Opinion(f"analyst{number}", "release", ""))
-        assert command is not None
-        put = command.put_document
-        document = Document(put.kind, put.key, number, put.body, put.author, number, 0)
-    with pytest.raises(TooManyOpinionsError):
-        command_for(1, document, Opinion("another", "release", ""))
-    assert command_for(1, document, Opinion("analyst1", "refuse", "")) is not None
+    opinions = list[Opinion]()
+    for number in range(OPINIONS_MAX):
+        opinions = (
+            OPINIONS.written_by(command_for(1, opinions, number, Opinion(f"analyst{number}", "release", ""))) or []
+        )
+    with pytest.raises(InvalidRequestError, match="at most"):
+        command_for(1, opinions, OPINIONS_MAX, Opinion("another", "release", ""))
+    replaced = OPINIONS.written_by(command_for(1, opinions, OPINIONS_MAX, Opinion("analyst0", "refuse", "")))
+    assert replaced == [*opinions[1:], Opinion("analyst0", "refuse", "")]
 
 
 async def test_the_history_that_an_analyst_sees(office: Office) -> None:

@@ -22,8 +22,7 @@ from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PROOF_NUMBERS_MAX
 from node.service.payments.history import id_of
-from node.service.products.fraud_review.opinions import Opinion
-from node.service.products.fraud_review.verdicts import Verdicts
+from node.service.products.fraud_review.verdicts import Opinion, Verdicts
 from node.warm_up import warm_up
 from tests.service.one_node import OneNode
 from tests.service.payments.test_challenges import Asking

@@ -29,10 +29,10 @@ from node.service.payments.stages.who import order_of
 from node.service.payments.stops import PaymentStops
 from node.service.payments.stored import StoredPayments
 from node.service.products.fraud_review.labels import Labels
-from node.service.products.fraud_review.opinions import Opinion
 from node.service.products.fraud_review.queue import ReviewQueue
-from node.service.products.fraud_review.verdicts import Verdicts
+from node.service.products.fraud_review.verdicts import Opinion, Verdicts
 from node.service.products.reversals.orders import propose_reversal
+from node.service.products.reversals.review import pending_reversals
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.tariff_files import load_tariffs
@@ -315,7 +315,7 @@ async def test_what_is_about_an_answered_payment_names_it_as_its_payer_knows_it(
     back = {"kind": payments_pb2.PAYMENT_KIND_REVERSAL, "payee": "", "original_payment_id": (1).to_bytes(16, "big")}
     await leader.pay(2, **(back | {"amount_minor": 0}))
     assert StoredPayments(leader.view).lookup(2).payment.original_payment_id == (1).to_bytes(16, "big")
-    (waiting,), _ = ReviewQueue(node.store, load_tariffs(), Thresholds).reversals(10)
+    (waiting,), _ = pending_reversals(node.store, 10)
     assert waiting.original_payment_id == (1).to_bytes(16, "big")
 
 

@@ -16,7 +16,10 @@ from node.service.rpc.auth import STREAMED, RoleChecks
 from tests.service.street import AbortedError, Context
 
 PROTOS = Path(__file__).parents[3] / "proto"
-OF_ALL_STAFF = "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries"
+OF_ALL_STAFF = (
+    "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries "
+    "ListApprovals GetApproval"
+)
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
 OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "

@@ -116,7 +116,7 @@ def _command(store: LedgerStore, opened: OpenBatch, command: raft_pb2.Command, w
         change.account_number = getattr(command, action).account_number
     elif action == "put_document":
         put = command.put_document
-        change.document = f"{put.kind}/{put.key}" if put.kind in (*kinds.KINDS, proposals.KIND) else put.kind
+        change.document = f"{put.kind}/{put.key}" if put.kind in (*kinds.KINDS, proposals.PROPOSAL.name) else put.kind
     return change
 
 

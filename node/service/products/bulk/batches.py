@@ -20,20 +20,20 @@ from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.ledger.history import Document
 from node.ledger.records import split_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANTS, NOT_AGENTS, KindTerms, Signer
 from node.payments.plan import content_hash
+from node.service.approvals.maker_checker import derived_request_id, write_once
 from node.service.limits import BULK_ROWS_REMEMBERED_MAX
 from node.service.payments import long_references, plain_orders
 from node.service.payments.history import payment_id_of
-from node.service.payments.long_references import LONG_REFERENCE
 from node.service.payments.order import Order, Posting, Request, Signing
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
-from node.service.products.bulk.documents import KIND, StoredRow, digest_of, part_key, put, rows_in
+from node.service.products.bulk.documents import BATCH, StoredRow, part_key, rows_in
 from node.service.products.bulk.time_slices import Turns
+from node.service.records.record_type import RecordVersion
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.memtable import id_key, id_words
 
@@ -55,10 +55,39 @@ class Stored:
     batch: bulk_pb2.Batch
     payer: str  # the handle's value
     parts: int
+    decision: RecordVersion[bytes] | None
+
+
+def find_batch(store: LedgerStore, batch_id: str) -> Stored | None:
+    header = BATCH.newest(store, batch_id) if ID_FORM.fullmatch(batch_id) else None
+    return _stored(store, header) if header is not None else None
+
+
+def list_batches(store: LedgerStore, after: str = "") -> Iterator[Stored]:
+    """Yield the batches in the order of their IDs."""
+    while page := BATCH.page(store, after, _LISTED_AT_ONCE):
+        yield from (_stored(store, one) for one in page if "/" not in one.key)
+        batch_id, is_part, _ = page[-1].key.partition("/")
+        after = f"{batch_id}/~" if is_part else batch_id  # skips the batch's remaining parts
+
+
+def _stored(store: LedgerStore, header: RecordVersion[bytes]) -> Stored:
+    body, decision = json.loads(header.body), BATCH.newest(store, f"{header.key}/decision")
+    batch = bulk_pb2.Batch(
+        batch_id=header.key, state=bulk_pb2.BATCH_STATE_SUBMITTED, payer=body["payer"], currency=body["currency"],
+        rows=body["rows"], total_minor=body["total_minor"], digest=body["digest"], maker=header.author,
+        submit_time_ns=header.timestamp_ns, corrects=body.get("corrects"),
+    )  # fmt: skip
+    if decision is not None:  # the header is never replaced, so the decision is for this digest
+        batch.state = _STATES[json.loads(decision.body)["decision"]]
+        batch.checker, batch.decide_time_ns = decision.author, decision.timestamp_ns
+    return Stored(batch, body["payer"].partition(":")[2], body["parts"], decision)
 
 
 def row_id(batch_id: str, row: int | str, refused: int = 0) -> int:
-    return int.from_bytes(digest_of("row", batch_id, str(row), *([str(refused)] if refused else [])), "big")
+    return int.from_bytes(
+        derived_request_id(BATCH.name, "row", batch_id, str(row), *([str(refused)] if refused else [])), "big"
+    )
 
 
 class Tries(Struct, frozen=True, gc=False):
@@ -74,44 +103,22 @@ class Tries(Struct, frozen=True, gc=False):
 
 class Batches:
     def __init__(self, store: LedgerStore, view: LedgerView) -> None:
-        self._store = store
+        self.store = store
         self._view = view
         self._payments = StoredPayments(view)
         self._rows: dict[str, list[StoredRow]] = {}  # of batches that were asked for lately
 
     def find(self, batch_id: str) -> Stored | None:
-        header = self._store.document(KIND, batch_id) if ID_FORM.fullmatch(batch_id) else None
-        return self._stored(header) if header is not None else None
-
-    def listed(self, after: str) -> Iterator[Stored]:
-        """In the order of their ids."""
-        while page := self._store.documents(KIND, after, _LISTED_AT_ONCE):
-            yield from (self._stored(one) for one in page if "/" not in one.key)
-            batch_id, is_part, _ = page[-1].key.partition("/")
-            after = f"{batch_id}/~" if is_part else batch_id  # leaps over the rest of its rows
+        return find_batch(self.store, batch_id)
 
     def payer_account(self, batch: bulk_pb2.Batch | bulk_pb2.SubmitBatchRequest) -> int:
         key, _, value = batch.payer.partition(":")
         return self._view.parties.account(self._view.tariffs.ledger_of(batch.currency), key, value)
 
-    def _stored(self, header: Document) -> Stored:
-        body, decision = json.loads(header.body), self._store.document(KIND, f"{header.key}/decision")
-        batch = bulk_pb2.Batch(
-            batch_id=header.key, state=bulk_pb2.BATCH_STATE_SUBMITTED, payer=body["payer"], currency=body["currency"],
-            rows=body["rows"], total_minor=body["total_minor"], digest=body["digest"], maker=header.author,
-            submit_time_ns=header.timestamp_ns, corrects=body.get("corrects"),
-        )  # fmt: skip
-        if decision is not None:
-            decided = json.loads(decision.body)
-            # Of another digest there is none: the header is never replaced.
-            batch.state = _STATES[decided["decision"]]
-            batch.checker, batch.decide_time_ns = decision.author, decision.timestamp_ns
-        return Stored(batch, body["payer"].partition(":")[2], body["parts"])
-
-    def parts(self, batch_id: str, count: int) -> Iterator[Document]:
+    def parts(self, batch_id: str, count: int) -> Iterator[RecordVersion[bytes]]:
         """Up to the first that is missing."""
         for number in range(count):
-            part = self._store.document(KIND, part_key(batch_id, number))
+            part = BATCH.newest(self.store, part_key(batch_id, number))
             if part is None:
                 return
             yield part
@@ -187,14 +194,14 @@ class Batches:
     def reference_commands(self, stored: Stored, orders: Mapping[int, Order]) -> list[raft_pb2.Command]:
         """For the references that a record cannot hold, unless they are stored already."""
         rows = self.rows(stored)
-        by_key = {
-            LONG_REFERENCE.key(order.content_hash): reference for number, order in orders.items()
+        by_hash = {
+            order.content_hash: reference for number, order in orders.items()
             if (reference := rows[number - 1].reference).encode() != order.reference
         }  # fmt: skip
         return [
-            put(key, reference.encode(), stored.batch.maker, LONG_REFERENCE.name)
-            for key, reference in by_key.items()
-            if self._store.document(LONG_REFERENCE.name, key) is None
+            write_once(long_references.LONG_REFERENCE, key, reference, stored.batch.maker, BATCH.name)
+            for key, reference in by_hash.items()
+            if not long_references.LONG_REFERENCE.version(self.store, key)
         ]
 
     def unused(self, ids: Mapping[int, int]) -> dict[int, int]:
@@ -202,8 +209,8 @@ class Batches:
         of `tries` for each."""
         if not ids:
             return {}
-        as_legs = self._store.references(id_words(map(id_key, ids.values()))).tolist()
-        found = zip(ids.items(), as_legs, self._store.payment_references([*ids.values()]), strict=True)
+        as_legs = self.store.references(id_words(map(id_key, ids.values()))).tolist()
+        found = zip(ids.items(), as_legs, self.store.payment_references([*ids.values()]), strict=True)
         return {key: own_id for (key, own_id), as_leg, as_payment in found if not (as_leg or as_payment)}
 
     def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
@@ -221,7 +228,7 @@ class Batches:
         if (paid := self._paid_at_first_try(stored, number)) is not None:
             return paid
         first_id = self._first_id(self.origin(stored, number))
-        moved = self._store.lookup_transfer(first_id)
+        moved = self.store.lookup_transfer(first_id)
         refused, last = 0, None
         while (tried := past.payment(own_id := row_id(batch_id, number, refused))) is not None:
             if moved is not None and payment_id_of(moved) == own_id:

@@ -22,8 +22,11 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.phones import normalised
 from node.ledger.documents import BODY_BYTES_MAX
+from node.service.approvals.maker_checker import write_once
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
 
-KIND = "bulk"
+BATCH = RecordType("bulk", TEXT_KEY, BYTES)
 WITH_CORRECTIONS = 2
 _PART_BYTES = BODY_BYTES_MAX - 2_048  # a row is smaller than what is left
 
@@ -33,10 +36,6 @@ class StoredRow(NamedTuple):
     amount_minor: int
     reference: str
     corrects: str = ""
-
-
-def digest_of(*parts: str) -> bytes:
-    return hashlib.blake2b("\x1f".join(("bulk", *parts)).encode(), digest_size=16).digest()
 
 
 def part_key(batch_id: str, number: int) -> str:
@@ -89,8 +88,5 @@ def decision_command(batch_id: str, digest: str, checker: str, *, approve: bool)
     return put(f"{batch_id}/decision", body, checker)
 
 
-def put(key: str, body: bytes, author: str, kind: str = KIND) -> raft_pb2.Command:
-    """Only where there is none yet. The request's id follows from its content, so a retry is the same."""
-    document = raft_pb2.PutDocument(kind=kind, key=key, body=body, author=author, replaces_version=0)
-    request_id = digest_of("put", key, author, hashlib.sha256(body).hexdigest())
-    return raft_pb2.Command(request_id=request_id, put_document=document)
+def put(key: str, body: bytes, author: str) -> raft_pb2.Command:
+    return write_once(BATCH, key, body, author, BATCH.name)

@@ -7,7 +7,7 @@ from kibubu.bulk.v1 import bulk_pb2_grpc
 from node.service.product import NodeParts, PaymentType, Product, Service
 from node.service.products.bulk.api_orders import DecideBatchKind, SubmitBatchKind
 from node.service.products.bulk.batches import TERMS, Batches
-from node.service.products.bulk.servicer import BulkServicer
+from node.service.products.bulk.servicer import BULK, BulkServicer
 from node.service.rpc.roles import ALL_METHODS, APPROVERS
 
 
@@ -20,6 +20,7 @@ def _servicer(parts: NodeParts) -> BulkServicer:
 PRODUCT = Product(
     payment_types=[PaymentType(TERMS, ("Bulk payment sent", "Business payment received"))],
     services=[Service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, _servicer)],
+    approval_policies=[BULK],
     permissions={
         "kibubu.bulk.v1.BulkService": {
             ALL_METHODS: {"operator"},

@@ -11,7 +11,7 @@ from kibubu.bulk.v1 import bulk_pb2
 
 from kibubu_client.references import reference_key
 from node.service.limits import BULK_PROBLEMS_MAX, BULK_SAME_AMOUNT_S, BULK_SAME_ROW_S
-from node.service.products.bulk.batches import Batches, Stored
+from node.service.products.bulk.batches import Batches, Stored, list_batches
 from node.service.products.bulk.documents import StoredRow
 
 Likeness = Callable[[StoredRow], Hashable]
@@ -24,7 +24,7 @@ def repeats_of(bulk: Batches, stored: Stored) -> list[bulk_pb2.Repeat]:
 
 def _repeats(bulk: Batches, stored: Stored) -> Iterator[bulk_pb2.Repeat]:
     payer = bulk.payer_account(stored.batch)
-    for other in bulk.listed(""):
+    for other in list_batches(bulk.store):
         if other.batch.state != bulk_pb2.BATCH_STATE_APPROVED or other.batch.batch_id == stored.batch.batch_id:
             continue
         likeness = _likeness(stored.batch, other.batch)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any
 
@@ -13,7 +13,10 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus
-from node.service.approvals.allowances import BULK, Allowances
+from node.service.approvals.allowances import BULK as BULK_ALLOWANCE
+from node.service.approvals.allowances import Use
+from node.service.approvals.maker_checker import Decision, MakerChecker, Objection, Policy, Request, State
+from node.service.approvals.summaries import money_text
 from node.service.limits import (
     BULK_LIST_DEFAULT,
     BULK_LIST_MAX,
@@ -23,7 +26,7 @@ from node.service.limits import (
 )
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
-from node.service.products.bulk.batches import Batches, Stored
+from node.service.products.bulk.batches import Batches, Stored, find_batch, list_batches
 from node.service.products.bulk.documents import decision_command
 from node.service.products.bulk.fast_path import PlainRows
 from node.service.products.bulk.paying import Paying
@@ -32,15 +35,44 @@ from node.service.products.bulk.showing import Showing
 from node.service.products.bulk.submitting import Submissions
 from node.service.products.bulk.time_slices import Turns
 from node.service.rpc.admission import Admission
-from node.service.rpc.auth import is_same_person, person_of
+from node.service.rpc.auth import person_of
 from node.service.rpc.codec import page_size
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.roles import APPROVERS
+from node.storage.books.ledger_store import LedgerStore
 
 _OK = bulk_pb2.BULK_STATUS_OK
 _NOT_FOUND = bulk_pb2.BULK_STATUS_BATCH_NOT_FOUND
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
+_STATES = {bulk_pb2.BATCH_STATE_APPROVED: State.APPROVED, bulk_pb2.BATCH_STATE_REJECTED: State.REJECTED}
+
+
+class BulkPolicy(Policy):
+    """A batch does not expire. Batches that arrive through the HTTP API follow the payout policy instead."""
+
+    name, roles = "bulk", APPROVERS
+
+    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+        stored = find_batch(store, request_id)
+        return _request_of(stored) if stored is not None else None
+
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+        return map(_request_of, list_batches(store))
+
+
+BULK = BulkPolicy()
+
+
+def _request_of(stored: Stored) -> Request:
+    batch, ledger = stored.batch, CURRENCIES[stored.batch.currency].number
+    return Request(
+        request_id=batch.batch_id, maker=batch.maker, create_time_ns=batch.submit_time_ns, digest=batch.digest,
+        summary=f"Pay {money_text(ledger, batch.total_minor)} from {batch.payer} in a batch of {batch.rows} rows",
+        state=_STATES.get(batch.state, State.PENDING), checker=batch.checker, decision=stored.decision,
+        allowance_use=Use(BULK_ALLOWANCE, ledger, batch.total_minor, batch.batch_id.encode()),
+    )  # fmt: skip
 
 
 class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
@@ -56,8 +88,8 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self._submissions = Submissions(view, bulk, self._put, self._turns)
         self._paying = Paying(bulk, view, pipeline, admission, self._turns, time_ns)
         self._showing = Showing(bulk, view, PlainRows(bulk, view, pipeline, self._turns), self._turns, time_ns)
-        self._allowances = Allowances(view.store, admission, time_ns)
-        self._deciding = asyncio.Lock()  # of twins that are approved at once, the second must see the first
+        self._rules = MakerChecker(view.store, admission, time_ns)
+        self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
 
     async def SubmitBatch(  # noqa: N802
         self, request: bulk_pb2.SubmitBatchRequest, context: Any
@@ -86,30 +118,23 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             stored = self._bulk.find(request.batch_id)
             if stored is None:
                 return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
-            checker = person_of(context.auth_context())
-            if request.digest != stored.batch.digest:
-                status = bulk_pb2.BULK_STATUS_DIGEST_DIFFERS
-                return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
-            is_maker = is_same_person(checker, stored.batch.maker)
-            if not checker or (is_maker and not (request.approve and await self._may_pay_alone(stored, context))):
-                status = bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER
-                return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
-            command = decision_command(request.batch_id, request.digest, checker, approve=request.approve)
+            decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
             async with self._deciding:
-                if request.approve and request.refuse_repeats and (repeats := await self._repeats(stored)):
+                repeats = await self._repeats(stored) if request.approve and request.refuse_repeats else []
+                found = await self._rules.check(BULK, _request_of(stored), decision, dry_run=bool(repeats))
+                if Objection.CHANGED in found:
+                    return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_DIGEST_DIFFERS, batch=stored.batch)
+                if Objection.OWN_REQUEST in found:
+                    return bulk_pb2.DecideBatchResponse(
+                        status=bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER, batch=stored.batch
+                    )
+                if repeats:
                     status = bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
                     return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch, repeats=repeats)
+                command = decision_command(request.batch_id, request.digest, decision.person, approve=request.approve)
                 status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
             stored = self._bulk.find(request.batch_id)
             return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
-
-    async def _may_pay_alone(self, stored: Stored, context: Any) -> bool:
-        batch, shown = stored.batch, context.auth_context()
-        if batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
-            # No allowance is used for what is decided; a retry hears its outcome on any later day.
-            return is_same_person(batch.checker, batch.maker)
-        ledger = CURRENCIES[batch.currency].number
-        return await self._allowances.take(shown, BULK, ledger, batch.total_minor, batch.batch_id.encode())
 
     async def _repeats(self, stored: Stored) -> list[bulk_pb2.Repeat]:
         if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
@@ -151,7 +176,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         async with self._guard.call("ListBatches", context):
             size = page_size(request.page_size, BULK_LIST_DEFAULT, BULK_LIST_MAX)
             await self._barrier()
-            page = list(islice(self._bulk.listed(request.page_token), size))
+            page = list(islice(list_batches(self._bulk.store, request.page_token), size))
             token = page[-1].batch.batch_id if len(page) == size else ""
             return bulk_pb2.ListBatchesResponse(batches=[one.batch for one in page], next_page_token=token)
 

@@ -15,8 +15,8 @@ from kibubu.review.v1 import review_pb2
 
 from node.ledger.history import Document
 from node.service.payments.challenges import CUSTOMER
-from node.service.products.fraud_review.opinions import KIND as OPINIONS
 from node.service.products.fraud_review.queue import ReviewQueue
+from node.service.products.fraud_review.verdicts import OPINIONS
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 KIND = "fraud_label"
@@ -24,7 +24,7 @@ SOURCES = ("customer_report", "confirmed", "reversal")
 COMMENT_LETTERS_MAX = 500
 _LABELS = {"fraud": True, "honest": False}
 _DECIDED = {review_pb2.REVIEW_STATE_RELEASED: False, review_pb2.REVIEW_STATE_REFUSED: True}
-_KINDS = (KIND, OPINIONS)
+_KINDS = (KIND, OPINIONS.name)
 _KEY = re.compile(r"[0-9a-f]{32}", re.ASCII)
 
 
@@ -74,7 +74,7 @@ class Labels:
         ]
         if len(documents) == size:
             return labels, f"{kind}:{documents[-1].key}"
-        return labels, f"{OPINIONS}:{'0' * 32}" if kind == KIND else ""
+        return labels, f"{OPINIONS.name}:{'0' * 32}" if kind == KIND else ""
 
     def _labels(self, document: Document) -> Iterator[review_pb2.Label]:
         number = int(document.key, 16)

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 from kibubu.review.v1 import review_pb2
 
-from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
+from node.service.approvals.reservations import letters_of
 from node.service.limits import REVIEW_HISTORY_MAX, REVIEW_NEIGHBOUR_HISTORY_MAX, REVIEW_NEIGHBOURS_MAX
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
 
@@ -39,12 +39,6 @@ def links_around(store: LedgerStore, payer: int, payee: int) -> list[review_pb2.
     for link in links.values():
         link.from_name, link.to_name = _name(store, link.from_account), _name(store, link.to_account)
     return sorted(links.values(), key=lambda link: -link.amount_minor)
-
-
-def letters_of(ledger: int) -> str:
-    """ "" = no currency that is known."""
-    known = BY_NUMBER.get(ledger)
-    return known.letters if known is not None else ""
 
 
 def _transfers(store: LedgerStore, accounts: Iterable[int], limit: int) -> dict[tuple[int, int], StoredTransfer]:

@@ -1,16 +1,13 @@
-"""Held payments as an analyst sees them, from the leader's applied state: what waits, who is in it, what they did."""
+"""Describes held payments and the history of their parties to fraud analysts."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from itertools import pairwise
-from typing import Any
+from collections.abc import Callable, Iterator
 
 from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1 import review_pb2
 
 from node.ledger import layout
-from node.ledger.columns import Column
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.records import (
     OFFSET_BITS,
@@ -26,83 +23,49 @@ from node.ledger.records import (
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
 from node.payments.tariffs import Tariffs
+from node.service.approvals.maker_checker import Policy, Request, State, id_in
+from node.service.approvals.reservations import REVIEW_STATES, reserved_payment, review_party, state_of
+from node.service.approvals.summaries import payment_text
 from node.service.fraud.rules import RULE_REASON_FIRST, Rule
-from node.service.fraud.thresholds import Thresholds
+from node.service.fraud.thresholds import Thresholds, thresholds_in_force
 from node.service.limits import REVIEW_HISTORY_MAX
-from node.service.payments.history import PaymentPast, id_of, original_of, receipt_text, reference_as_id
-from node.service.products.fraud_review.links import letters_of, links_around
-from node.service.products.fraud_review.opinions import KIND as OPINIONS
-from node.service.products.fraud_review.opinions import REFUSE, RELEASE, key_of, opinions_in
-from node.service.products.reversals.public import decide_by_ns, disputes, sent_back
+from node.service.payments.history import id_of
+from node.service.products.fraud_review.links import links_around
+from node.service.products.fraud_review.verdicts import OPINIONS, REFUSE, RELEASE, held_minor
+from node.service.records.codecs import ID_KEY
+from node.service.rpc.roles import ANALYST
 from node.storage.books.held_chains import HeldChain
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
-_STATES = {
-    layout.POSTED: review_pb2.REVIEW_STATE_RELEASED,
-    layout.VOIDED: review_pb2.REVIEW_STATE_REFUSED,
-    layout.EXPIRED: review_pb2.REVIEW_STATE_EXPIRED,
-}
 _VERDICTS = {RELEASE: review_pb2.VERDICT_RELEASE, REFUSE: review_pb2.VERDICT_REFUSE}
 _PRINCIPALS = (TransferCode.PRINCIPAL, TransferCode.AIRTIME)
-_FEES_RETURNED = (TransferCode.FEE_RETURNED, TransferCode.EXCISE_RETURNED)
 _BESIDE = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION)
 
 
 class ReviewQueue:
     def __init__(self, store: LedgerStore, tariffs: Tariffs, thresholds: Callable[[], Thresholds]) -> None:
         self._store = store
-        self._past = PaymentPast(store)
         self._thresholds = thresholds
         self._tariffs = tariffs
 
     def waiting(self, limit: int) -> tuple[list[review_pb2.HeldPayment], int]:
-        """The oldest, and how many wait in all. What a client itself made pending is not an analyst's."""
+        """Return the oldest held payments, and an upper bound of their total number."""
         references = self._store.waiting_references(_PRINCIPALS, held=True, timed=True)
-        found: list[review_pb2.HeldPayment] = []
-        others = (
-            0  # purchases that wait for a provider, what was reserved by hand, and members of a chain behind its first
-        )
+        found, others = list[review_pb2.HeldPayment](), 0
         for reference in references:
             if len(found) >= limit:
                 break
-            chain = self._store.held_chain(reference)
-            if chain is not None:
-                if reference == chain.first_reference:
-                    found.append(self.describe(chain))
-                else:
-                    others += 1
-                continue
-            stored = self._store.transfer_at(reference)
-            payment = self._held(int(stored.record["group_id_hi"]) << 64 | int(stored.record["group_id_lo"]))
-            if payment is not None:
-                found.append(self.describe(payment))
+            if (stored := _held_at(self._store, reference)) is not None:
+                found.append(self.describe(stored))
             else:
                 others += 1
         return found, len(references) - others
 
-    def _held(self, payment_id: int) -> StoredPayment | None:
-        stored = self._store.lookup_payment(payment_id) if payment_id else None
-        if stored is None or int(stored.record["status"]) != PaymentStatus.HELD_FOR_REVIEW:
-            return None
-        return stored if len(stored.legs) and not int(stored.legs[0]["status"]) else None
-
     def held(self, number: int) -> StoredPayment | HeldChain | None:
-        """A payment of this id that was held and whose money was reserved, or the raw transfers of which one has this
-        id, whatever became of it since."""
-        payment = self._held(number)
-        if payment is not None:
-            return payment
-        transfer = self._store.lookup_transfer(number) if number else None
-        return (
-            self._store.held_chain(reference_of(transfer.position, transfer.offset)) if transfer is not None else None
-        )
+        return _held(self._store, number)
 
     def state(self, stored: StoredPayment | HeldChain) -> review_pb2.ReviewState.ValueType:
-        if isinstance(stored, HeldChain):
-            reference = stored.first_reference
-        else:
-            reference = reference_of(stored.position, int(stored.record["first_transfer"]))
-        return _STATES.get(self._store.pending_end(reference), review_pb2.REVIEW_STATE_WAITING)
+        return REVIEW_STATES[state_of(self._store, stored)]
 
     @staticmethod
     def parties(stored: StoredPayment | HeldChain) -> tuple[int, int]:
@@ -126,8 +89,8 @@ class ReviewQueue:
             state=self.state(chain),
             held_time_ns=chain.timestamp_ns,
             expire_time_ns=chain.timestamp_ns + int(record["timeout_s"]) * 1_000_000_000,
-            payer=self._party(payer),
-            payee=self._party(payee),
+            payer=review_party(self._store, payer),
+            payee=review_party(self._store, payee),
             amount_minor=amount_minor,
             fee_minor=sent_minor - amount_minor,
             currency=self._tariffs.currency_of(int(record["ledger"])),
@@ -136,21 +99,10 @@ class ReviewQueue:
             model_version=f"{chain.model_version:08x}" if chain.model_version else "",
             thresholds_version=chain.thresholds_version,
             reasons=[_reason(scoring >> SCORING_REASON_SHIFT)] if scoring >> SCORING_REASON_SHIFT else [],
-            analyst=self._analyst(ids[0], self.state(chain)),
+            analyst=_analyst(self._store, ids[0], state_of(self._store, chain)),
             opinions=self._opinions(ids[0]),
             analysts_needed=self._thresholds().analysts_needed(chain.total_minor),
         )
-
-    def _analyst(self, number: int, state: int) -> str:
-        """Who decided. Where its verdict's id was used up by hand before (verdicts.py), that is who spoke last."""
-        verdict = self._store.lookup_transfer(leg_id(number, VERDICT_LEG))
-        if verdict is None:
-            return ""
-        if int(verdict.record["code"]) == TransferCode.VERDICT:
-            return _analyst(verdict) if not int(verdict.outcome["status"]) else ""
-        opinions = opinions_in(self._store.document(OPINIONS, key_of(number)))
-        is_decided = state in (review_pb2.REVIEW_STATE_RELEASED, review_pb2.REVIEW_STATE_REFUSED)
-        return opinions[-1].analyst if opinions and is_decided else ""
 
     def _describe_payment(self, stored: StoredPayment) -> review_pb2.HeldPayment:
         record = stored.record
@@ -163,8 +115,8 @@ class ReviewQueue:
             held_time_ns=stored.timestamp_ns,
             expire_time_ns=stored.timestamp_ns + HOLD_TIMEOUT_S * 1_000_000_000,
             kind=int(record["kind"]),
-            payer=self._party(int(record["payer_account"])),
-            payee=self._party(int(record["payee_account"])),
+            payer=review_party(self._store, int(record["payer_account"])),
+            payee=review_party(self._store, int(record["payee_account"])),
             amount_minor=int(record["amount_minor"]),
             fee_minor=int(record["fee_minor"]),
             currency=self._tariffs.currency_of(int(record["ledger"])),
@@ -172,7 +124,7 @@ class ReviewQueue:
             score_ppm=int(record["score_ppm"]),
             model_version=f"{version:08x}" if version else "",
             reasons=[_reason(reason) for reason in reasons if reason],
-            analyst=self._analyst(payment_id, self.state(stored)),
+            analyst=_analyst(self._store, payment_id, state_of(self._store, stored)),
             opinions=self._opinions(payment_id),
             question=payments_pb2.Question.ValueType(int(record["question"])),
             answer=int(record["answer"]),
@@ -183,89 +135,11 @@ class ReviewQueue:
     def _opinions(self, payment_id: int) -> list[review_pb2.Opinion]:
         return [
             review_pb2.Opinion(verdict=_VERDICTS[one.verdict], analyst=one.analyst, comment=one.comment)
-            for one in opinions_in(self._store.document(OPINIONS, key_of(payment_id)))
+            for one in OPINIONS.read(self._store, payment_id) or ()
         ]
 
     def links(self, stored: StoredPayment | HeldChain) -> list[review_pb2.Link]:
         return links_around(self._store, *self.parties(stored))
-
-    def reversals(self, limit: int, only_id: int = 0) -> tuple[list[review_pb2.Reversal], int]:
-        """The oldest that wait, and how many there are in all."""
-        # The reversal of a remittance has two such legs, one right after the other.
-        legs = self._store.waiting_references((TransferCode.REVERSAL,))
-        references = [one for before, one in pairwise([0, *legs]) if one != before + 1 or self._is_first_leg(one)]
-        if only_id:
-            stored = self.reversal(only_id)
-            waits = stored is not None and self.state(stored) == review_pb2.REVIEW_STATE_WAITING
-            return [self._reversal(stored)] if stored is not None and waits else [], len(references)
-        transfers = [self._store.transfer_at(reference) for reference in references[:limit]]
-        ids = [int(one.record["group_id_hi"]) << 64 | int(one.record["group_id_lo"]) for one in transfers]
-        found = [stored for payment_id in ids if (stored := self.reversal(payment_id)) is not None]
-        return [self._reversal(stored) for stored in found], len(references)
-
-    def _is_first_leg(self, reference: int) -> bool:
-        leg = self._store.transfer_at(reference)
-        stored = self._past.payment_of(leg)
-        return stored is None or int(stored.record["first_transfer"]) == leg.offset
-
-    def reversal(self, payment_id: int) -> StoredPayment | None:
-        """A reversal that reserved money, whatever became of it since."""
-        stored = self._store.lookup_payment(payment_id) if payment_id else None
-        if stored is None or int(stored.record["status"]) != PaymentStatus.REVERSAL_IS_RESERVED:
-            return None
-        return stored if len(stored.legs) and not int(stored.legs[0]["status"]) else None
-
-    def _reversal(self, stored: StoredPayment) -> review_pb2.Reversal:
-        record, principals = stored.record, stored.transfers[stored.transfers["code"] == TransferCode.REVERSAL]
-        reversal = review_pb2.Reversal(
-            payment_id=id_of(stored).to_bytes(16, "big"),
-            original_payment_id=original_of(self._store, record["reference"]),
-            receiver=self._party(int(record["payer_account"])),
-            payer=self._party(int(record["payee_account"])),
-            amount_minor=int(record["amount_minor"]),
-            currency=letters_of(int(record["ledger"])),
-            asked_time_ns=stored.timestamp_ns,
-            expire_time_ns=decide_by_ns(stored),
-            maker=maker_of(stored).decode("utf-8", "replace"),
-            dispute_time_ns=disputes.time_ns(self._store, stored),
-            fee_minor=sum(int(leg["amount_minor"]) for leg in stored.transfers if int(leg["code"]) in _FEES_RETURNED),
-            payer_amount_minor=int(principals["amount_minor"][-1]),
-        )
-        if (original := self._past.named(reference_as_id(record["reference"]))) is not None:
-            self._add_earlier_returns(reversal, original)
-        return reversal
-
-    def _add_earlier_returns(self, reversal: review_pb2.Reversal, original: StoredPayment) -> None:
-        """Adds the payment's earlier reversals and what its receiver has sent back."""
-        for one in self._past.reversals_of(original):
-            if id_of(one).to_bytes(16, "big") == reversal.payment_id:
-                break
-            if self._past.end(one) or self._past.moved(one):
-                reversal.earlier.add(
-                    receipt=receipt_text(self._store, one),
-                    amount_minor=int(one.record["amount_minor"]),
-                    state=self.state(one) if self._past.end(one) else review_pb2.REVIEW_STATE_RELEASED,
-                    approver=self._past.end_narrative(one).partition(b":")[2].decode("utf-8", "replace"),
-                    dispute_time_ns=disputes.time_ns(self._store, one),
-                )
-        if (found := sent_back(self._past, original)) is None:
-            reversal.sent_back_is_unknown = True
-        else:
-            reversal.sent_back_minor = found.amount_minor
-            reversal.sent_back_receipts.extend(receipt_text(self._store, one) for one in found.payments)
-
-    def _party(self, account: int) -> review_pb2.Party:
-        row, profile = self._store.applied_row(account), self._store.profile(account)
-        balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
-        return review_pb2.Party(
-            account_number=account,
-            name=profile.name if profile is not None else "",
-            handle=next((value for _, value in profile.handles), "") if profile is not None else "",
-            balance_minor=balance_minor,
-            available_minor=balance_minor - int(row[Column.DEBITS_PENDING]),
-            create_time_ns=int(row[Column.CREATED_NS]),
-            currency=letters_of(int(row[Column.LEDGER])),
-        )
 
     def history(self, account: int) -> list[review_pb2.HistoryItem]:
         """What a person did, newest first: without fees and duties. What was reserved and then posted counts from when
@@ -303,10 +177,70 @@ class ReviewQueue:
         )
 
 
-def maker_of(reversal: StoredPayment) -> bytes:
-    """The operator who proposed it; empty = the payer asked."""
-    narrative = bytes(reversal.transfers[0]["narrative"]).rstrip(b"\0")
-    return narrative.partition(b"maker:")[2]
+class FraudPolicy(Policy):
+    """A held payment has no maker. The thresholds say how many analysts must agree, to release and to refuse alike."""
+
+    name, roles = "fraud", frozenset({ANALYST})
+
+    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+        stored = _held(store, id_in(request_id))
+        return _request_of(store, stored, thresholds_in_force(store)()) if stored is not None else None
+
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+        held = (_held_at(store, one) for one in store.waiting_references(_PRINCIPALS, held=True, timed=True))
+        thresholds = thresholds_in_force(store)()
+        return (_request_of(store, one, thresholds) for one in held if one is not None)
+
+
+FRAUD = FraudPolicy()
+
+
+def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, thresholds: Thresholds) -> Request:
+    if isinstance(stored, HeldChain):
+        record, number, shown_id = stored.records[_riskiest(stored)], stored.ids[0], stored.ids[0]
+        timeout_s = int(record["timeout_s"])
+    else:
+        record, number, shown_id, timeout_s = stored.record, id_of(stored), asked_id(stored.record), HOLD_TIMEOUT_S
+    state, opinions = state_of(store, stored), OPINIONS.read(store, number) or []
+    money = payment_text(store, int(record["ledger"]), int(record["amount_minor"]), *ReviewQueue.parties(stored))
+    return Request(
+        request_id=ID_KEY(shown_id), summary=f"Release {money}", maker="", create_time_ns=stored.timestamp_ns,
+        expire_time_ns=stored.timestamp_ns + timeout_s * 10**9, state=state,
+        approvers=tuple(one.analyst for one in opinions if one.verdict == RELEASE),
+        approvers_needed=thresholds.analysts_needed(held_minor(stored)), checker=_analyst(store, number, state),
+        decision=store.lookup_transfer(leg_id(number, VERDICT_LEG)),
+        comment="; ".join(one.comment for one in opinions if one.verdict == REFUSE and one.comment),
+    )  # fmt: skip
+
+
+def _held(store: LedgerStore, number: int) -> StoredPayment | HeldChain | None:
+    """Return the held payment with this ID, or the held chain of raw transfers that contains it, in any state."""
+    if (payment := reserved_payment(store, number, PaymentStatus.HELD_FOR_REVIEW)) is not None:
+        return payment
+    transfer = store.lookup_transfer(number) if number else None
+    return store.held_chain(reference_of(transfer.position, transfer.offset)) if transfer is not None else None
+
+
+def _held_at(store: LedgerStore, reference: int) -> StoredPayment | HeldChain | None:
+    """Return None for a reservation that the fraud check did not make, and for later members of a held chain."""
+    if (chain := store.held_chain(reference)) is not None:
+        return chain if reference == chain.first_reference else None
+    leg = store.transfer_at(reference).record
+    return reserved_payment(
+        store, int(leg["group_id_hi"]) << 64 | int(leg["group_id_lo"]), PaymentStatus.HELD_FOR_REVIEW
+    )
+
+
+def _analyst(store: LedgerStore, number: int, state: State) -> str:
+    """Return who decided. If a manual transfer had taken the verdict's ID, it is the author of the last opinion."""
+    verdict = store.lookup_transfer(leg_id(number, VERDICT_LEG))
+    if verdict is None:
+        return ""
+    if int(verdict.record["code"]) == TransferCode.VERDICT:
+        narrative = bytes(verdict.record["narrative"]).rstrip(b"\0").decode(errors="replace")
+        return narrative.partition(":")[2] if not int(verdict.outcome["status"]) else ""
+    opinions = OPINIONS.read(store, number)
+    return opinions[-1].analyst if opinions and state in (State.APPROVED, State.REJECTED) else ""
 
 
 def _riskiest(chain: HeldChain) -> int:
@@ -319,8 +253,3 @@ def _reason(number: int) -> str:
         known = number - RULE_REASON_FIRST < len(Rule)
         return "rule_" + (Rule(number - RULE_REASON_FIRST).name.lower() if known else str(number))
     return FEATURE_NAMES[number - 1] if number <= len(FEATURE_NAMES) else f"feature_{number}"
-
-
-def _analyst(verdict: StoredTransfer) -> str:
-    narrative: Any = verdict.record["narrative"]
-    return bytes(narrative).rstrip(b"\0").decode("utf-8", "replace").partition(":")[2]

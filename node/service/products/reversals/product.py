@@ -6,6 +6,7 @@ from node.payments import reversal_fees
 from node.service.product import Notification, PaymentType, Product, Setting
 from node.service.products.reversals import orders
 from node.service.products.reversals.disputes import DISPUTE
+from node.service.products.reversals.review import REVERSAL
 from node.service.products.reversals.terms import REFUND, REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYEE, REVERSAL_BY_PAYER
 from node.service.rpc.roles import CARE, FINANCE, STAFF
 
@@ -18,6 +19,7 @@ PRODUCT = Product(
     ],
     settings=[Setting(reversal_fees.KIND, reversal_fees.check_document)],
     notifications=[Notification(DISPUTE.name, lambda view, put: view.store.lookup_payment(int(put.key, 16)), rank=1)],
+    approval_policies=[REVERSAL],
     permissions={
         "kibubu.review.v1.ReviewService": {
             "ListReversals": STAFF,

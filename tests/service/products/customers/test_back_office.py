@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.ledger.columns import AccountKind
+from node.service.approvals.maker_checker import Decision
 from node.service.approvals.proposals import Proposals
 from tests.service.products.customers.counter import ID_NUMBER, OTHER_PHONE, PHONE, AbortedError, Counter
 
@@ -53,6 +54,6 @@ async def test_where_pins_need_two_persons_so_does_an_id(counter: Counter) -> No
     stored = proposals.find(asked.proposal_id)
     assert stored is not None
     assert ID_NUMBER in proposals.described(stored).asked
-    await proposals.decide(stored, "baraka", proposals.described(stored).digest, approve=True)
+    await proposals.decide(stored, Decision("baraka", "operator", True, proposals.described(stored).digest))
     assert (await counter.show_id()).status_name == "reset_waits"
     assert (await counter.register(msisdn=OTHER_PHONE)).status_name == "id_used_before"

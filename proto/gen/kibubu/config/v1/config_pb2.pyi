@@ -565,6 +565,7 @@ class Proposal(_message.Message):
     CHECKER_FIELD_NUMBER: _builtins.int
     DECIDE_TIME_NS_FIELD_NUMBER: _builtins.int
     OUTCOME_FIELD_NUMBER: _builtins.int
+    REJECTION_REASON_FIELD_NUMBER: _builtins.int
     proposal_id: _builtins.str
     state: Global___ProposalState.ValueType
     what: _builtins.str
@@ -581,6 +582,8 @@ class Proposal(_message.Message):
     decide_time_ns: _builtins.int
     outcome: _builtins.str
     """approved: what the ledger said, ok or the rule that was broken"""
+    rejection_reason: _builtins.str
+    """as in Approval; empty in lists"""
     def __init__(
         self,
         *,
@@ -595,10 +598,11 @@ class Proposal(_message.Message):
         checker: _builtins.str = ...,
         decide_time_ns: _builtins.int = ...,
         outcome: _builtins.str = ...,
+        rejection_reason: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked", b"asked", "checker", b"checker", "decide_time_ns", b"decide_time_ns", "digest", b"digest", "maker", b"maker", "now", b"now", "outcome", b"outcome", "proposal_id", b"proposal_id", "propose_time_ns", b"propose_time_ns", "state", b"state", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked", b"asked", "checker", b"checker", "decide_time_ns", b"decide_time_ns", "digest", b"digest", "maker", b"maker", "now", b"now", "outcome", b"outcome", "proposal_id", b"proposal_id", "propose_time_ns", b"propose_time_ns", "rejection_reason", b"rejection_reason", "state", b"state", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -732,3 +736,141 @@ class DecideProposalResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DecideProposalResponse: _TypeAlias = DecideProposalResponse  # noqa: Y015
+
+@_typing.final
+class Approval(_message.Message):
+    """A request that needs a second person. The policy determines the call that decides it: DecideReversal for "reversal",
+    DecideBatch for "bulk", DecideHeldPayment for "fraud", DecideOperation for "payout", and otherwise DecideProposal.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POLICY_FIELD_NUMBER: _builtins.int
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    SUMMARY_FIELD_NUMBER: _builtins.int
+    MAKER_FIELD_NUMBER: _builtins.int
+    CREATE_TIME_NS_FIELD_NUMBER: _builtins.int
+    EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
+    APPROVERS_MISSING_FIELD_NUMBER: _builtins.int
+    CHECKER_FIELD_NUMBER: _builtins.int
+    REJECTION_REASON_FIELD_NUMBER: _builtins.int
+    policy: _builtins.str
+    request_id: _builtins.str
+    """the ID that the deciding call takes; a binary ID is in hexadecimal"""
+    state: Global___ProposalState.ValueType
+    summary: _builtins.str
+    """one line in English"""
+    maker: _builtins.str
+    """empty if a customer or the fraud check made the request"""
+    create_time_ns: _builtins.int
+    expire_time_ns: _builtins.int
+    """0 if the request does not expire"""
+    approvers_missing: _builtins.int
+    """how many more people must approve a pending request, not counting allowances"""
+    checker: _builtins.str
+    rejection_reason: _builtins.str
+    """the audit reason of the rejecting call, or else the analyst's comment"""
+    def __init__(
+        self,
+        *,
+        policy: _builtins.str = ...,
+        request_id: _builtins.str = ...,
+        state: Global___ProposalState.ValueType = ...,
+        summary: _builtins.str = ...,
+        maker: _builtins.str = ...,
+        create_time_ns: _builtins.int = ...,
+        expire_time_ns: _builtins.int = ...,
+        approvers_missing: _builtins.int = ...,
+        checker: _builtins.str = ...,
+        rejection_reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["approvers_missing", b"approvers_missing", "checker", b"checker", "create_time_ns", b"create_time_ns", "expire_time_ns", b"expire_time_ns", "maker", b"maker", "policy", b"policy", "rejection_reason", b"rejection_reason", "request_id", b"request_id", "state", b"state", "summary", b"summary"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Approval: _TypeAlias = Approval  # noqa: Y015
+
+@_typing.final
+class ListApprovalsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListApprovalsRequest: _TypeAlias = ListApprovalsRequest  # noqa: Y015
+
+@_typing.final
+class ListApprovalsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    APPROVALS_FIELD_NUMBER: _builtins.int
+    TRUNCATED_POLICIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def approvals(self) -> _containers.RepeatedCompositeFieldContainer[Global___Approval]: ...
+    @_builtins.property
+    def truncated_policies(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """these have more pending requests than the 500 that are listed"""
+
+    def __init__(
+        self,
+        *,
+        approvals: _abc.Iterable[Global___Approval] | None = ...,
+        truncated_policies: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["approvals", b"approvals", "truncated_policies", b"truncated_policies"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListApprovalsResponse: _TypeAlias = ListApprovalsResponse  # noqa: Y015
+
+@_typing.final
+class GetApprovalRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        request_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetApprovalRequest: _TypeAlias = GetApprovalRequest  # noqa: Y015
+
+@_typing.final
+class GetApprovalResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    APPROVALS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def approvals(self) -> _containers.RepeatedCompositeFieldContainer[Global___Approval]:
+        """empty if the ID is unknown; several if several policies use the same ID"""
+
+    def __init__(
+        self,
+        *,
+        approvals: _abc.Iterable[Global___Approval] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["approvals", b"approvals"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetApprovalResponse: _TypeAlias = GetApprovalResponse  # noqa: Y015

@@ -80,6 +80,16 @@ class ConfigServiceStub:
                 request_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.DecideProposalRequest.SerializeToString,
                 response_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.DecideProposalResponse.FromString,
                 _registered_method=True)
+        self.ListApprovals = channel.unary_unary(
+                '/kibubu.config.v1.ConfigService/ListApprovals',
+                request_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.ListApprovalsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.ListApprovalsResponse.FromString,
+                _registered_method=True)
+        self.GetApproval = channel.unary_unary(
+                '/kibubu.config.v1.ConfigService/GetApproval',
+                request_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalRequest.SerializeToString,
+                response_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalResponse.FromString,
+                _registered_method=True)
 
 
 class ConfigServiceServicer:
@@ -149,6 +159,20 @@ class ConfigServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListApprovals(self, request, context):
+        """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetApproval(self, request, context):
+        """Returns one such request in any state, with the reason if it was rejected.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ConfigServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -196,6 +220,16 @@ def add_ConfigServiceServicer_to_server(servicer, server):
                     servicer.DecideProposal,
                     request_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.DecideProposalRequest.FromString,
                     response_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.DecideProposalResponse.SerializeToString,
+            ),
+            'ListApprovals': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListApprovals,
+                    request_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.ListApprovalsRequest.FromString,
+                    response_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.ListApprovalsResponse.SerializeToString,
+            ),
+            'GetApproval': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetApproval,
+                    request_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalRequest.FromString,
+                    response_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -442,6 +476,60 @@ class ConfigService:
             '/kibubu.config.v1.ConfigService/DecideProposal',
             kibubu_dot_config_dot_v1_dot_config__pb2.DecideProposalRequest.SerializeToString,
             kibubu_dot_config_dot_v1_dot_config__pb2.DecideProposalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListApprovals(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.config.v1.ConfigService/ListApprovals',
+            kibubu_dot_config_dot_v1_dot_config__pb2.ListApprovalsRequest.SerializeToString,
+            kibubu_dot_config_dot_v1_dot_config__pb2.ListApprovalsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetApproval(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.config.v1.ConfigService/GetApproval',
+            kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalRequest.SerializeToString,
+            kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -53,6 +53,10 @@ class ConfigServiceStub:
     GetProposal: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetProposalRequest, _config_pb2.GetProposalResponse]
     DecideProposal: _grpc.UnaryUnaryMultiCallable[_config_pb2.DecideProposalRequest, _config_pb2.DecideProposalResponse]
     """Approved, it happens at once and once; the answer says what came of it. Who proposed it may refuse it only."""
+    ListApprovals: _grpc.UnaryUnaryMultiCallable[_config_pb2.ListApprovalsRequest, _config_pb2.ListApprovalsResponse]
+    """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first."""
+    GetApproval: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetApprovalRequest, _config_pb2.GetApprovalResponse]
+    """Returns one such request in any state, with the reason if it was rejected."""
 
 @_typing.type_check_only
 class ConfigServiceAsyncStub(ConfigServiceStub):
@@ -79,6 +83,10 @@ class ConfigServiceAsyncStub(ConfigServiceStub):
     GetProposal: _aio.UnaryUnaryMultiCallable[_config_pb2.GetProposalRequest, _config_pb2.GetProposalResponse]  # type: ignore[assignment]
     DecideProposal: _aio.UnaryUnaryMultiCallable[_config_pb2.DecideProposalRequest, _config_pb2.DecideProposalResponse]  # type: ignore[assignment]
     """Approved, it happens at once and once; the answer says what came of it. Who proposed it may refuse it only."""
+    ListApprovals: _aio.UnaryUnaryMultiCallable[_config_pb2.ListApprovalsRequest, _config_pb2.ListApprovalsResponse]  # type: ignore[assignment]
+    """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first."""
+    GetApproval: _aio.UnaryUnaryMultiCallable[_config_pb2.GetApprovalRequest, _config_pb2.GetApprovalResponse]  # type: ignore[assignment]
+    """Returns one such request in any state, with the reason if it was rejected."""
 
 class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
     """Documents: configuration that all nodes agree on, dated by the log and never overwritten. Operators only."""
@@ -156,5 +164,21 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.DecideProposalResponse, _abc.Awaitable[_config_pb2.DecideProposalResponse]]:
         """Approved, it happens at once and once; the answer says what came of it. Who proposed it may refuse it only."""
+
+    @_abc_1.abstractmethod
+    def ListApprovals(
+        self,
+        request: _config_pb2.ListApprovalsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_config_pb2.ListApprovalsResponse, _abc.Awaitable[_config_pb2.ListApprovalsResponse]]:
+        """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first."""
+
+    @_abc_1.abstractmethod
+    def GetApproval(
+        self,
+        request: _config_pb2.GetApprovalRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_config_pb2.GetApprovalResponse, _abc.Awaitable[_config_pb2.GetApprovalResponse]]:
+        """Returns one such request in any state, with the reason if it was rejected."""
 
 def add_ConfigServiceServicer_to_server(servicer: ConfigServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

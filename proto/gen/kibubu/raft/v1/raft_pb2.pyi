@@ -554,14 +554,17 @@ Global___PutDocument: _TypeAlias = PutDocument  # noqa: Y015
 
 @_typing.final
 class Proposed(_message.Message):
-    """What waits for a second person, compressed, as the body of a document (node/service/documents/proposals.py)."""
+    """What waits for a second person, compressed, as the body of a document (node/service/approvals/proposals.py)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     COMMANDS_FIELD_NUMBER: _builtins.int
     TRANSFERS_FIELD_NUMBER: _builtins.int
+    POLICY_FIELD_NUMBER: _builtins.int
     transfers: _builtins.bytes
     """packed"""
+    policy: _builtins.str
+    """the name of a product's policy; empty for configuration, float and manual transfers"""
     @_builtins.property
     def commands(self) -> _containers.RepeatedCompositeFieldContainer[Global___Command]: ...
     def __init__(
@@ -569,10 +572,11 @@ class Proposed(_message.Message):
         *,
         commands: _abc.Iterable[Global___Command] | None = ...,
         transfers: _builtins.bytes = ...,
+        policy: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commands", b"commands", "transfers", b"transfers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commands", b"commands", "policy", b"policy", "transfers", b"transfers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,84 @@
+"""Helpers for requests that are stored as reserved money, such as reversals and held payments.
+
+Approval posts the reservation, and rejection voids it. The ledger ends a reservation only once, and expires it itself.
+"""
+
+from __future__ import annotations
+
+import secrets
+
+import numpy as np
+from kibubu.review.v1 import review_pb2
+
+from kibubu_client.currencies import BY_NUMBER
+from node.ledger import layout
+from node.ledger.columns import Column
+from node.ledger.records import TRANSFER, Records, reference_of
+from node.ledger.statuses import Status
+from node.service.approvals.maker_checker import State
+from node.service.rpc.admission import Admission
+from node.storage.books.held_chains import HeldChain
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+_ID_IS_USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
+_STATES = {layout.POSTED: State.APPROVED, layout.VOIDED: State.REJECTED, layout.EXPIRED: State.EXPIRED}
+REVIEW_STATES = {
+    State.PENDING: review_pb2.REVIEW_STATE_WAITING,
+    State.APPROVED: review_pb2.REVIEW_STATE_RELEASED,
+    State.REJECTED: review_pb2.REVIEW_STATE_REFUSED,
+    State.EXPIRED: review_pb2.REVIEW_STATE_EXPIRED,
+}
+
+
+def state_of(store: LedgerStore, stored: StoredPayment | HeldChain) -> State:
+    if isinstance(stored, HeldChain):
+        reference = stored.first_reference
+    else:
+        reference = reference_of(stored.position, int(stored.record["first_transfer"]))
+    return _STATES.get(store.pending_end(reference), State.PENDING)
+
+
+def reserved_payment(store: LedgerStore, payment_id: int, status: int) -> StoredPayment | None:
+    """Return the payment if it reserved money with this status, even if the reservation has ended since."""
+    stored = store.lookup_payment(payment_id) if payment_id else None
+    if stored is None or int(stored.record["status"]) != status:
+        return None
+    return stored if len(stored.legs) and not int(stored.legs[0]["status"]) else None
+
+
+async def end_reservation(store: LedgerStore, admission: Admission, transfers: bytes) -> Records:
+    """Submit the posts or voids of a decision, and return the reply to the first.
+
+    Their IDs are derived from the reservation, so a retry is recognised. Someone could block the decision by using such
+    an ID for a manual transfer. If that has happened and the money is still reserved, they are sent with random IDs.
+    """
+    replies = (await admission.submit(transfers=transfers)).replies
+    ends = np.frombuffer(bytearray(transfers), TRANSFER)
+    if np.isin(replies["status"], _ID_IS_USED).any():
+        reserved = store.lookup_transfer(int(ends["pending_id_hi"][0]) << 64 | int(ends["pending_id_lo"][0]))
+        if reserved is not None and not store.pending_end(reference_of(reserved.position, reserved.offset)):
+            ids = np.frombuffer(secrets.token_bytes(16 * len(ends)), "<u8")
+            ends["id_lo"], ends["id_hi"] = ids[::2], ids[1::2]
+            replies = (await admission.submit(transfers=ends.tobytes())).replies
+    first: Records = replies[0]
+    return first
+
+
+def review_party(store: LedgerStore, account: int) -> review_pb2.Party:
+    row, profile = store.applied_row(account), store.profile(account)
+    balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
+    return review_pb2.Party(
+        account_number=account,
+        name=profile.name if profile is not None else "",
+        handle=next((value for _, value in profile.handles), "") if profile is not None else "",
+        balance_minor=balance_minor,
+        available_minor=balance_minor - int(row[Column.DEBITS_PENDING]),
+        create_time_ns=int(row[Column.CREATED_NS]),
+        currency=letters_of(int(row[Column.LEDGER])),
+    )
+
+
+def letters_of(ledger: int) -> str:
+    """Return the ledger's currency code, or "" if the ledger is not a known currency."""
+    known = BY_NUMBER.get(ledger)
+    return known.letters if known is not None else ""
