@@ -26,23 +26,27 @@ _Prefix = Annotated[str, Meta(pattern=r"\A(/[0-9A-Za-z_.-]+)+\Z", title="a path 
 
 
 class ApiListen(Listen, frozen=True):
-    http: Annotated[Address, "for businesses"]
+    http: Annotated[Address, "The HTTP address for businesses."]
 
 
 class Callbacks(Table, frozen=True, forbid_unknown_fields=True):
-    only_hosts: Annotated[tuple[Text, ...], Meta(title="a list of hosts"), "with it, no other host is called"] = ()
+    only_hosts: Annotated[
+        tuple[Text, ...], Meta(title="a list of hosts"), "If set, callbacks go to these hosts only."
+    ] = ()
 
 
 class Development(Table, frozen=True, forbid_unknown_fields=True):
-    sandbox: Annotated[bool, "serve what the providers have only in their sandboxes"] = False
-    loopback_callbacks: Annotated[bool, "callbacks may go to this machine, and there by http"] = False
+    sandbox: Annotated[bool, "Serve the routes that the providers offer only in their sandboxes."] = False
+    loopback_callbacks: Annotated[bool, "Allow callbacks to this machine, over plain HTTP."] = False
 
 
 class SandboxTable(Table, frozen=True, forbid_unknown_fields=True):
-    tls: Annotated[TlsPaths, "a certificate of the role operator"]
-    pin: Annotated[str, Meta(pattern=r"\A[0-9]{4,6}\Z", title="4 to 6 digits"), "of all its phones"]
+    tls: Annotated[TlsPaths, "A certificate with the role operator."]
+    pin: Annotated[str, Meta(pattern=r"\A[0-9]{4}\Z", title="4 digits"), "The PIN of all sandbox phones."]
     phones: Annotated[
-        dict[str, Behaviour], Meta(title="a table of phone numbers"), f"each one of {', '.join(get_args(Behaviour))}"
+        dict[str, Behaviour],
+        Meta(title="a table of phone numbers"),
+        f"The behaviour of each phone: {', '.join(get_args(Behaviour))}.",
     ]
 
 
@@ -50,20 +54,24 @@ class ApiFile(Table, frozen=True, forbid_unknown_fields=True):
     nodes: Nodes
     listen: ApiListen
     tls: TlsPaths
-    trusted_proxies: Annotated[Networks, "whose X-Forwarded-For says where a request comes from"] = ()
-    behind_tls: Annotated[bool, "a TLS proxy carries what businesses send, secrets included"] = False
-    https: Annotated[Https, "with it, `listen.http` speaks TLS itself"] = Https()
+    trusted_proxies: Annotated[Networks, "The proxies whose X-Forwarded-For header is trusted."] = ()
+    behind_tls: Annotated[
+        bool, "Declares that a TLS proxy protects the businesses' requests, which contain secrets."
+    ] = False
+    https: Annotated[Https, "If set, `listen.http` serves HTTPS."] = Https()
     prefixes: Annotated[
         dict[str, Annotated[tuple[_Prefix, ...], Meta(title="a list of paths")]],
         Meta(title="a list of paths for each dialect"),
-        "under which a dialect is served beside its usual ones",
+        "Additional path prefixes under which each API dialect is served.",
     ] = field(default_factory=dict)
     push_expire_s: Annotated[
-        int, Meta(ge=30, le=3_600), "how many seconds a customer has to answer a Daraja STK push"
+        int, Meta(ge=30, le=3_600), "How many seconds a customer has to answer a Daraja STK push."
     ] = PUSH_EXPIRE_S_DEFAULT
     callbacks: Callbacks = Callbacks()
-    development: Annotated[Development, "never where the money is real"] = Development()
-    sandbox: Annotated[SandboxTable | None, "phones that answer by themselves; needs `development.sandbox`"] = None
+    development: Annotated[Development, "Features for development. Never enable them with real money."] = Development()
+    sandbox: Annotated[
+        SandboxTable | None, "Simulated phones that answer requests automatically. Needs `development.sandbox`."
+    ] = None
     log: Log = Log()
     traces: Traces = Traces()
 

@@ -11,11 +11,11 @@ _IN_ALERTS = ("unavailable", "unknown_outcome", "fault", "unauthenticated")
 class EdgeMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self._requests = Counter(
-            "kibubu_api_requests", "Requests of businesses, by ok or the reason of the refusal",
+            "kibubu_api_requests", "API requests, by outcome: ok or the reason for the refusal",
             ["dialect", "operation", "outcome"], registry=registry,
         )  # fmt: skip
         self._seconds = Histogram(
-            "kibubu_api_request_seconds", "Time to answer a request", ["dialect", "operation"], buckets=_SECONDS,
+            "kibubu_api_request_seconds", "Time to answer an API request", ["dialect", "operation"], buckets=_SECONDS,
             registry=registry,
         )  # fmt: skip
         self._series: dict[tuple[str, str, str], tuple[Counter, Histogram]] = {}  # finding costs more than counting

@@ -33,41 +33,51 @@ _Words = Annotated[tuple[Annotated[str, Meta(pattern=r"\A\S+\Z")], ...], Meta(ti
 
 
 class ConsoleListen(Listen, frozen=True):
-    http: Annotated[Address, "for browsers; a loopback address, unless `behind_tls`"]
+    http: Annotated[Address, "The HTTP address for browsers. It must be a loopback address unless `behind_tls` is set."]
 
 
 class Watch(Table, frozen=True, forbid_unknown_fields=True):
-    metrics: Annotated[_Addresses, "the `listen.metrics` of nodes and edges, for rates and queues"] = ()
-    outboxes: Annotated[_Addresses, "the `listen.metrics` of SMS outboxes, also for what became of each text"] = ()
+    metrics: Annotated[_Addresses, "The `listen.metrics` addresses of nodes and edges, to show rates and queues."] = ()
+    outboxes: Annotated[
+        _Addresses, "The `listen.metrics` addresses of SMS outboxes, to show their queues and the status of each SMS."
+    ] = ()
 
 
 class Restart(Table, frozen=True, forbid_unknown_fields=True):
-    command: Annotated[str, "restarts {node} on {host}, as for `kibubu restart`"] = ""
-    home: Annotated[OptionalPath, "instead, of a local cluster: its `KIBUBU_HOME`"] = None
-    port_base: Annotated[int, between(1_024, 65_435), "... and its `KIBUBU_PORT_BASE`"] = 7_100
+    command: Annotated[str, "The command that restarts {node} on {host}, as for `kibubu restart`."] = ""
+    home: Annotated[OptionalPath, "For a local cluster, its `KIBUBU_HOME`, instead of `command`."] = None
+    port_base: Annotated[int, between(1_024, 65_435), "For a local cluster, its `KIBUBU_PORT_BASE`."] = 7_100
 
 
 class Sso(Table, frozen=True, forbid_unknown_fields=True):
-    issuer: Annotated[str, "the URL of an OpenID Connect provider; it calls back at /sso/back"] = ""
-    client_id: Annotated[str, "the console's name there"] = ""
-    secret_file: Annotated[OptionalPath, "holds the client's secret"] = None
-    require_auth_time: Annotated[bool, "refuses an ID token that does not say when the person logged in"] = False
-    acr_values: Annotated[_Words, "the levels of authentication to ask for; the token's `acr` must be one of them"] = ()
-    amr_values: Annotated[_Words, "the methods that count as a second factor; the token's `amr` must name one"] = ()
+    issuer: Annotated[str, "The URL of the OpenID Connect provider. The redirect path is /sso/back."] = ""
+    client_id: Annotated[str, "The console's client ID at the provider."] = ""
+    secret_file: Annotated[OptionalPath, "The file with the client secret."] = None
+    require_auth_time: Annotated[bool, "Reject an ID token that does not state when the user logged in."] = False
+    acr_values: Annotated[_Words, "The authentication levels to request. The token's `acr` must be one of them."] = ()
+    amr_values: Annotated[
+        _Words, "The methods that count as a second factor. The token's `amr` must name one of them."
+    ] = ()
 
 
 class ConsoleFile(Table, frozen=True):
     nodes: Nodes
-    analysts_file: Annotated[FilePath, "who logs in with a token alone; `kibubu fraud analyst` writes it"]
+    analysts_file: Annotated[
+        FilePath, "The analysts who log in with only a token. `kibubu fraud analyst` writes this file."
+    ]
     listen: ConsoleListen
     tls: TlsPaths
-    people_file: Annotated[OptionalPath, "who else may log in; `kibubu console invite` writes it"] = None
-    data_dir: Annotated[OptionalPath, "for its records and its index; needed with `people_file`"] = None
-    currency: Annotated[str, one_of(CURRENCIES), "of amounts, phone numbers and days, where a page has no other"] = (
-        "KES"
-    )
-    behind_tls: Annotated[bool, "a TLS proxy stands before the console; cookies are then sent over TLS alone"] = False
-    host_names: Annotated[tuple[str, ...], Meta(title="a list of texts"), "as browsers call the proxy"] = ()
+    people_file: Annotated[OptionalPath, "All other users. `kibubu console invite` writes this file."] = None
+    data_dir: Annotated[OptionalPath, "The folder for the console's databases. Required with `people_file`."] = None
+    currency: Annotated[
+        str, one_of(CURRENCIES), "The default currency, which also sets the country for phone numbers and days."
+    ] = "KES"
+    behind_tls: Annotated[
+        bool, "Declares that a TLS proxy is in front of the console. Cookies are then sent over TLS only."
+    ] = False
+    host_names: Annotated[
+        tuple[str, ...], Meta(title="a list of texts"), "The host names by which browsers reach the proxy."
+    ] = ()
     watch: Watch = Watch()
     restart: Restart = Restart()
     sso: Sso = Sso()

@@ -36,10 +36,14 @@ class AppState:
         self.meters = Meters((*config.file.watch.metrics, *config.file.watch.outboxes))
         self.calibration = CalibrationWatch()
         registry.register(self.calibration)
-        self.answers = Counter("kibubu_review_answers", "Answers of the console", ["status"], registry=registry)
-        self.verdicts = Counter("kibubu_review_verdicts", "Verdicts given here", ["verdict"], registry=registry)
+        self.answers = Counter("kibubu_review_answers", "HTTP responses of the console", ["status"], registry=registry)
+        self.verdicts = Counter(
+            "kibubu_review_verdicts", "Fraud verdicts given in the console", ["verdict"], registry=registry
+        )
         Gauge(
-            "kibubu_review_index_timestamp_seconds", "Up to when the console's index has all", registry=registry
+            "kibubu_review_index_timestamp_seconds",
+            "Time up to which the console's search index is complete",
+            registry=registry,
         ).set_function(lambda: self.index.as_of_ns / 1e9)
 
     def close(self) -> None:

@@ -18,11 +18,11 @@ from kibubu_process.settings import (
 
 
 class FraudListen(Listen, frozen=True):
-    grpc: Annotated[Address, "for the nodes, and for commands that change the model"]
+    grpc: Annotated[Address, "The gRPC address for the nodes, and for commands that change the model."]
 
 
 class FraudFile(Table, frozen=True):
-    model_dir: Annotated[FilePath, "the folder of the model and its card"]
+    model_dir: Annotated[FilePath, "The folder with the model and its model card."]
     listen: FraudListen
     tls: TlsPaths
     log: Log = Log()

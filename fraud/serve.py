@@ -64,11 +64,18 @@ class Metrics:
     def __init__(self, registry: CollectorRegistry, slots: Slots) -> None:
         scores = Counter("kibubu_fraud_scores", "Payments scored", ["decision"], registry=registry)
         self._by_decision = [(int(one), scores.labels(one.name.lower())) for one in DECISIONS]
-        self._seconds = Histogram("kibubu_fraud_score_seconds", "Time to score", buckets=_SECONDS, registry=registry)
-        self._rows = Histogram("kibubu_fraud_batch_rows", "Payments in a call", buckets=_ROWS, registry=registry)
-        self.refused = Counter("kibubu_fraud_refused_calls", "Calls refused", ["reason"], registry=registry)
+        self._seconds = Histogram(
+            "kibubu_fraud_score_seconds", "Time to score the payments of one call", buckets=_SECONDS, registry=registry
+        )
+        self._rows = Histogram(
+            "kibubu_fraud_batch_rows", "Payments in a scoring call", buckets=_ROWS, registry=registry
+        )
+        self.refused = Counter("kibubu_fraud_refused_calls", "Scoring calls refused", ["reason"], registry=registry)
         self.shadow = Counter(
-            "kibubu_fraud_shadow", "Payments by the challenger's view of the decision", ["view"], registry=registry
+            "kibubu_fraud_shadow",
+            "Payments, by how the challenger model's decision compares",
+            ["view"],
+            registry=registry,
         )
         registry.register(ModelCollector(slots))
 
@@ -95,18 +102,22 @@ class ModelCollector(Collector):
             if model is not None:
                 info.add_metric([model.sha256[:8], slot], 1)
         yield info
-        psi = GaugeMetricFamily("kibubu_fraud_psi", "Distance from training, last 20,000 payments", labels=["feature"])
+        psi = GaugeMetricFamily(
+            "kibubu_fraud_psi",
+            "Population stability index of the last 20,000 payments against the training data",
+            labels=["feature"],
+        )
         for name, value in self._slots.drift.psi().items():
             psi.add_metric([name], value)
         yield psi
         missing = GaugeMetricFamily(
-            "kibubu_fraud_missing_share", "Share of payments where a feature says never", labels=["feature"]
+            "kibubu_fraud_missing_share", "Share of payments for which a feature has no value", labels=["feature"]
         )
         for name, value in self._slots.drift.missing_shares().items():
             missing.add_metric([name], value)
         yield missing
         held = GaugeMetricFamily(
-            "kibubu_fraud_trained_alert_share", "Share of honest payments that the card expects held"
+            "kibubu_fraud_trained_alert_share", "Share of honest payments that the model card expects to be held"
         )
         held.add_metric([], float(self._slots.champion.card["report"]["honest_held_share"]))
         yield held

@@ -61,23 +61,25 @@ class _Collector:
     def collect(self) -> Iterable[Metric]:
         source = self._source
         yield GaugeMetricFamily(
-            "kibubu_certificate_expires_timestamp_seconds", "When this process's certificate ends", _ends_s(source)
+            "kibubu_certificate_expires_timestamp_seconds", "Expiry time of this process's certificate", _ends_s(source)
         )
         yield GaugeMetricFamily(
             "kibubu_authority_expires_timestamp_seconds",
-            "When the authority that signed this process's certificate ends",
+            "Expiry time of the CA that signed this process's certificate",
             _authority_ends_s(source),
         )
         checks_roles = ROLES_PROVED in source.pems.ca.splitlines()
-        yield GaugeMetricFamily("kibubu_checks_server_role", "1 = it asks servers for their role", checks_roles)
+        yield GaugeMetricFamily("kibubu_checks_server_role", "1 if this process verifies servers' roles", checks_roles)
         trusted = GaugeMetricFamily(
-            "kibubu_authority_info", "Each trusted one; 1 = it signed this process's certificate", labels=["authority"]
+            "kibubu_authority_info", "Each trusted CA; 1 if it signed this process's certificate", labels=["authority"]
         )
         for authority, has_signed in source.authorities().items():
             trusted.add_metric([authority], has_signed)
         yield trusted
         callers = GaugeMetricFamily(
-            "kibubu_caller_info", "Who has called since the authorities changed", labels=["caller", "authority"]
+            "kibubu_caller_info",
+            "Each client that has called since the trusted CAs changed",
+            labels=["caller", "authority"],
         )
         for labels in sorted(source.callers()):
             callers.add_metric(labels, 1)

@@ -20,8 +20,8 @@ _log = logging.getLogger("kibubu.process")
 
 
 class Https(Table, frozen=True, forbid_unknown_fields=True):
-    cert: Annotated[OptionalPath, "the certificate that callers see, followed by its chain"] = None
-    key: Annotated[OptionalPath, "its private key"] = None
+    cert: Annotated[OptionalPath, "The HTTPS certificate, followed by its chain."] = None
+    key: Annotated[OptionalPath, "The private key of the HTTPS certificate."] = None
 
 
 class Issuers:

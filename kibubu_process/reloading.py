@@ -54,7 +54,7 @@ class Reloader:
 
     def collect(self) -> Iterable[Metric]:
         refused = GaugeMetricFamily(
-            "kibubu_file_refused", "1 = a replaced certificate or key is not taken up", labels=["setting"]
+            "kibubu_file_refused", "1 if a replaced certificate or key was rejected", labels=["setting"]
         )
         for setting, one in self._files.items():
             refused.add_metric([setting], bool(one.problem))

@@ -63,32 +63,36 @@ Networks = Annotated[tuple[_Network, ...], Meta(min_length=1, title="a list of n
 CustomerCare = Annotated[
     str,
     Meta(pattern=r"\A\+?[0-9]{3,13}\Z", title="a phone number of 3 to 13 digits"),
-    "the number that people are told to call; without it they are sent to an agent",
+    "The phone number that customers are asked to call. Without it, they are referred to an agent.",
 ]
 Nodes = Annotated[
-    tuple[str, ...], Meta(min_length=1, title="a list of texts, at least one"), "the `listen.api` of every node"
+    tuple[str, ...],
+    Meta(min_length=1, title="a list of texts, at least one"),
+    "The `listen.api` address of every node.",
 ]
 
 
 class Listen(Table, frozen=True):
-    metrics: Annotated[Address, "for Prometheus"]
+    metrics: Annotated[Address, "The address that serves Prometheus metrics."]
 
 
 class TlsPaths(Table, frozen=True):
-    ca: Annotated[FilePath, "the certificate of the cluster's authority"]
-    cert: Annotated[FilePath, "this process's certificate, which names its role"]
-    key: Annotated[FilePath, "its private key"]
+    ca: Annotated[FilePath, "The certificate of the cluster's certificate authority."]
+    cert: Annotated[FilePath, "This process's certificate, which states its role."]
+    key: Annotated[FilePath, "The private key of that certificate."]
 
 
 class Log(Table, frozen=True, forbid_unknown_fields=True):
-    format: Annotated[str, one_of(("text", "json")), "of the lines on stderr"] = "text"
-    payments: Annotated[bool, "edges, nodes and sidecars write a line for each payment, with its id"] = False
+    format: Annotated[str, one_of(("text", "json")), "The format of log lines on stderr."] = "text"
+    payments: Annotated[bool, "Log a line with the ID of each payment, in edges, nodes and sidecars."] = False
 
 
 class Traces(Table, frozen=True, forbid_unknown_fields=True):
     url: Annotated[
         str,
         Meta(pattern=r"\Ahttps?://[^\s/]\S*\Z", title="an http or https URL", extra={"secret": True}),
-        "of a collector of OTLP over HTTP, to which edges, nodes and sidecars send traces",
+        "The OTLP/HTTP collector to which edges, nodes and sidecars send traces.",
     ] = ""
-    one_in: Annotated[int, between(1, TRACED_ONE_IN_MAX), "of so many payments is traced; the same everywhere"] = 100
+    one_in: Annotated[
+        int, between(1, TRACED_ONE_IN_MAX), "Trace one in this many payments. Use the same value everywhere."
+    ] = 100

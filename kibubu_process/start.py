@@ -81,7 +81,9 @@ def _follow_files(tls: TlsSource | None, https: ServerContext | None, registry: 
     if tls is not None:
         note_certificate(tls, registry)
     Gauge(
-        "kibubu_https_expires_timestamp_seconds", "When its HTTPS certificate ends; +Inf = none", registry=registry
+        "kibubu_https_expires_timestamp_seconds",
+        "Expiry time of the HTTPS certificate, or +Inf without one",
+        registry=registry,
     ).set_function(lambda: https.ends_s if https else math.inf)
     Reloader(tls=tls, https=https).start(registry)
 

@@ -151,7 +151,7 @@ class Node:
         self._tls = source_of(config.tls)
         note_certificate(self._tls, self._registry)
         self._metrics = NodeMetrics(self._registry)
-        rules = Gauge("kibubu_rules_version", "Of the ledger's rules that are in force", registry=self._registry)
+        rules = Gauge("kibubu_rules_version", "Version of the active ledger rules", registry=self._registry)
         rules.set_function(lambda: self._store.rules)
         self._reports = ReportThreads(self._metrics.queue_full)
         self._applied = AppliedSignal(lambda: self._store.applied_position)

@@ -49,7 +49,7 @@ def _client(config: EdgeConfig) -> Client:
 
 
 def report_settings(config: EdgeConfig, registry: CollectorRegistry) -> None:
-    Gauge("kibubu_ussd_pins_in_clear_info", "1 = PINs may cross a network without TLS", registry=registry).set(
+    Gauge("kibubu_ussd_pins_in_clear_info", "1 if PINs may cross a network without TLS", registry=registry).set(
         config.takes_pins_in_clear
     )
     for warning in _warnings(config):

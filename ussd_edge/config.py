@@ -47,55 +47,71 @@ _RedisUrl = Annotated[
 
 
 class EdgeListen(Listen, frozen=True):
-    http: Annotated[Address, "for the gateways"]
+    http: Annotated[Address, "The HTTP address for USSD gateways."]
 
 
 class Sessions(Table, frozen=True):
-    key_file: Annotated[FilePath, "32 random bytes, mode 0400; the same on all edges"]
-    redis_url: Annotated[_RedisUrl, "without it, sessions are kept in the process"] = ""
+    key_file: Annotated[FilePath, "The session key: 32 random bytes, mode 0400, the same on all edges."]
+    redis_url: Annotated[
+        _RedisUrl, "The Redis that stores sessions. Without it, they are kept in the process's memory."
+    ] = ""
     redis_sentinels: Annotated[
         tuple[_RedisUrl, ...],
         Meta(title="a list of URLs", extra={"secret": True}),
-        "of Redis Sentinels; the host in `redis_url` is then their name for the primary",
+        "The Redis Sentinels. The host in `redis_url` is then their name for the primary.",
     ] = ()
     redis_cluster: Annotated[
-        tuple[Address, ...], Meta(title="a list of host:port"), "nodes of the Redis Cluster of which `redis_url` is one"
+        tuple[Address, ...],
+        Meta(title="a list of host:port"),
+        "Further nodes of the Redis Cluster that `redis_url` belongs to.",
     ] = ()
 
 
 class Development(Table, frozen=True):
-    browser_phone: Annotated[bool, "serve the phone in the browser"] = False
-    sms_file: Annotated[OptionalPath, "what the browser's phone shows as SMS"] = None
+    browser_phone: Annotated[bool, "Serve the simulated phone for browsers."] = False
+    sms_file: Annotated[OptionalPath, "The file whose SMS messages the simulated phone shows."] = None
 
 
 class EdgeFile(Table, frozen=True):
     nodes: Nodes
-    currency: Annotated[str, one_of(CURRENCIES), "of the amounts in the menu"]
-    service_code: Annotated[Text, "what customers dial"]
+    currency: Annotated[str, one_of(CURRENCIES), "The currency of amounts in the menu."]
+    service_code: Annotated[Text, "The USSD code that customers dial."]
     listen: EdgeListen
     tls: TlsPaths
     sessions: Sessions
     gateways: Annotated[
         dict[str, GatewayTable],
         Meta(min_length=1, title="at least one table, as [gateways.africastalking]"),
-        f"NAME is one of {', '.join(GATEWAYS)}",
+        f"One table for each gateway. NAME is one of {', '.join(GATEWAYS)}.",
     ]
-    default_language: Annotated[str, one_of(LANGUAGES), "of the menu; a phone may choose another"] = "en"
+    default_language: Annotated[
+        str, one_of(LANGUAGES), "The menu's language for customers who have not chosen one."
+    ] = "en"
     customer_care: CustomerCare = ""
     menu_numbering: Annotated[
-        str, one_of(NUMBERINGS), "of the main menu; a change breaks codes that people have saved"
+        str,
+        one_of(NUMBERINGS),
+        "The numbering of the main menu. Changing it breaks the short codes that customers have saved.",
     ] = "classic"
-    trusted_proxies: Annotated[Networks, "whose X-Forwarded-For says where a call comes from"] = ()
-    behind_tls: Annotated[bool, "a TLS proxy or a VPN carries what gateways send, PINs included"] = False
-    handset_steps_per_minute_max: Annotated[Rate, "of one phone"] = HANDSET_STEPS_PER_MINUTE_MAX
+    trusted_proxies: Annotated[Networks, "The proxies whose X-Forwarded-For header is trusted."] = ()
+    behind_tls: Annotated[
+        bool, "Declares that a TLS proxy or a VPN protects the gateways' requests, which contain PINs."
+    ] = False
+    handset_steps_per_minute_max: Annotated[Rate, "The rate limit for one phone's requests."] = (
+        HANDSET_STEPS_PER_MINUTE_MAX
+    )
     refuse_dialled_pin: Annotated[
-        bool, "also for gateways that send all inputs, refuse a PIN in a session's first request; needs one store"
+        bool,
+        "Refuse a PIN in a session's first request, even from gateways that send all inputs. All edges must share "
+        "one session store.",
     ] = False
     workers: Annotated[
-        int, Meta(ge=1, le=WORKERS_MAX, title=f"1 to {WORKERS_MAX}"), "processes on this port; several need Redis"
+        int,
+        Meta(ge=1, le=WORKERS_MAX, title=f"1 to {WORKERS_MAX}"),
+        "The number of processes on this port. More than one needs Redis.",
     ] = 1
-    https: Annotated[Https, "with it, `listen.http` speaks TLS itself"] = Https()
-    development: Annotated[Development, "for an edge that serves its own machine"] = Development()
+    https: Annotated[Https, "If set, `listen.http` serves HTTPS."] = Https()
+    development: Annotated[Development, "Features for an edge that serves only its own machine."] = Development()
     log: Log = Log()
     traces: Traces = Traces()
 

@@ -33,25 +33,32 @@ _ScreenSize = Annotated[int, between(SCREEN_SEPTETS_MIN, SCREEN_SEPTETS_MAX)]
 
 class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
     secret_file: Annotated[
-        OptionalPath, "holds the secret of every call: in its path, `/ussd/NAME/SECRET`, or a header"
+        OptionalPath,
+        "The file with the secret that each request must carry, in its path (`/ussd/NAME/SECRET`) or in a header.",
     ] = None
-    hmac_key_file: Annotated[OptionalPath, "holds the key with which a proxy of yours signs every call"] = None
-    allow: Annotated[Networks, 'where its calls may come from, as `["203.0.113.0/24"]`'] = ()
-    client_ca_file: Annotated[OptionalPath, "the authorities (PEM) that directly issue its certificate"] = None
-    client_name: Annotated[Text, "the common name or a DNS name in that certificate"] = ""
+    hmac_key_file: Annotated[OptionalPath, "The file with the HMAC key with which your proxy signs each request."] = (
+        None
+    )
+    allow: Annotated[Networks, 'The networks that requests may come from, such as `["203.0.113.0/24"]`.'] = ()
+    client_ca_file: Annotated[
+        OptionalPath, "The certificate authorities (PEM) that directly issue the gateway's client certificate."
+    ] = None
+    client_name: Annotated[Text, "The common name or DNS name required in the client certificate."] = ""
     open: Annotated[
         Any,  # any value other than `true` leaves it closed
         Meta(title="true or false"),
-        "anybody may call; a gateway has either this, or one or more of the guards above",
+        "Accept requests without authentication. A gateway needs either this or at least one check above.",
     ] = False
-    steps_per_second_max: Annotated[Rate, "of all its phones together"] = GATEWAY_STEPS_PER_SECOND_MAX
+    steps_per_second_max: Annotated[Rate, "The rate limit for all of this gateway's requests."] = (
+        GATEWAY_STEPS_PER_SECOND_MAX
+    )
     answer_ms_max: Annotated[
-        int, between(ANSWER_MS_LEAST, ANSWER_MS_MOST), "how long this gateway waits for an answer"
+        int, between(ANSWER_MS_LEAST, ANSWER_MS_MOST), "How long this gateway waits for a response."
     ] = ANSWER_MS_MAX
     screen_septets_max: Annotated[
         _ScreenSize | None,
         Meta(title=f"{SCREEN_SEPTETS_MIN} to {SCREEN_SEPTETS_MAX}"),
-        "characters on a screen; without it, [the provider's own](../operate/ussd.md#gateways)",
+        "The number of characters on a screen. The default is [the provider's own](../concepts/ussd.md#gateways).",
     ] = None
 
 

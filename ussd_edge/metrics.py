@@ -29,14 +29,14 @@ class StepMetrics:
 
     def collect(self) -> Iterator[Metric]:
         for name, about, label, counts in (
-            ("kibubu_ussd_steps", "USSD steps answered", "outcome", self.steps),
-            ("kibubu_ussd_sessions_ended", "Sessions that a gateway said are over", "ending", self.endings),
+            ("kibubu_ussd_steps", "USSD requests answered", "outcome", self.steps),
+            ("kibubu_ussd_sessions_ended", "Sessions that a gateway reported as ended", "ending", self.endings),
         ):
             counter = CounterMetricFamily(name, about, labels=["gateway", label])
             for labels, count in dict(counts).items():  # a copy, because this runs on the scraper's thread
                 counter.add_metric(labels, count)
             yield counter
-        seconds = HistogramMetricFamily("kibubu_ussd_step_seconds", "Time to answer a step", labels=["gateway"])
+        seconds = HistogramMetricFamily("kibubu_ussd_step_seconds", "Time to answer a USSD request", labels=["gateway"])
         for gateway, buckets in self._buckets.items():
             bounds = zip(map(floatToGoString, _BUCKETS_S), accumulate(buckets[:]), strict=True)
             seconds.add_metric([gateway], list(bounds), self._sums_s[gateway])

@@ -28,7 +28,9 @@ _UNKNOWN = "unknown"
 class Attempts:
     def __init__(self, dialects: Sequence[Dialect], registry: CollectorRegistry) -> None:
         self._dialects = {dialect.name: dialect for dialect in dialects}
-        counter = Counter("kibubu_api_callbacks", "Attempts at callbacks", ["dialect", "outcome"], registry=registry)
+        counter = Counter(
+            "kibubu_api_callbacks", "Attempts to deliver a callback", ["dialect", "outcome"], registry=registry
+        )
         self._counters = {
             name: {outcome: counter.labels(name, outcome) for outcome in _OUTCOMES}
             for name in (*self._dialects, _UNKNOWN)

@@ -37,123 +37,186 @@ class _Lenient(Table, frozen=True):
 
 
 class NodeListen(Table, frozen=True):
-    api: Annotated[_AddressOrEmpty, "for edges, commands and programs"]
-    peer: Annotated[_AddressOrEmpty, "for the other nodes"]
-    metrics: Annotated[_AddressOrEmpty, "for Prometheus"]
+    api: Annotated[_AddressOrEmpty, "The gRPC address for edges, the command line and other clients."]
+    peer: Annotated[_AddressOrEmpty, "The gRPC address for Raft traffic from the other nodes."]
+    metrics: Annotated[_AddressOrEmpty, "The address that serves Prometheus metrics."]
 
 
 class Pin(Table, frozen=True):
-    key_file: Annotated[FilePath, "32 random bytes, mode 0400, the same on all nodes; without it no PIN is right"]
+    key_file: Annotated[
+        FilePath, "The PIN key: 32 random bytes, mode 0400, the same on all nodes. PINs cannot be verified without it."
+    ]
 
 
 class Peer(Table, frozen=True):
-    node_id: Annotated[str, "the other node's name"]
-    peer_address: Annotated[str, "where its `listen.peer` is reached"]
-    api_address: Annotated[str, "where its `listen.api` is reached"]
+    node_id: Annotated[str, "The other node's name."]
+    peer_address: Annotated[str, "The address at which its `listen.peer` is reachable."]
+    api_address: Annotated[str, "The address at which its `listen.api` is reachable."]
 
 
 class Rules(Table, frozen=True, forbid_unknown_fields=True):
-    pin_cool_down_h: Annotated[_Count, "how long a new PIN's payments are asked or held"] = NO_LISTS.pin_cool_down_h
-    pin_cool_down_from_minor: Annotated[_Count, "smaller amounts pass meanwhile"] = NO_LISTS.pin_cool_down_from_minor
-    sim_cool_down_h: Annotated[_Count, "how long after a SIM swap payments are refused"] = NO_LISTS.sim_cool_down_h
-    sim_cool_down_from_minor: Annotated[_Count, "smaller amounts pass meanwhile"] = NO_LISTS.sim_cool_down_from_minor
-    cap_minor: Annotated[_Count, "amounts from this are always held; 0 = no cap"] = NO_LISTS.cap_minor
+    pin_cool_down_h: Annotated[_Count, "For how many hours after a PIN change payments are challenged or held."] = (
+        NO_LISTS.pin_cool_down_h
+    )
+    pin_cool_down_from_minor: Annotated[_Count, "Payments below this amount are exempt from the PIN cool-down."] = (
+        NO_LISTS.pin_cool_down_from_minor
+    )
+    sim_cool_down_h: Annotated[_Count, "For how many hours after a SIM swap payments are refused."] = (
+        NO_LISTS.sim_cool_down_h
+    )
+    sim_cool_down_from_minor: Annotated[
+        _Count, "Payments below this amount are exempt from the SIM swap cool-down."
+    ] = NO_LISTS.sim_cool_down_from_minor
+    cap_minor: Annotated[_Count, "Payments of at least this amount are always held. 0 disables the cap."] = (
+        NO_LISTS.cap_minor
+    )
     lists: Annotated[
         list[Any],
         Meta(max_length=LISTED_MAX, title=f"a list of at most {LISTED_MAX} entries"),
-        'phones to allow, hold or refuse, each as `{msisdn = "254712000001", verdict = "hold", until = 2026-12-31}`',
+        'Phone numbers whose payments are always allowed, held or refused. Write each as `{msisdn = "254712000001",'
+        ' verdict = "hold", until = 2026-12-31}`.',
     ] = field(default_factory=list)
 
 
 class Fraud(_Lenient, frozen=True):
-    address: Annotated[_AddressOrEmpty, "of the sidecar; without it nothing is scored"] = ""
-    deadline_ms: Annotated[int, "for the sidecar's answer"] = 50
-    unscored_allow_max_minor: Annotated[int, "payments up to this pass when the sidecar does not answer"] = 100_000
-    score_transfers: Annotated[bool, "score raw transfers of customers' accounts, too"] = False
+    address: Annotated[_AddressOrEmpty, "The fraud sidecar's address. Without it, payments are not scored."] = ""
+    deadline_ms: Annotated[int, "How long to wait for the sidecar's score."] = 50
+    unscored_allow_max_minor: Annotated[int, "If the sidecar does not respond, payments up to this amount pass."] = (
+        100_000
+    )
+    score_transfers: Annotated[bool, "Also score raw transfers from customers' accounts."] = False
     scored_codes: Annotated[
         tuple[Annotated[int, between(1, 0xFFFF)], ...],
         Meta(min_length=1, max_length=SCORED_CODES_MAX, title=f"1 to {SCORED_CODES_MAX} transfer codes"),
-        "which raw transfers are scored then",
+        "The transfer codes that `score_transfers` applies to.",
     ] = (int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME))
-    rules: Annotated[Rules, "in force until the ledger has a document `fraud_rules`"] = Rules()
+    rules: Annotated[Rules, "The fraud rules that apply until the ledger has a `fraud_rules` document."] = Rules()
 
 
 class Tariff(_Lenient, frozen=True):
-    file: Annotated[str, Meta(title="a path"), "prices of a currency that has no document yet; else the samples"] = ""
+    file: Annotated[
+        str,
+        Meta(title="a path"),
+        "The tariff for a currency that has no tariff document yet. The default is the sample tariffs.",
+    ] = ""
 
 
 class Airtime(_Lenient, frozen=True):
-    provider: Annotated[str, one_of(AIRTIME_PROVIDERS), "who delivers airtime; instant = the operator sells it"] = (
-        "instant"
-    )
+    provider: Annotated[
+        str, one_of(AIRTIME_PROVIDERS), "Who delivers airtime. With `instant`, the operator sells it directly."
+    ] = "instant"
 
 
 class Vouchers(_Lenient, frozen=True):
-    needs_number: Annotated[bool, "an agent must give the receiver's phone number to pay a voucher out"] = False
+    needs_number: Annotated[bool, "Require an agent to enter the recipient's phone number to pay out a voucher."] = (
+        False
+    )
 
 
 class Ledger(_Lenient, frozen=True):
-    map_gib: Annotated[int, "limits the ledger's file; with the default, the disk is the limit"] = MAP_GIB_DEFAULT
+    map_gib: Annotated[int, "The maximum size of the ledger file. With the default value, only the disk limits it."] = (
+        MAP_GIB_DEFAULT
+    )
     checkpoint_interval_s: Annotated[
-        float, "how often the ledger's file is written; five times as often under load"
+        float, "The time between checkpoints. Under load, they are five times as frequent."
     ] = 5.0
 
 
 class Storage(_Lenient, frozen=True):
-    reserve_mib: Annotated[int, "with less free on the disk, the node takes no new work"] = 512
-    scrub_mib_per_s: Annotated[float, _up_to(100_000), "how fast stored data is read and checked; 0 = never"] = 8.0
-    scrub_pass_s_min: Annotated[float, _up_to(31_536_000), "from the start of one such pass to the next"] = 3_600.0
-    archive_after_days: Annotated[int, _up_to(36_500), "older history moves into Parquet files; 0 = never"] = 0
-    rows_in_memory_percent: Annotated[int, _Percent, "of the accounts, or a million; 100 = all stay"] = 20
+    reserve_mib: Annotated[int, "The node refuses new work when less disk space than this is free."] = 512
+    scrub_mib_per_s: Annotated[
+        float, _up_to(100_000), "The read rate of the background integrity scan. 0 disables the scan."
+    ] = 8.0
+    scrub_pass_s_min: Annotated[
+        float, _up_to(31_536_000), "The minimum time between the starts of two integrity scans."
+    ] = 3_600.0
+    archive_after_days: Annotated[
+        int, _up_to(36_500), "History older than this moves to the Parquet archive. 0 disables archiving."
+    ] = 0
+    rows_in_memory_percent: Annotated[
+        int,
+        _Percent,
+        "The share of account rows that may stay in memory, but at least a million rows. 100 keeps all rows.",
+    ] = 20
 
 
 class EdgeAllowance(Table, frozen=True, forbid_unknown_fields=True):
-    window_s: Annotated[_Limit, "the window's length"] = _EDGE.window_s
-    wrong_pins: Annotated[_Limit, "wrong PINs that it may send"] = _EDGE.wrong_pins
-    wrong_pins_per_pin: Annotated[_Limit, "so many more for each phone whose PIN was right"] = _EDGE.wrong_pins_per_pin
-    locked: Annotated[_Limit, "accounts that its wrong PINs may lock"] = _EDGE.locked
-    locked_per_pin: Annotated[_Limit, "so many more for each phone whose PIN was right"] = _EDGE.locked_per_pin
-    phones: Annotated[_Limit, "different phones that it may ask about"] = _EDGE.phones
-    phones_per_pin: Annotated[_Limit, "so many more for each phone whose PIN was right"] = _EDGE.phones_per_pin
-    tries_at_once: Annotated[_Limit, "PINs being checked at once; one more for each such phone"] = _EDGE.tries_at_once
+    window_s: Annotated[_Limit, "The length of the time window."] = _EDGE.window_s
+    wrong_pins: Annotated[_Limit, "How many wrong PINs the edge may send."] = _EDGE.wrong_pins
+    wrong_pins_per_pin: Annotated[_Limit, "Added to `wrong_pins` for each phone with a correct PIN."] = (
+        _EDGE.wrong_pins_per_pin
+    )
+    locked: Annotated[_Limit, "How many accounts the edge's wrong PINs may lock."] = _EDGE.locked
+    locked_per_pin: Annotated[_Limit, "Added to `locked` for each phone with a correct PIN."] = _EDGE.locked_per_pin
+    phones: Annotated[_Limit, "How many different phone numbers the edge may look up."] = _EDGE.phones
+    phones_per_pin: Annotated[_Limit, "Added to `phones` for each phone with a correct PIN."] = _EDGE.phones_per_pin
+    tries_at_once: Annotated[
+        _Limit, "How many PIN checks may run at once, plus one for each phone with a correct PIN."
+    ] = _EDGE.tries_at_once
 
 
 class Raft(Table, frozen=True, forbid_unknown_fields=True):
-    tls_server_name: Annotated[str, "the name in peers' certificates; empty = that of the role"] = _RAFT.tls_server_name
-    heartbeat_s: Annotated[_Number, "between a leader's signs of life"] = _RAFT.heartbeat_s
-    election_timeout_min_s: Annotated[_Number, "least silence before an election"] = _RAFT.election_timeout_min_s
-    election_timeout_max_s: Annotated[_Number, "most silence before an election"] = _RAFT.election_timeout_max_s
-    quorum_timeout_s: Annotated[_Number, "a leader without a majority for so long steps down"] = _RAFT.quorum_timeout_s
-    unknown_after_s: Annotated[_Number, "a deposed leader's wait for sure outcomes"] = _RAFT.unknown_after_s
-    queue_length_max: Annotated[_Count, "proposals without an outcome"] = _RAFT.queue_length_max
-    queue_bytes_max: Annotated[_Number, "their size"] = _RAFT.queue_bytes_max
-    window_bytes: Annotated[_Count, "sent to a peer and not yet acknowledged"] = _RAFT.window_bytes
-    batch_bytes: Annotated[_Count, "of one message; a larger entry travels alone"] = _RAFT.batch_bytes
-    batch_entries_max: Annotated[_Count, "of one message"] = _RAFT.batch_entries_max
-    send_queue_bytes_max: Annotated[_Number, "waiting to be sent to one peer"] = _RAFT.send_queue_bytes_max
-    apply_bytes_max: Annotated[_Count, "applied between two heartbeats"] = _RAFT.apply_bytes_max
-    log_bytes_max: Annotated[_Number, "with a larger log, no new work is taken"] = _RAFT.log_bytes_max
-    log_trailing_entries: Annotated[_Count, "kept behind the checkpoint"] = _RAFT.log_trailing_entries
-    log_trailing_bytes_max: Annotated[_Count, "their size"] = _RAFT.log_trailing_bytes_max
-    compact_every_s: Annotated[_Number, "how often the log is shortened"] = _RAFT.compact_every_s
-    compact_entries_min: Annotated[_Count, "fewer are not worth removing"] = _RAFT.compact_entries_min
-    log_kept_bytes_max: Annotated[_Number, "kept for a node that is away"] = _RAFT.log_kept_bytes_max
-    snapshot_chunk_bytes: Annotated[_Count, "of one message"] = _RAFT.snapshot_chunk_bytes
-    snapshot_window_bytes: Annotated[_Count, "requested and not yet received"] = _RAFT.snapshot_window_bytes
-    snapshot_bytes_per_s: Annotated[_Number, "so that payments go on beside a transfer"] = _RAFT.snapshot_bytes_per_s
-    snapshot_stalled_s: Annotated[_Number, "without a byte for so long: request again"] = _RAFT.snapshot_stalled_s
-    tick_s: Annotated[_Number, "between two rounds of housekeeping"] = _RAFT.tick_s
+    tls_server_name: Annotated[
+        str, "The name required in peers' certificates. The default is the node role's name."
+    ] = _RAFT.tls_server_name
+    heartbeat_s: Annotated[_Number, "The time between the leader's heartbeats."] = _RAFT.heartbeat_s
+    election_timeout_min_s: Annotated[_Number, "The lower bound of the election timeout."] = (
+        _RAFT.election_timeout_min_s
+    )
+    election_timeout_max_s: Annotated[_Number, "The upper bound of the election timeout."] = (
+        _RAFT.election_timeout_max_s
+    )
+    quorum_timeout_s: Annotated[_Number, "A leader steps down after this long without a majority."] = (
+        _RAFT.quorum_timeout_s
+    )
+    unknown_after_s: Annotated[
+        _Number, "How long a deposed leader waits for definite outcomes before it reports them as unknown."
+    ] = _RAFT.unknown_after_s
+    queue_length_max: Annotated[_Count, "The maximum number of proposals in flight."] = _RAFT.queue_length_max
+    queue_bytes_max: Annotated[_Number, "The maximum total size of proposals in flight."] = _RAFT.queue_bytes_max
+    window_bytes: Annotated[_Count, "The maximum unacknowledged data for one peer."] = _RAFT.window_bytes
+    batch_bytes: Annotated[_Count, "The maximum size of one message. A larger entry is sent alone."] = _RAFT.batch_bytes
+    batch_entries_max: Annotated[_Count, "The maximum number of entries in one message."] = _RAFT.batch_entries_max
+    send_queue_bytes_max: Annotated[_Number, "The maximum data queued for one peer."] = _RAFT.send_queue_bytes_max
+    apply_bytes_max: Annotated[_Count, "The maximum data applied between two heartbeats."] = _RAFT.apply_bytes_max
+    log_bytes_max: Annotated[_Number, "The node refuses new work when the log is larger than this."] = (
+        _RAFT.log_bytes_max
+    )
+    log_trailing_entries: Annotated[_Count, "How many entries from before the last checkpoint are kept."] = (
+        _RAFT.log_trailing_entries
+    )
+    log_trailing_bytes_max: Annotated[_Count, "The maximum size of those kept entries."] = _RAFT.log_trailing_bytes_max
+    compact_every_s: Annotated[_Number, "The time between log compactions."] = _RAFT.compact_every_s
+    compact_entries_min: Annotated[_Count, "Compaction waits until it can remove this many entries."] = (
+        _RAFT.compact_entries_min
+    )
+    log_kept_bytes_max: Annotated[_Number, "How much of the log is retained for a node that is down."] = (
+        _RAFT.log_kept_bytes_max
+    )
+    snapshot_chunk_bytes: Annotated[_Count, "The size of one snapshot message."] = _RAFT.snapshot_chunk_bytes
+    snapshot_window_bytes: Annotated[_Count, "The maximum snapshot data that is requested but not yet received."] = (
+        _RAFT.snapshot_window_bytes
+    )
+    snapshot_bytes_per_s: Annotated[_Number, "The rate limit for snapshots, which leaves capacity for payments."] = (
+        _RAFT.snapshot_bytes_per_s
+    )
+    snapshot_stalled_s: Annotated[_Number, "Snapshot data is requested again if none arrives for this long."] = (
+        _RAFT.snapshot_stalled_s
+    )
+    tick_s: Annotated[_Number, "The time between housekeeping rounds."] = _RAFT.tick_s
 
 
 class NodeFile(Table, frozen=True):
-    node_id: Annotated[str, "this node's name"]
-    cluster_id: Annotated[str, "the same on all nodes, for ever"]
-    data_dir: Annotated[Path, "the folder of the log and the ledger"]
+    node_id: Annotated[str, "This node's name."]
+    cluster_id: Annotated[str, "The cluster's name. It is the same on all nodes and can never change."]
+    data_dir: Annotated[Path, "The folder for the log and the ledger."]
     listen: NodeListen
     tls: TlsPaths
     pin: Pin
     peers: Annotated[
-        tuple[Peer, ...], Meta(title="a list of tables"), "one for each other node: one, three or five nodes in all"
+        tuple[Peer, ...],
+        Meta(title="a list of tables"),
+        "One table for each other node. A cluster has one, three or five nodes.",
     ] = ()
     fraud: Fraud = Fraud()
     tariff: Tariff = Tariff()
@@ -161,7 +224,9 @@ class NodeFile(Table, frozen=True):
     vouchers: Vouchers = Vouchers()
     ledger: Ledger = Ledger()
     storage: Storage = Storage()
-    edge_limits: Annotated[EdgeAllowance, "what one edge's certificate may do in a window of time"] = EdgeAllowance()
-    raft: Annotated[Raft, "times and sizes of the agreement; the defaults fit machines in one country"] = Raft()
+    edge_limits: Annotated[
+        EdgeAllowance, "Limits for each edge certificate in a time window, against a stolen certificate."
+    ] = EdgeAllowance()
+    raft: Annotated[Raft, "Timeouts and sizes for Raft. The defaults suit machines within one country."] = Raft()
     log: Log = Log()
     traces: Traces = Traces()

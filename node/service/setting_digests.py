@@ -44,7 +44,7 @@ class SettingsCollector:
     def collect(self) -> Iterable[Metric]:
         differs = GaugeMetricFamily(
             "kibubu_setting_differs",
-            "1 for a setting that a peer has otherwise than this node",
+            "1 if a peer has a different value for this setting",
             labels=["setting", "peer"],
         )
         for (name, peer), is_different in self._settings.compared().items():

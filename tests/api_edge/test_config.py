@@ -36,6 +36,7 @@ def test_it_ends_tls_itself(tmp_path: Path) -> None:
         ("127.0.0.1", 'https.cert = "c"', "https: needs both"),
         ("127.0.0.1", 'prefixes.nobody = ["/v1"]', "prefixes.nobody: unknown"),
         ("127.0.0.1", 'prefixes.nobody = ["v1/"]', "must be a path such as"),
+        ("127.0.0.1", 'sandbox = {tls = {ca = "a", cert = "c", key = "k"}, pin = "24680"}', "sandbox.pin: .*4 digits"),
         ("127.0.0.1", "behind_tsl = true", "behind_tsl: unknown"),
     ],
 )

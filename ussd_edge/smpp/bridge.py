@@ -28,12 +28,12 @@ _log = logging.getLogger("kibubu.smpp")
 
 class BridgeMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
-        self.bound = Gauge("kibubu_smpp_bound", "1 while bound to the message centre", registry=registry)
+        self.bound = Gauge("kibubu_smpp_bound", "1 while bound to the USSD centre", registry=registry)
         self.last_contact = Gauge(
-            "kibubu_smpp_heard_timestamp_seconds", "When the message centre last said anything, or we began",
+            "kibubu_smpp_heard_timestamp_seconds", "Time of the centre's last message, or of this process's start",
             registry=registry,
         )  # fmt: skip
-        self.steps = Counter("kibubu_smpp_steps", "Steps passed to the edge", ["outcome"], registry=registry)
+        self.steps = Counter("kibubu_smpp_steps", "USSD requests passed to the edge", ["outcome"], registry=registry)
 
 
 class Bridge:

@@ -33,20 +33,26 @@ class Edge(Table, frozen=True):
     url: Annotated[
         str,
         Meta(pattern="^https?://", title="a URL that begins with http:// or https://", extra={"secret": True}),
-        "of the edge's `[gateways.smpp]`",
+        "The URL of the USSD edge's `[gateways.smpp]`.",
     ]
-    secret_file: Annotated[OptionalPath, "holds the same secret as that gateway's"] = None
+    secret_file: Annotated[OptionalPath, "The file with that gateway's secret."] = None
 
 
 class Centre(LinkTable, frozen=True):
-    address: Annotated[Address, "of the operator's USSD centre"]
-    system_id: Annotated[Text, "the name with which the bridge binds"]
-    password_file: Annotated[OptionalPath, "holds its password"] = None
-    system_type: Annotated[Text, "where the centre asks for one, such as USSD"] = ""
-    session_field: Annotated[str, one_of(SESSION_FIELDS), "in which the centre names a session"] = SESSION_FIELDS[0]
-    end_op: Annotated[int, between(1, 255), "ends a session; 23 for centres that write 17 as hex"] = PSSR_RESPONSE
-    window: Annotated[int, between(1, IN_FLIGHT_MAX), "screens sent and not yet acknowledged"] = IN_FLIGHT_MAX
-    service_type: Annotated[_ServiceType, "of the answers; without it, that of each request"] = None
+    address: Annotated[Address, "The address of the mobile operator's USSD centre."]
+    system_id: Annotated[Text, "The name with which the bridge binds."]
+    password_file: Annotated[OptionalPath, "The file with the SMPP password."] = None
+    system_type: Annotated[Text, "The system type, such as USSD, if the centre requires one."] = ""
+    session_field: Annotated[
+        str, one_of(SESSION_FIELDS), "The SMPP field in which the centre identifies a session."
+    ] = SESSION_FIELDS[0]
+    end_op: Annotated[
+        int, between(1, 255), "The USSD operation code that ends a session. Use 23 for centres that write 17 in hex."
+    ] = PSSR_RESPONSE
+    window: Annotated[int, between(1, IN_FLIGHT_MAX), "The maximum number of unacknowledged screens."] = IN_FLIGHT_MAX
+    service_type: Annotated[
+        _ServiceType, "The service type of responses. By default, each response repeats its request's."
+    ] = None
 
 
 class BridgeFile(Table, frozen=True):

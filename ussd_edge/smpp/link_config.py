@@ -16,18 +16,18 @@ _TON_MAX, _NPI_MAX = 6, 18
 
 
 class LinkTable(Table, frozen=True, kw_only=True):
-    alphabet: Annotated[str, one_of(ALPHABETS), "the centre's default alphabet, for `data_coding` 0"] = GSM
+    alphabet: Annotated[str, one_of(ALPHABETS), "The centre's default alphabet, for `data_coding` 0."] = GSM
     source_ton: Annotated[
         Annotated[int, between(0, _TON_MAX)] | None,
         Meta(title=f"0 to {_TON_MAX}"),
-        "the sender's type of number; without it 3, or 5 for a name",
+        "The sender's type of number. The default is 3, or 5 for a name.",
     ] = None
-    source_npi: Annotated[int, between(0, _NPI_MAX), "the sender's numbering plan"] = 0
+    source_npi: Annotated[int, between(0, _NPI_MAX), "The sender's numbering plan."] = 0
     bind: Annotated[
-        str, one_of((TRANSCEIVER, SEPARATE)), "`separate` binds a transmitter and a receiver on two connections"
+        str, one_of((TRANSCEIVER, SEPARATE)), "`separate` binds a transmitter and a receiver on two connections."
     ] = TRANSCEIVER
-    tls: Annotated[bool, "connects with TLS, and checks the centre's certificate and host name"] = False
-    tls_ca_file: Annotated[OptionalPath, "the certificate authorities to trust instead of the system's"] = None
+    tls: Annotated[bool, "Connect with TLS, and verify the centre's certificate and host name."] = False
+    tls_ca_file: Annotated[OptionalPath, "The certificate authorities to trust instead of the system's."] = None
 
 
 def tls_context(table: LinkTable, table_name: str) -> ssl.SSLContext | None:

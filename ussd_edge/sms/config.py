@@ -58,54 +58,67 @@ _log = logging.getLogger("kibubu.sms")
 
 
 class FileGateway(Table, frozen=True, tag="file"):
-    file: Annotated[FilePath, "texts are written to it and not sent"]
+    file: Annotated[FilePath, "The file to which messages are written instead of being sent."]
 
 
 class AfricasTalkingGateway(Table, frozen=True, tag="africastalking"):
-    username: Annotated[Text, "of the account with Africa's Talking"]
-    api_key_file: Annotated[FilePath, "holds its API key"]
-    sender: Annotated[Text, "whom phones show as the sender"] = ""
-    url: Annotated[Url, "of the API"] = "https://api.africastalking.com/version1/messaging"
-    log_message_ids: Annotated[bool, "logs the provider's ID of each SMS, to find it in the provider's reports"] = False
+    username: Annotated[Text, "The user name of your Africa's Talking account."]
+    api_key_file: Annotated[FilePath, "The file with that account's API key."]
+    sender: Annotated[Text, "The sender name that phones show."] = ""
+    url: Annotated[Url, "The URL of the messaging API."] = "https://api.africastalking.com/version1/messaging"
+    log_message_ids: Annotated[bool, "Log the provider's ID of each SMS, to find it in the provider's reports."] = False
 
 
 class SmppGateway(LinkTable, frozen=True, tag="smpp"):
-    address: Annotated[Address, "of the operator's message centre"]
-    system_id: Annotated[Text, "the name with which the outbox binds"]
-    password_file: Annotated[FilePath, "holds its password"]
-    sender: Annotated[Text, "whom phones show as the sender"]
-    system_type: Annotated[Text, "where the centre asks for one, such as SMS"] = ""
-    binds: Annotated[int, between(1, BINDS_MAX), "connections to the centre, of each shard"] = 1
-    window: Annotated[int, between(1, WINDOW_MAX), "unanswered texts on each connection"] = WINDOW_DEFAULT
-    delivery_reports: Annotated[bool, "asks the centre to report what became of each text"] = False
+    address: Annotated[Address, "The address of the mobile operator's SMS centre."]
+    system_id: Annotated[Text, "The name with which the outbox binds."]
+    password_file: Annotated[FilePath, "The file with the SMPP password."]
+    sender: Annotated[Text, "The sender name that phones show."]
+    system_type: Annotated[Text, "The system type, such as SMS, if the centre requires one."] = ""
+    binds: Annotated[int, between(1, BINDS_MAX), "The number of connections for each shard."] = 1
+    window: Annotated[int, between(1, WINDOW_MAX), "The maximum unacknowledged messages on each connection."] = (
+        WINDOW_DEFAULT
+    )
+    delivery_reports: Annotated[bool, "Request a delivery report for each message."] = False
 
 
 class SmsFile(Table, frozen=True):
     nodes: Nodes
-    book_file: Annotated[FilePath, "how far the outbox is and what waits; keep it"]
+    book_file: Annotated[FilePath, "The SQLite file with the outbox's feed position and queue. Do not delete it."]
     listen: Listen
     tls: TlsPaths
-    gateway: Annotated[FileGateway | AfricasTalkingGateway | SmppGateway, "how texts are sent"]
-    start: Annotated[Any, Meta(title=_START_RULE), "where in the feed a new `book_file` begins"] = "now"
-    standby: Annotated[bool, "one of several outboxes, which take turns or share the work; set it on all"] = False
-    shards: Annotated[int, between(1, SHARDS_MAX), "parts of the work that outboxes share; the same on all of them"] = 1
-    senders: Annotated[int, between(1, SENDERS_MAX), "texts on their way at once, of each shard"] = SENDERS_DEFAULT
+    gateway: Annotated[FileGateway | AfricasTalkingGateway | SmppGateway, "How messages are sent."]
+    start: Annotated[Any, Meta(title=_START_RULE), "Where in the change feed a new `book_file` starts."] = "now"
+    standby: Annotated[bool, "Set this on every outbox if you run several, for failover or for sharding."] = False
+    shards: Annotated[
+        int, between(1, SHARDS_MAX), "The number of shards that the outboxes share. Use the same value on all of them."
+    ] = 1
+    senders: Annotated[int, between(1, SENDERS_MAX), "The maximum number of messages in flight for each shard."] = (
+        SENDERS_DEFAULT
+    )
     texts_per_second_max: Annotated[
-        int, between(0, TEXTS_PER_SECOND_MAX), "what the gateway allows all outboxes together; 0 = until it complains"
+        int,
+        between(0, TEXTS_PER_SECOND_MAX),
+        "The gateway's rate limit for all outboxes together. With 0, they slow down only when throttled.",
     ] = 0
     age_s_max: Annotated[
-        int, between(60, 30 * 86_400), "older texts are not sent but kept a week; raise it and restart to send them"
+        int,
+        between(60, 30 * 86_400),
+        "Older messages are not sent, but are kept for a week. To send them, raise this value and restart.",
     ] = AGE_S_DEFAULT
-    brand: Annotated[Text, 'as in "New Kibubu balance is ..."'] = "Kibubu"
-    default_language: Annotated[str, one_of(LANGUAGES), "for customers who have chosen none"] = "en"
+    brand: Annotated[Text, 'The service\'s name in messages, as in "New Kibubu balance is ...".'] = "Kibubu"
+    default_language: Annotated[str, one_of(LANGUAGES), "The language for customers who have not chosen one."] = "en"
     utc_offset_minutes: Annotated[
         Annotated[int, _OFFSET] | None,
         Meta(title=_OFFSET.title),
-        "of all times in texts, and of `start`; without it each reader's country, and UTC+3 for `start`",
+        "The time zone of times in messages and of `start`. The default is the recipient's country, and UTC+3 for "
+        "`start`.",
     ] = None
-    service_code: Annotated[Text, "so that texts can say what to dial"] = ""
+    service_code: Annotated[Text, "The USSD code that messages ask customers to dial."] = ""
     customer_care: CustomerCare = ""
-    grammar: Annotated[str, one_of(GRAMMARS), "of receipts: one SMS, or as bookkeeping programs read them"] = SHORT
+    grammar: Annotated[
+        str, one_of(GRAMMARS), "The format of receipts. `short` fits one SMS, and `mpesa` suits bookkeeping programs."
+    ] = SHORT
     log: Log = Log()
     traces: Traces = Traces()
 

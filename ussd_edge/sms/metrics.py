@@ -32,35 +32,37 @@ class Metrics:
 
     def __init__(self, registry: CollectorRegistry, text_log: TextLog | None = None, shards: int = 1) -> None:
         self._text_log = text_log or TextLog()
-        self._texts = Counter("kibubu_sms_texts", "Texts by what became of an attempt", ["outcome"], registry=registry)
+        self._texts = Counter("kibubu_sms_texts", "Attempts to send an SMS, by outcome", ["outcome"], registry=registry)
         self._reports = Counter(
-            "kibubu_sms_delivery_reports", "Parts of texts by what the message centre reports", ["state"],
+            "kibubu_sms_delivery_reports", "SMS parts, by the state in their delivery report", ["state"],
             registry=registry,
         )  # fmt: skip
         self._shards: dict[int, Followed] = {}  # the shards that this outbox holds, by index
         self._last_contact = Gauge(
-            "kibubu_sms_feed_heard_timestamp_seconds", "When a node last said how far it is, or we began",
+            "kibubu_sms_feed_heard_timestamp_seconds", "Time of the last change feed update, or of start-up",
             registry=registry,
         )  # fmt: skip
 
         def gauge(name: str, meaning: str, of_shards: Callable[[Collection[Followed]], float]) -> None:
             Gauge(name, meaning, registry=registry).set_function(lambda: of_shards(self._shards.values()))
 
-        gauge("kibubu_sms_queue_length", "Texts that wait to be sent", lambda own: sum(one.waiting() for one in own))
         gauge(
-            "kibubu_sms_oldest_seconds", "How long the oldest of them has waited",
+            "kibubu_sms_queue_length", "SMS messages waiting to be sent", lambda own: sum(one.waiting() for one in own)
+        )
+        gauge(
+            "kibubu_sms_oldest_seconds", "Age of the oldest waiting SMS",
             lambda own: max((one.oldest_s() for one in own), default=0),
         )  # fmt: skip
         gauge(
-            "kibubu_sms_feed_lag_entries", "Log entries that the feed was not read yet",
+            "kibubu_sms_feed_lag_entries", "Log entries that the outbox has not read yet",
             lambda own: max((one.lag() for one in own), default=0),
         )  # fmt: skip
         gauge(
-            "kibubu_sms_queue_limit_entries", "With so many texts waiting the feed is not read further",
+            "kibubu_sms_queue_limit_entries", "Queue length at which the outbox stops reading the change feed",
             lambda own: WAITING_MAX * max(len(own), 1),
         )  # fmt: skip
         gauge(
-            "kibubu_sms_sending_info", "The part of the shards that it sends: 1 = all, 0 = it stands by",
+            "kibubu_sms_sending_info", "Share of the shards that this outbox sends: 1 is all, 0 is standby",
             lambda own: sum(one.is_sending() for one in own) / shards,
         )  # fmt: skip
         for outcome in Outcome:  # Prometheus sees no increase in a counter's first value

@@ -107,7 +107,7 @@ class Archiver:
 
     def collect(self) -> Iterable[Metric]:
         yield GaugeMetricFamily(
-            "kibubu_archive_problems", "Files of the archive that are missing, damaged or foreign, and a failing move",
+            "kibubu_archive_problems", "Missing, damaged or foreign archive files, and archiving failures",
             value=len(self._problems()),
         )  # fmt: skip
 

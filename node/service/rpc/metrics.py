@@ -31,7 +31,7 @@ class NodeMetrics:
         self.registry = registry
         stages = Histogram(
             "kibubu_commit_seconds",
-            "Time of a request by stage: admit = in the queue, score = fraud check, replicate = log to applied, total",
+            "Request time by stage: admit (queueing), score (fraud check), replicate (log to applied), apply, total",
             ["stage"],
             buckets=STAGE_BUCKETS_S,
             registry=registry,
@@ -54,7 +54,7 @@ class NodeMetrics:
         )
         self._payment_answers = Counter(
             "kibubu_payment_answers",
-            "Answers to payments, by whose fault it is that they did not go through",
+            "Payment results by the party at fault: nobody, customer or operator",
             ["fault"],
             registry=registry,
         )
@@ -62,27 +62,33 @@ class NodeMetrics:
             self._payment_answers.labels(fault)
         self.operator_lacks_money = Counter(
             "kibubu_operator_lacks_money",
-            "Payments refused because an account of the operator that pays a part of them was empty",
+            "Payments refused because an operator account that funds part of them was empty",
             registry=registry,
         )
-        self.pin_wrong = Counter("kibubu_pin_wrong", "Wrong PIN tries", registry=registry)
+        self.pin_wrong = Counter("kibubu_pin_wrong", "Wrong PIN attempts", registry=registry)
         self.edge_refusals = Counter(
-            "kibubu_edge_refusals", "Calls refused to an edge's certificate that did too much", registry=registry
+            "kibubu_edge_refusals", "Calls refused because an edge's certificate exceeded its limits", registry=registry
         )
         self.fraud_decisions = Counter(
             "kibubu_fraud_decisions", "Fraud decisions made by this node", ["decision"], registry=registry
         )
         self.fraud_watched = Counter(
-            "kibubu_fraud_watched", "Payments that a model that watches would stop", ["decision"], registry=registry
+            "kibubu_fraud_watched",
+            "Payments that the model would have stopped in watch mode",
+            ["decision"],
+            registry=registry,
         )
         self.fraud_answers = Counter(
-            "kibubu_fraud_answers", "Answers to questions of the fraud check", ["question", "answer"], registry=registry
+            "kibubu_fraud_answers", "Answers to step-up challenges", ["question", "answer"], registry=registry
         )
         self.fraud_call = Histogram(
-            "kibubu_fraud_call_seconds", "Time of a sidecar call", buckets=CALL_BUCKETS_S, registry=registry
+            "kibubu_fraud_call_seconds",
+            "Duration of a call to the fraud sidecar",
+            buckets=CALL_BUCKETS_S,
+            registry=registry,
         )
         self.fraud_misses = Counter(
-            "kibubu_fraud_misses", "Sidecar calls without a usable answer", ["reason"], registry=registry
+            "kibubu_fraud_misses", "Sidecar calls without a usable response", ["reason"], registry=registry
         )
         for reason in ("deadline_exceeded", "unavailable", "bad_answer", "breaker_open"):
             self.fraud_misses.labels(reason)
@@ -141,7 +147,7 @@ class EngineCollector:
         for (kind, outcome), count in self._transfers().items():
             transfers.add_metric([kind, outcome], count)
         yield transfers
-        role = GaugeMetricFamily("kibubu_raft_role", "1 for the role that this node has", labels=["role"])
+        role = GaugeMetricFamily("kibubu_raft_role", "1 for this node's current Raft role", labels=["role"])
         for name in ("leader", "follower", "candidate"):
             role.add_metric([name], float(status.role == name))
         yield role
@@ -149,39 +155,45 @@ class EngineCollector:
         for peer, position in status.match_position.items():
             lag.add_metric([peer], max(0, status.last_index - position))
         yield lag
-        yield GaugeMetricFamily("kibubu_raft_term", "Current term", value=status.term)
-        yield GaugeMetricFamily("kibubu_raft_commit_position", "Committed", value=status.commit_position)
-        yield GaugeMetricFamily("kibubu_raft_applied_position", "Applied", value=status.applied_position)
-        yield GaugeMetricFamily("kibubu_raft_durable_position", "In a checkpoint", value=status.durable_position)
-        yield GaugeMetricFamily("kibubu_raft_voter", "0 = its disk was lost, and it joins", value=float(status.voter))
-        yield GaugeMetricFamily("kibubu_raft_peers_connected", "Peers connected", value=status.peers_connected)
+        yield GaugeMetricFamily("kibubu_raft_term", "Current Raft term", value=status.term)
+        yield GaugeMetricFamily("kibubu_raft_commit_position", "Last committed position", value=status.commit_position)
+        yield GaugeMetricFamily("kibubu_raft_applied_position", "Last applied position", value=status.applied_position)
         yield GaugeMetricFamily(
-            "kibubu_state_differs", "Other nodes that have another ledger than this one", value=status.differing
+            "kibubu_raft_durable_position", "Last checkpointed position", value=status.durable_position
         )
         yield GaugeMetricFamily(
-            "kibubu_clock_ahead_seconds", "This node's wall clock against most nodes'", value=self._clock_ahead_s()
+            "kibubu_raft_voter", "0 while the node rejoins without a vote", value=float(status.voter)
         )
-        yield GaugeMetricFamily("kibubu_accounts", "Accounts", value=self._accounts_total())
+        yield GaugeMetricFamily(
+            "kibubu_raft_peers_connected", "Number of connected peers", value=status.peers_connected
+        )
+        yield GaugeMetricFamily(
+            "kibubu_state_differs", "Number of peers whose ledger differs from this node's", value=status.differing
+        )
+        yield GaugeMetricFamily(
+            "kibubu_clock_ahead_seconds",
+            "How far this node's clock is ahead of the nodes' median",
+            value=self._clock_ahead_s(),
+        )
+        yield GaugeMetricFamily("kibubu_accounts", "Number of accounts", value=self._accounts_total())
         yield from self._queue_metrics(self._queues())
         held, ending = self._held()
-        yield GaugeMetricFamily("kibubu_held_transfers", "Reserved until an analyst decides", value=held)
+        yield GaugeMetricFamily("kibubu_held_transfers", "Transfers held for fraud review", value=held)
         yield GaugeMetricFamily(
-            "kibubu_held_ending_transfers", "Of these, those that end by themselves within six hours", value=ending
+            "kibubu_held_ending_transfers", "Held transfers that expire within six hours", value=ending
         )
 
     @staticmethod
     def _queue_metrics(queues: Mapping[str, tuple[int, int]]) -> Iterable[Metric]:
-        waiting = GaugeMetricFamily("kibubu_queue_entries", "What waits in each queue", labels=["queue"])
-        most = GaugeMetricFamily("kibubu_queue_limit_entries", "Beyond it, callers are refused", labels=["queue"])
+        waiting = GaugeMetricFamily("kibubu_queue_entries", "Current length of each queue", labels=["queue"])
+        most = GaugeMetricFamily("kibubu_queue_limit_entries", "Maximum length of each queue", labels=["queue"])
         for queue, (length, length_max) in queues.items():
             waiting.add_metric([queue], length)
             most.add_metric([queue], length_max)
         yield from (waiting, most)
         admitted = sum(queues[queue][0] for queue in ("transfers", "commands", "scoring"))
-        yield GaugeMetricFamily("kibubu_queue_length", "Transfers and commands that wait for admission", value=admitted)
-        yield GaugeMetricFamily(
-            "kibubu_payment_queue_length", "Payments without an outcome yet", value=queues["payments"][0]
-        )
+        yield GaugeMetricFamily("kibubu_queue_length", "Transfers and commands waiting for admission", value=admitted)
+        yield GaugeMetricFamily("kibubu_payment_queue_length", "Payments in progress", value=queues["payments"][0])
 
 
 class StorageCollector:
@@ -192,25 +204,31 @@ class StorageCollector:
 
     def collect(self) -> Iterable[Metric]:
         free = GaugeMetricFamily(
-            "kibubu_storage_free_bytes", "What may still be written, by what ends it", labels=["where"]
+            "kibubu_storage_free_bytes", "Free space under each limit: disk, map or journal", labels=["where"]
         )
         for where, size in self._room.free._asdict().items():
             free.add_metric([where], size)
         yield free
         yield GaugeMetricFamily(
-            "kibubu_storage_room", "0 = enough, 1 = no new work is taken, 2 = nothing is", value=self._room.room
+            "kibubu_storage_room",
+            "Disk state: 0 is enough space, 1 refuses new work, 2 refuses all writes",
+            value=self._room.room,
         )
         yield GaugeMetricFamily(
-            "kibubu_backup_timestamp_seconds", "When the ledger in this node's last backup ends, 0 = there is none",
+            "kibubu_backup_timestamp_seconds", "Time of the last entry in this node's last backup, or 0",
             value=read_mark(self._data_folder / LAST_BACKUP).time_s,
         )  # fmt: skip
         checked = read_mark(self._data_folder / LAST_CHECKED_BACKUP)
         yield GaugeMetricFamily(
             "kibubu_backup_checked_timestamp_seconds",
-            "When the ledger ends in the last copy that this node stored and restored, 0 = there is none",
+            "Time of the last entry in this node's last verified backup, or 0 without one",
             value=checked.time_s,
         )
-        yield GaugeMetricFamily("kibubu_backup_checked_position", "Where that ledger ends", value=checked.position)
+        yield GaugeMetricFamily(
+            "kibubu_backup_checked_position",
+            "Last position in this node's last verified backup",
+            value=checked.position,
+        )
         yield GaugeMetricFamily(
             "kibubu_backup_store_damaged",
             "1 if the backup store had damaged copies at this node's last backup",

@@ -10,16 +10,28 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 class CallbackMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
-        ended = Counter("kibubu_callbacks_ended", "Deliveries by how they ended", ["state"], registry=registry)
+        ended = Counter(
+            "kibubu_callbacks_ended",
+            "Callback deliveries that have ended, by final state",
+            ["state"],
+            registry=registry,
+        )
         self._ended = {
             state: ended.labels(name.removeprefix("DELIVERY_STATE_").lower())
             for name, state in DeliveryState.items()
             if state > DELIVERY_STATE_PENDING
         }
-        self.pending = Gauge("kibubu_callback_queue_length", "Deliveries that have not ended", registry=registry)
-        self.claims = Counter("kibubu_callback_claims", "Times that an edge asked for callbacks", registry=registry)
+        self.pending = Gauge(
+            "kibubu_callback_queue_length", "Callback deliveries that are still pending", registry=registry
+        )
+        self.claims = Counter(
+            "kibubu_callback_claims", "Requests by API edges for callbacks to send", registry=registry
+        )
         self.validations = Counter(
-            "kibubu_validations", "Payments that their payee was to be asked about", ["outcome"], registry=registry
+            "kibubu_validations",
+            "Payments that needed validation by their payee, by outcome",
+            ["outcome"],
+            registry=registry,
         )
         for outcome in ("accepted", "refused", "no_verdict", "no_edge"):
             self.validations.labels(outcome)

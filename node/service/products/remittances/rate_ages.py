@@ -19,10 +19,10 @@ class RateAges:
         self._store, self._time_ns = store, time_ns
 
     def collect(self) -> Iterable[Metric]:
-        age = GaugeMetricFamily("kibubu_rate_age_seconds", "Since the newest rate was put", labels=["pair"])
+        age = GaugeMetricFamily("kibubu_rate_age_seconds", "Age of the newest exchange rate", labels=["pair"])
         most = GaugeMetricFamily(
             "kibubu_rate_age_max_seconds",
-            "Of rates that have an end: the age from which they are none",
+            "Age at which the exchange rate expires, if it has a limit",
             labels=["pair"],
         )
         key = ""
