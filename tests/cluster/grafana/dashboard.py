@@ -74,7 +74,7 @@ def alerts() -> table.Panel:
         "indexByName": {"severity": 0, "alertname": 1, "instance": 2, "runbook": 3},
     }
     return (
-        table.Panel().title("What is wrong, and what to do").datasource(SOURCE).span(24).height(7)
+        table.Panel().title("Firing alerts and remedies").datasource(SOURCE).span(24).height(7)
         .with_target(prometheus.Dataquery().ref_id("A").expr(expression).instant().format(PromQueryFormat.TABLE))
         .with_transformation(model.DataTransformerConfig(id_val="organize", options=columns))
         .sort_by([common.TableSortByFieldState().display_name("severity")]).inspect(True)
@@ -92,66 +92,66 @@ def lights() -> list[Any]:
     newest_backup = "max(kibubu_backup_timestamp_seconds)"
     backup_age = f"time() - ({newest_backup} > 0) or ({newest_backup} == 0) + {NEVER}"
     return [
-        light("Payments a minute", paid_a_minute, "short", "orange", (0.5, "green")).decimals(0),
-        light("Failing by our fault", failing, "percentunit", "green", (0.01, "orange"), (0.05, "red")),
+        light("Payments per minute", paid_a_minute, "short", "orange", (0.5, "green")).decimals(0),
+        light("Operator-side failures", failing, "percentunit", "green", (0.01, "orange"), (0.05, "red")),
         light("Leaders", leaders, "none", "red", (1, "green"), (2, "orange")),
         light("Processes down", f"sum(1 - up{{{OURS}}})", "none", "green", (1, "red")),
-        light("Oldest unsent text", "max(kibubu_sms_oldest_seconds)", "s", "green", (30, "orange"), (120, "red")),
+        light("Oldest unsent SMS", "max(kibubu_sms_oldest_seconds)", "s", "green", (30, "orange"), (120, "red")),
         light("Since the last backup", backup_age, "s", "green", (7_200, "orange"), (129_600, "red")),
     ]
 
 
 def rows() -> dict[str, list[Any]]:
     return {
-        "Can people pay?": [
+        "Payments": [
             *lights(),
             alerts(),
-            graph("Payments made", "ops", "Fewer than a week ago, without refusals: they do not reach us.",
+            graph("Successful payments", "ops", "A drop without refusals means that requests do not arrive.",
                   ("now", rate(PAID)), ("a week ago", f"sum(rate({PAID}[$__rate_interval] offset 1w))")),
-            graph("Refused or waiting, by reason", "ops", "docs/reference/statuses.md lists the reasons.",
+            graph("Refused or pending, by status", "ops", "docs/reference/statuses.md explains them.",
                   ("{{outcome}}", rate('kibubu_payments_total{outcome!="ok"}', "outcome"))),
-            graph("Time by stage, p99", "s", "score: the sidecar. replicate: disk or network. Others: the processor.",
+            graph("Latency by stage, p99", "s", "score is the sidecar, replicate is disk or network, others are CPU.",
                   ("{{stage}}", p99("kibubu_commit_seconds", "stage"))),
         ],
-        "Do phones and businesses reach us?": [
-            graph("USSD steps", "reqps", "If one gateway falls silent, call its operator.",
+        "USSD and API traffic": [
+            graph("USSD requests", "reqps", "If one gateway's requests stop, call its operator.",
                   ("{{gateway}} {{outcome}}", rate("kibubu_ussd_steps_total", "gateway, outcome"))),
-            graph("API requests", "reqps", "unavailable, unknown_outcome and fault are ours.",
+            graph("API requests", "reqps", "unavailable, unknown_outcome and fault are operator-side failures.",
                   ("{{outcome}}", rate("kibubu_api_requests_total", "outcome"))),
-            graph("Time to answer, p99", "s", "If this is slow and the stages are not, add an edge.",
+            graph("Response time, p99", "s", "If this is slow and the stages are not, add an edge.",
                   ("USSD {{gateway}}", p99("kibubu_ussd_step_seconds", "gateway") + " > 0"),
                   ("API {{dialect}}", p99("kibubu_api_request_seconds", "dialect") + " > 0")),
         ],
-        "Are the nodes well?": [
-            graph("Who leads", "none", "Frequent changes mean a slow disk or a bad network.",
+        "Nodes": [
+            graph("Current leader", "none", "Frequent changes mean a slow disk or a bad network.",
                   ("{{node}}", 'kibubu_raft_role{role="leader"}')),
-            graph("Entries behind the leader", "short", "Restart no node while another is behind.",
+            graph("Entries behind the leader", "short", "Do not restart a node while another is behind.",
                   ("{{peer}}", "max by (peer) (kibubu_raft_lag_entries)")),
-            graph("How full the queues are", "percentunit", "At 100 % callers are refused.",
+            graph("Queue usage", "percentunit", "At 100%, requests are refused.",
                   ("{{queue}}", "max by (queue) (kibubu_queue_entries / kibubu_queue_limit_entries)")),
         ],
-        "What does the fraud check do?": [
-            graph("Decisions", "ops", "unscored: the sidecar did not answer, and the amount decided.",
+        "Fraud check": [
+            graph("Decisions", "ops", "unscored means that the sidecar did not respond, so the amount decided.",
                   ("{{decision}}", rate("kibubu_fraud_decisions_total", "decision"))),
-            graph("Held for an analyst", "short", "`kibubu fraud queue` lists them.",
-                  ("held", "max(kibubu_held_transfers)"), ("end within 6 h", "max(kibubu_held_ending_transfers)")),
-            graph("Wrong PINs", "ops", "A leap with a new leader is its PIN key; otherwise somebody guesses.",
+            graph("Held for review", "short", "`kibubu fraud queue` lists them.",
+                  ("held", "max(kibubu_held_transfers)"), ("expire in 6 h", "max(kibubu_held_ending_transfers)")),
+            graph("Wrong PINs", "ops", "A jump suggests guessing, or a new leader with the wrong PIN key.",
                   ("wrong PINs", rate("kibubu_pin_wrong_total"))),
         ],
-        "Do people hear of their payments?": [
-            graph("Texts", "ops", "failed and throttled are tried again; refused and too_old are not.",
+        "SMS and callbacks": [
+            graph("SMS attempts", "ops", "failed and throttled are retried; refused and too_old are not.",
                   ("{{outcome}}", rate("kibubu_sms_texts_total", "outcome"))),
-            graph("Which outbox sends", "none", "Its part of the shards. Together they are 1.",
+            graph("Active SMS outbox", "none", "Each outbox's share of the shards. The shares add up to 1.",
                   ("{{instance}}", "kibubu_sms_sending_info")),
-            graph("Waiting", "short", "Texts are tried for a day, callbacks for three.",
-                  ("texts", "sum(kibubu_sms_queue_length)"), ("callbacks", "sum(kibubu_callback_queue_length)")),
+            graph("Queued", "short", "SMS messages are retried for a day, and callbacks for three days.",
+                  ("SMS", "sum(kibubu_sms_queue_length)"), ("callbacks", "sum(kibubu_callback_queue_length)")),
         ],
-        "What runs out?": [
-            graph("Free disk", "bytes", "A full disk refuses payments: docs/operate/hosts/growth.md.",
+        "Resources": [
+            graph("Free disk", "bytes", "Full disks stop payments. See docs/operate/hosts/growth.md.",
                   ("{{node}}", 'kibubu_storage_free_bytes{where="disk"}')),
-            graph("Processor", "percentunit", "A process near 100 % is at its limit, whatever else is idle.",
+            graph("CPU", "percentunit", "A process near 100% is at its limit, even if other cores are idle.",
                   ("{{job}} {{instance}}", rate(f"process_cpu_seconds_total{{{OURS}}}", "job, instance"))),
-            graph("Memory", "bytes", "A node's includes pages of its ledger that the system can take back.",
+            graph("Memory", "bytes", "A node's figure includes ledger pages that the system can reclaim.",
                   ("{{job}} {{instance}}", f"process_resident_memory_bytes{{{OURS}}}")),
         ],
     }  # fmt: skip

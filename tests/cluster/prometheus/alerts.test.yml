@@ -145,25 +145,28 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: node, node: n3}
             exp_annotations:
-              summary: "Node n3 does not answer; the cluster goes on as long as a majority is up"
+              summary: "Node n3 is down. Payments continue while a majority of the nodes is up."
       - eval_time: 1m
         alertname: KibubuApiEdgeDown
         exp_alerts:
           - exp_labels: {severity: critical, job: api_edge}
             exp_annotations:
-              summary: "An API edge does not answer: businesses cannot call it, and callbacks wait unless another one runs"
+              summary: >-
+                An API edge is down. Unless another one is running, businesses cannot call the API and callbacks are
+                delayed.
       - eval_time: 6s
         alertname: KibubuNoLeader
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "No node is leader: no money moves"}
+            exp_annotations: {summary: "The cluster has no leader, so no payments can be made."}
       - eval_time: 15s
         alertname: KibubuCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: node, node: n1}
             exp_annotations:
               summary: >-
-                The certificate of node n1 ends in 10 days, and then nobody talks to it: put a new one in its place
+                The certificate of node n1 expires in 10 days. After that, other processes will refuse its
+                connections.
       - eval_time: 4m
         alertname: KibubuServerRolesUnchecked
       - eval_time: 15s
@@ -171,138 +174,141 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: >-
-                The authority of all certificates ends in 60 days, and then no process talks to another: `kibubu
-                certificates renew` puts it off while all of them run
+              summary: "The certificate authority expires in 60 days. After that, no process can connect to another."
       - eval_time: 6m
         alertname: KibubuServerRolesUnchecked
         exp_alerts:
           - exp_labels: {severity: warning, job: node, node: n1}
             exp_annotations:
               summary: >-
-                node n1 takes any certificate of this cluster for a node's or the sidecar's: give all servers certificates
-                that name their role, demand it, and restart it
+                node n1 does not verify server roles, so any certificate of this cluster could impersonate a node or
+                the fraud sidecar.
       - eval_time: 60s
         alertname: KibubuNodeLags
         exp_alerts:
           - exp_labels: {severity: warning, node: n2}
-            exp_annotations: {summary: "Node n2 is 5993 entries behind"}
+            exp_annotations: {summary: "Node n2 is 5993 log entries behind."}
       - eval_time: 15s
         alertname: KibubuNodeStuck
         exp_alerts:
           - exp_labels: {severity: warning, node: n1}
-            exp_annotations: {summary: "Node n1 runs but does not get on: its disk may hang"}
+            exp_annotations: {summary: "Node n1 is running but makes no progress. Its disk may be hanging."}
       - eval_time: 1s
         alertname: KibubuStateDiffers
         exp_alerts:
           - exp_labels: {severity: critical, node: n1}
             exp_annotations:
               summary: >-
-                Node n1 and another one have different ledgers, by the same entries: one of them is wrong. Its log says which
-                node and since when; trust neither until somebody has looked
+                Node n1 and another node computed different ledgers from the same log. Its log names the other node
+                and the position. Trust neither until you have investigated.
       - eval_time: 60s
         alertname: KibubuClockWrong
         exp_alerts:
           - exp_labels: {severity: warning, node: n2}
-            exp_annotations: {summary: "The clock of node n2 is 3600 s away from the others'"}
+            exp_annotations: {summary: "The clock of node n2 differs from the other nodes' clocks by 3600 seconds."}
       - eval_time: 5m
         alertname: KibubuTermsChangeOften
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "The leader changes again and again: look at the disks and the network between the nodes"
+              summary: "The leader keeps changing. A disk or the network between the nodes may be slow."
       - eval_time: 60s
         alertname: KibubuQueueFills
         exp_alerts:
           - exp_labels: {severity: warning, node: n1, queue: transfers}
             exp_annotations:
-              summary: 'The queue "transfers" of node n1 is 76.29% full; beyond it, callers are refused'
+              summary: 'The queue "transfers" of node n1 is 76.29% full. When it is full, requests are refused.'
       - eval_time: 2m
         alertname: KibubuSlowCommits
         exp_alerts:
           - exp_labels: {severity: warning, stage: total}
-            exp_annotations: {summary: "One in a hundred commits takes longer than half a second"}
+            exp_annotations: {summary: "The slowest 1% of commits take longer than half a second."}
       - eval_time: 30s
         alertname: KibubuFraudCheckDown
         exp_alerts:
           - exp_labels: {severity: critical, job: fraud}
             exp_annotations:
-              summary: "The fraud sidecar does not answer: small payments pass on rules alone, large ones are held"
+              summary: >-
+                The fraud sidecar is down. Small payments are checked by the rules only, and large payments are held.
       - eval_time: 2m
         alertname: KibubuFraudCheckMisses
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "The fraud sidecar answers too late or wrongly: those payments are decided by the stated policy"
+              summary: >-
+                The fraud sidecar responds too late or incorrectly. The affected payments pass if they are small, and
+                are held otherwise.
       - eval_time: 3m
         alertname: KibubuFraudDrift
         exp_alerts:
           - exp_labels: {severity: warning, feature: score}
             exp_annotations:
-              summary: "Payments no longer look like those that the fraud model was trained on: score"
+              summary: "The feature score of recent payments differs from the fraud model's training data."
       - eval_time: 3m
         alertname: KibubuFraudHoldsTooMany
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The fraud model stops far more payments than its card expects"}
+            exp_annotations: {summary: "The fraud model stops far more payments than its model card predicts."}
       - eval_time: 3m
         alertname: KibubuFraudMiscalibrated
         exp_alerts:
           - exp_labels: {severity: warning, job: review}
             exp_annotations:
-              summary: "Of decided payments the model expected far more or far less fraud than there was: train it again"
+              summary: "The fraud model predicted far more or far less fraud than the labels show."
       - eval_time: 1m
         alertname: KibubuReviewPageDown
         exp_alerts:
           - exp_labels: {severity: warning, job: review}
-            exp_annotations: {summary: "The console does not answer; `kibubu fraud queue` still works"}
+            exp_annotations: {summary: "The console is down."}
       - eval_time: 30s
         alertname: KibubuEdgeDown
         exp_alerts:
           - exp_labels: {severity: critical, job: ussd_edge}
-            exp_annotations: {summary: "A USSD edge does not answer: phones get no menu from it"}
+            exp_annotations: {summary: "A USSD edge is down, so the phones that it serves get no menu."}
       - eval_time: 1m
         alertname: KibubuPinsInClear
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "PINs may reach a USSD edge without TLS: put a proxy or a VPN before it, then say behind_tls = true"
+              summary: "PINs may reach a USSD edge over the network without TLS."
       - eval_time: 3m
         alertname: KibubuOperatorLacksMoney
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "An account that the operator pays from is empty (commissions, vouchers): payments that need it are refused"
+              summary: >-
+                An operator account that funds commissions or vouchers is empty, so the payments that need it are
+                refused.
       - eval_time: 5m
         alertname: KibubuManyWrongPins
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "More than a hundred wrong PINs in five minutes: somebody may be guessing"
+              summary: "More than 100 wrong PINs were entered in five minutes. Somebody may be guessing PINs."
       - eval_time: 5m
         alertname: KibubuEdgeRefused
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: >-
-                An edge's certificate sends too many wrong PINs or asks about too many phones, and is refused for now: the
-                nodes' logs name it; if it was stolen, withdraw it
+                The nodes are refusing an edge, because it sent too many wrong PINs or looked up too many phone
+                numbers.
       - eval_time: 1m
         alertname: KibubuSmsDown
         exp_alerts:
           - exp_labels: {severity: warning, job: sms}
             exp_annotations:
-              summary: "The outbox does not answer: nobody gets a text; it goes on where it was once it runs again"
+              summary: "An SMS outbox is down. Unless a standby takes over, no SMS is sent until it runs again."
       - eval_time: 2m
         alertname: KibubuSmsWait
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "Texts wait: look at the SMS gateway"}
+            exp_annotations: {summary: "SMS messages are delayed."}
       - eval_time: 5m
         alertname: KibubuSmsFails
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The SMS gateway takes less than half of the texts"}
+            exp_annotations: {summary: "The SMS gateway accepts fewer than half of the messages."}
 
   - name: settings that differ and rates that nobody renews
     interval: 1m
@@ -322,19 +328,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, setting: fraud.rules}
             exp_annotations:
-              summary: >-
-                fraud.rules is not the same on all nodes, so what is decided depends on who leads: `kibubu status` names
-                the nodes
+              summary: "The setting fraud.rules differs between nodes, so results depend on which node is the leader."
       - eval_time: 1m
         alertname: KibubuRateTooOld
         exp_alerts:
           - exp_labels: {severity: critical, pair: KES/UGX}
             exp_annotations:
-              summary: "No money can be sent abroad by KES/UGX: its rate is older than its age_s_max, put a new one"
+              summary: "The exchange rate KES/UGX is older than its age_s_max, so remittances at that rate are refused."
       - eval_time: 1m
         alertname: KibubuRateForgotten
         exp_alerts:
           - exp_labels: {severity: warning, pair: KES/TZS}
             exp_annotations:
-              summary: >-
-                The rate KES/TZS is older than a week and goes on being promised: put a new one, with an age_s_max
+              summary: "The exchange rate KES/TZS is more than a week old and is still quoted to customers."

@@ -21,15 +21,17 @@ tests:
         alertname: KibubuApiFails
         exp_alerts:
           - exp_labels: {severity: critical, dialect: one}
-            exp_annotations: {summary: "More than 2 % of the requests in one fail by no fault of the businesses"}
+            exp_annotations: {summary: "More than 2% of one API requests fail for a reason on the operator's side."}
       - eval_time: 29m
         alertname: KibubuApiSlow
         exp_alerts:
           - exp_labels: {severity: warning, dialect: one}
-            exp_annotations: {summary: "One request of a hundred in one takes more than a second"}
+            exp_annotations: {summary: "The slowest 1% of one API requests take longer than a second."}
       - eval_time: 29m
         alertname: KibubuApiWrongCredentials
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "Many requests show a wrong credential: somebody guesses, or a business has missed a new secret"
+              summary: >-
+                Many API requests have wrong credentials. Somebody may be guessing, or a business may be using an old
+                secret.

@@ -14,4 +14,4 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, node: n2}
             exp_annotations:
-              summary: "A file of old history is missing, damaged or foreign on node n2, or none can move"
+              summary: "On node n2, an archive file is missing, damaged or from another ledger, or archiving fails."

@@ -29,28 +29,32 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "Callbacks wait and no API edge asks for them: businesses do not hear of their payments"
+              summary: >-
+                Callbacks are queued but no API edge is sending them, so businesses are not notified of their
+                payments.
       - eval_time: 20m
         alertname: KibubuValidationsWithoutEdge
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "Payments were decided by their payee's default, because no API edge carried the question"
+              summary: >-
+                No API edge was available to ask businesses to validate payments, so each business's default decision
+                was used.
       - eval_time: 20m
         alertname: KibubuCallbacksReachNobody
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "No receiver answers this API edge: look at its name server, its firewall and callbacks.only_hosts"
+              summary: "This API edge gets no response from any callback URL."
       - eval_time: 20m
         alertname: KibubuCallbacksNotRendered
         exp_alerts:
           - exp_labels: {severity: warning, dialect: unknown}
             exp_annotations:
-              summary: "An API edge cannot make a dialect's callbacks: look at its log and its release"
+              summary: "An API edge cannot build the callbacks of a dialect."
       - eval_time: 20m
         alertname: KibubuCallbacksGivenUp
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "Many callbacks were given up after three days; they can still be sent again"
+              summary: "Many callbacks failed permanently after three days of retries."

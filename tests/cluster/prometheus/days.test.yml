@@ -33,22 +33,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "Far fewer payments succeed than at the same hour a week ago, whatever the reason"
+              summary: "Far fewer payments succeed than at the same time a week ago."
       - {eval_time: 20h, alertname: KibubuRoomEnds}
       - eval_time: 72h
         alertname: KibubuRoomEnds
         exp_alerts:
           - exp_labels: {severity: warning, node: n1, where: disk}
             exp_annotations:
-              summary: >-
-                The disk of node n1 will be full within two weeks, and then payments are refused: give all nodes larger
-                disks
+              summary: "The disk space of node n1 will run out within two weeks, and the node will then refuse payments."
       - {eval_time: 40h, alertname: KibubuNoBackup}
       - eval_time: 50h
         alertname: KibubuNoBackup
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "No backup of the ledger is younger than two days"}
+            exp_annotations: {summary: "The ledger has no backup from the last two days."}
 
   - name: hourly copies, then an idle night, then payments whose copies fail
     interval: 5m
@@ -65,7 +63,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "No copy that was checked by restoring it holds the last three hours of the ledger"
+              summary: "The newest verified backup is more than three hours old."
 
   - name: the backup store is damaged, and service discovery loses the only USSD edge
     interval: 5m
@@ -81,9 +79,9 @@ tests:
         alertname: KibubuBackupStoreDamaged
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "The backup store has copies that cannot be read, and new backups may fail"}
+            exp_annotations: {summary: "The backup repository contains unreadable backups, and new backups may fail."}
       - eval_time: 4h
         alertname: KibubuServiceHasNoTarget
         exp_alerts:
           - exp_labels: {severity: critical, job: ussd_edge}
-            exp_annotations: {summary: "Prometheus no longer finds any process of the job ussd_edge"}
+            exp_annotations: {summary: "Prometheus no longer finds any process of the job ussd_edge."}

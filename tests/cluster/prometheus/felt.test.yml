@@ -71,39 +71,33 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: >-
-                More than one payment in twenty fails for a reason of ours: `kibubu status` and kibubu:payments:rate1m by
-                outcome say which
+              summary: "More than 5% of payments fail for a reason on the operator's side."
       - eval_time: 10m
         alertname: KibubuPinsAllWrong
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: >-
-                Most PINs are found wrong, and customers are being locked: if that began with another leader, its
-                pin.key_file is not the cluster's: stop that node
+                Most PINs are rejected as wrong, and customers are being locked out. The leader may have the wrong PIN
+                key.
       - eval_time: 12m
         alertname: KibubuNodeFails
         exp_alerts:
           - exp_labels: {severity: critical, method: MakePayment}
             exp_annotations:
-              summary: "Calls of MakePayment end in an error of the program: the node's log has it"
+              summary: "Calls to MakePayment fail with an internal error."
       - eval_time: 12m
         alertname: KibubuHeldPaymentsEnd
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: >-
-                3 of what the fraud check holds ends by itself within six hours, and is not paid, unless an analyst decides:
-                `kibubu fraud queue`
+              summary: "3 held transfers expire within six hours unless an analyst decides them."
       - eval_time: 30s
         alertname: KibubuNoRoom
         exp_alerts:
           - exp_labels: {severity: critical, node: n1}
             exp_annotations:
-              summary: >-
-                Node n1 takes no new work, for it has no room; when all have none, every payment is refused: `kibubu status`
-                says what is full
+              summary: "Node n1 is out of disk space and refuses new work. If all nodes run out, every payment is refused."
       - {eval_time: 14m, alertname: KibubuNodeJoins}
       - eval_time: 16m
         alertname: KibubuNodeJoins
@@ -111,45 +105,42 @@ tests:
           - exp_labels: {severity: warning, node: n1}
             exp_annotations:
               summary: >-
-                Node n1 has lost its disk and still has no vote: until it has, the loss of another node stops all payments
+                Node n1 lost its disk and still cannot vote. Until it can, losing another node may stop all payments.
       - eval_time: 2m
         alertname: KibubuQueueRefuses
         exp_alerts:
           - exp_labels: {severity: critical, queue: payments}
-            exp_annotations: {summary: 'Callers are refused, for "payments" is full'}
+            exp_annotations: {summary: "Requests are refused because the queue \"payments\" is full."}
       - eval_time: 2m
         alertname: KibubuSmsHearsNoNode
         exp_alerts:
           - exp_labels: {severity: critical, job: sms, instance: a}
             exp_annotations:
-              summary: >-
-                The outbox has heard no node for 2m 0s: nobody gets a text of what is paid; look at its log, its certificate
-                and the network
+              summary: "The SMS outbox has received nothing from the nodes for 2m 0s, so new payments get no SMS."
       - eval_time: 2m
         alertname: KibubuSmsTooOld
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: >-
-                Texts were too old to be sent; they are kept for a week, and sent if the outbox's age_s_max is raised
+              summary: "Some SMS messages were too old to be sent. They are kept for a week."
       - eval_time: 2m
         alertname: KibubuSmppUnbound
         exp_alerts:
           - exp_labels: {severity: critical, job: smpp}
             exp_annotations:
-              summary: "The SMPP bridge is not bound to the message centre: its phones get no menu"
+              summary: "The SMPP bridge is not bound to the USSD centre, so the phones that it serves get no menu."
       - eval_time: 17m
         alertname: KibubuLabelsUnread
         exp_alerts:
           - exp_labels: {severity: warning, job: review}
             exp_annotations:
-              summary: "The console cannot read the labels: nothing is known of the fraud model's calibration"
+              summary: "The console cannot read the fraud labels, so the fraud model's calibration is not monitored."
       - eval_time: 17m
         alertname: KibubuConsoleIndexIsOld
         exp_alerts:
           - exp_labels: {severity: warning, job: review}
             exp_annotations:
-              summary: "The console's index is behind: customer care does not find new payments by name or amount"
+              summary: "The console's search index is behind, so customer care cannot find new payments by name or amount."
   - name: a take-over is quiet, no sender and two senders are not
     interval: 10s
     input_series:
@@ -161,12 +152,12 @@ tests:
         alertname: KibubuSmsNotOneSender
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "0 outboxes send instead of one: customers get no texts, or each of them twice"}
+            exp_annotations: {summary: "0 SMS outboxes are sending instead of one, so customers get some messages twice or not at all."}
       - eval_time: 300s
         alertname: KibubuSmsNotOneSender
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "2 outboxes send instead of one: customers get no texts, or each of them twice"}
+            exp_annotations: {summary: "2 SMS outboxes are sending instead of one, so customers get some messages twice or not at all."}
   - name: outboxes that share three shards are one sender
     interval: 10s
     input_series:
@@ -186,4 +177,4 @@ tests:
         alertname: KibubuSmppDown
         exp_alerts:
           - exp_labels: {severity: critical, job: smpp}
-            exp_annotations: {summary: "The SMPP bridge does not answer: its phones get no menu"}
+            exp_annotations: {summary: "The SMPP bridge is down, so the phones that it serves get no menu."}

@@ -15,10 +15,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, setting: tls}
             exp_annotations:
-              summary: "a has refused its new files of tls, and uses the former ones"
+              summary: "a rejected its new tls files and still uses the previous ones."
       - eval_time: 2m
         alertname: KibubuHttpsCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "The HTTPS certificate of a ends within two weeks"
+              summary: "The HTTPS certificate of a expires within two weeks."
