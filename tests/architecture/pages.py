@@ -9,16 +9,10 @@ import click
 
 from cluster.cli import main
 from cluster.setup.grafana import DASHBOARD
-from kibubu_client.currencies import CURRENCIES
-from node.ledger.statuses import CommandStatus, PaymentStatus, Status
-from node.payments.gsma import GSMA
-from node.service.rpc.customer_statuses import CustomerStatus
+from tests.architecture.monitoring_pages import alerts, metrics
 from tests.architecture.settings_tables import for_hosts, with_fresh_tables
+from tests.architecture.status_page import statuses
 from tests.cluster.grafana import dashboard
-from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer
-from ussd_edge.menu.refusals import REFUSED, refused
-from ussd_edge.menu.words import Words
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -55,43 +49,17 @@ def _escaped(text: str) -> str:
     return text.replace("<", "&lt;").replace("*", "\\*")
 
 
-def outcomes() -> str:
-    """Every answer of payments, transfers and commands."""
-    lines = [
-        "# Outcomes", "",
-        "Made from the code. A call that fails says whether anything happened:", "",
-        "| gRPC status | did it happen? | what to do |",
-        "|---|---|---|",
-        "| `UNAVAILABLE`, `RESOURCE_EXHAUSTED` | surely not | try again |",
-        "| `DEADLINE_EXCEEDED` | unknown | ask again with the same id |",
-        "| `INVALID_ARGUMENT` | no | mend the field that the message names |", "",
-        "Everything else is an answer with one of these statuses. The first rule that is broken gives its status.", "",
-        "## Payments", "",
-        "The last column is the error of the GSMA Mobile Money API 1.2.0.", "",
-        "| | status | the phone says | GSMA |",
-        "|---|---|---|---|",
-    ]  # fmt: skip
-    words = Words(CURRENCIES["KES"], texts.ENGLISH, customer_care="234")
-    said = {status: refused(words, Answer(status)) for status in REFUSED}
-    for status in PaymentStatus:
-        name = status.name.lower()
-        lines.append(f"| {status} | `{name}` | {said.get(name, '')} | {GSMA[status].code} |")
-    for title, statuses in (
-        ("Registering and PINs", CustomerStatus),
-        ("Transfers", Status),
-        ("Commands", CommandStatus),
-    ):
-        lines += ["", f"## {title}", "", "| | status |", "|---|---|"]
-        lines += [f"| {status} | `{status.name.lower()}` |" for status in statuses]
-    return "\n".join(lines) + "\n"
-
-
 def configuration() -> str:
     """Its text and examples are written by hand, its tables of settings are not."""
     return with_fresh_tables((DOCS / "reference/configuration.md").read_text(encoding="utf-8"))
 
 
-WHOLLY_MADE = {"reference/commands.md": commands, "reference/statuses.md": outcomes}
+WHOLLY_MADE = {
+    "reference/commands.md": commands,
+    "reference/statuses.md": statuses,
+    "reference/metrics.md": metrics,
+    "reference/alerts.md": alerts,
+}
 PAGES = {**WHOLLY_MADE, "reference/configuration.md": configuration, "../cluster/host/settings.json": for_hosts}
 
 if __name__ == "__main__":

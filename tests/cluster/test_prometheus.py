@@ -16,6 +16,7 @@ from cluster.packages import ensure_packages
 from cluster.setup.config_files import PROMETHEUS_SOURCES, prepare
 from cluster.setup.grafana import DASHBOARD
 from kibubu_admin.layout import PROMETHEUS, Layout
+from tests.architecture import monitoring_pages
 from tests.cluster.grafana.dashboard import NEVER
 
 RULES = PROMETHEUS_SOURCES / "kibubu.rules.yml"
@@ -213,6 +214,11 @@ def test_every_metric_that_we_serve_is_in_a_rule_or_needs_none() -> None:
     unseen = served_metrics() - metrics_in_rules()
     assert unseen - WITHOUT_A_RULE == set(), "give it an alert, or a place in WITHOUT_A_RULE"
     assert WITHOUT_A_RULE - unseen == set(), "they are in a rule, or served no more"
+
+
+def test_the_manual_lists_every_metric_that_we_serve() -> None:
+    listed = re.findall(r"^\| `(kibubu_\w+?)(?:_total)?` ", monitoring_pages.metrics(), re.MULTILINE)
+    assert sorted(listed) == sorted(served_metrics())
 
 
 def served_metrics() -> set[str]:

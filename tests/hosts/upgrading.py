@@ -59,21 +59,21 @@ def upgrade(site: Site) -> None:
         return [site.metric(host, 7113, "kibubu_rules_version") for host in site.hosts]
 
     with site.page("upgrade.md") as page:
-        page.follow("Only from 0.1.0: a plan for a cluster that was set up by hand")
+        page.follow("From 0.1.0 only: write a plan for the existing cluster")
         with site.load(dials_may_fail=True):
-            page.follow("The first host")
+            page.follow("Upgrade the first node")
             assert rules() == [1, None, None]
             site.hand_lead_to(site.host1)  # So the old nodes apply what a new leader writes.
             site.await_payments()
-            page.follow("Going back")
+            page.follow("Roll back")
             assert rules() == [None, None, None]
             site.await_payments()
-            page.follow("All hosts")
+            page.follow("Upgrade all nodes")
             until(lambda: all(version > 1 for version in rules()), "the new rules")
             site.await_edges()
-            page.follow("The bundles and the other services")
+            page.follow("Upgrade the configuration and the other services")
             site.await_edges()
-            page.follow("Only from 0.1.0: servers prove their role")
+            page.follow("From 0.1.0 only: verify server roles")
             until(lambda: all(site.metric(host, 7153, "kibubu_checks_server_role") for host in site.hosts), "the roles")
             assert "the only way back is a backup" in page.follow()
             assert site.host1.run("readlink /opt/kibubu/current") == "0.2.0\n"

@@ -12,7 +12,7 @@ from tests.install.environments import ROOT
 def install(site: Site) -> None:
     site.bring_wheels()
     with site.page("install.md") as page:
-        page.follow("Begin the cluster")
+        page.follow("Initialise the cluster")
         site.open_accounts()
         shown = page.follow()
     assert "5,000.00" in shown
@@ -71,7 +71,7 @@ def replace(site: Site) -> None:
         assert sends(site.host2)
         site.host2.destroy()
         site.await_payments()
-        page.follow("Withdraw its certificates")
+        page.follow("Revoke the host's certificates")
         until(lambda: sends(site.host1), "the standby to take over")
         site.host2.power_on()
         page.follow()
@@ -117,7 +117,7 @@ def backups(site: Site) -> None:
     )  # It has each node write a checkpoint, so the copy holds every payment so far.
     kept, archive = len(site.paid()), _archive_of(site.host1)
     with site.page("backups.md") as page:
-        page.follow("Keep the keys apart")
+        page.follow("Back up the keys separately")
         _look_at_the_copy(site)
         _pay_a_while(site)
         assert "The ledger of host1 goes on to" in page.follow()
@@ -139,7 +139,7 @@ def _restore_on_new_hosts(site: Site) -> None:
     site.workstation.run("tar -xzf ~/kibubu-keys-*.tar.gz")
     for section in ("Install the program", "Install the bundles"):
         site.page("install.md").follow_only(section)
-    site.page("backups.md").follow_only("Tell the hosts")
+    site.page("backups.md").follow_only("Enable the timer")
     code, shown = site.host2.call("kibubu backups restore --join")  # too early: it would be the first restore again
     assert (code, "could give receipts twice" in shown) == (1, True), shown
     site.page("backups.md").follow_only("Restore")
