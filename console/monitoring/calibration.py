@@ -56,11 +56,7 @@ class CalibrationWatch(Collector):
     def collect(self) -> Iterator[Metric]:
         for name, help_text, value in (
             ("kibubu_fraud_matured_rows", "Scored payments whose label is old enough to be final", self.now.rows),
-            (
-                "kibubu_fraud_matured_fraud_share",
-                "Share of fraud among final labels",
-                self.now.fraud_share,
-            ),
+            ("kibubu_fraud_matured_fraud_share", "Share of fraud among final labels", self.now.fraud_share),
             ("kibubu_fraud_matured_score_share", "Mean score of payments with a final label", self.now.score_share),
             ("kibubu_fraud_matured_read_timestamp_seconds", "When the labels were last read", self._read_ns / 1e9),
         ):
