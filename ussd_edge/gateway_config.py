@@ -58,7 +58,7 @@ class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
     screen_septets_max: Annotated[
         _ScreenSize | None,
         Meta(title=f"{SCREEN_SEPTETS_MIN} to {SCREEN_SEPTETS_MAX}"),
-        "The number of characters on a screen. The default is [the provider's own](../concepts/ussd.md#gateways).",
+        "The number of characters on a screen. The default is [the provider's own](../operate/ussd.md#gateways).",
     ] = None
 
 

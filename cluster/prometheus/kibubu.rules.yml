@@ -137,7 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The feature {{ $labels.feature }} of recent payments differs from the fraud model's training data."
-          runbook: "This can wait for working hours. Ask the analysts whether a pay day or a campaign explains it. If it persists, retrain the model. See docs/concepts/fraud.md"
+          runbook: "This can wait for working hours. Ask the analysts whether a pay day or a campaign explains it. If it persists, retrain the model. See docs/staff/fraud-review.md"
       - alert: KibubuFraudHoldsTooMany
         expr: |
           sum(rate(kibubu_fraud_scores_total{decision!="allow"}[5m])) / sum(rate(kibubu_fraud_scores_total[5m]))
@@ -146,7 +146,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The fraud model stops far more payments than its model card predicts."
-          runbook: "Have an analyst check `kibubu fraud queue`. If the payments are honest, revert the last change of the model or its thresholds. See docs/concepts/fraud.md"
+          runbook: "Have an analyst check `kibubu fraud queue`. If the payments are honest, revert the last change of the model or its thresholds. See docs/staff/fraud-review.md"
       - alert: KibubuFraudMiscalibrated
         expr: >
           (kibubu_fraud_matured_rows >= 100)
@@ -155,7 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The fraud model predicted far more or far less fraud than the labels show."
-          runbook: "This can wait for working hours. Retrain on the recent verdicts and compare the two models. See docs/concepts/fraud.md"
+          runbook: "This can wait for working hours. Retrain on the recent verdicts and compare the two models. See docs/staff/fraud-review.md"
       - alert: KibubuReviewPageDown
         expr: up{job="review"} == 0
         for: 30s
