@@ -1,6 +1,6 @@
 """Keeps traffic within the cluster away from web proxies.
 
-gRPC, urllib and httpx all follow `https_proxy` and related variables by default. A host sets those to reach outside
+gRPC and urllib follow `https_proxy` and related variables by default. A host sets those to reach outside
 providers, and its proxy usually cannot reach the cluster.
 """
 

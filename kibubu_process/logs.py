@@ -83,7 +83,7 @@ def begin_log(service: str, *, as_json: bool) -> None:
     handler = _Stderr()
     handler.setFormatter(JsonLines(service) if as_json else TextLines())
     logging.basicConfig(level=logging.INFO, handlers=[handler])
-    logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
+    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it would log every request
     logging.captureWarnings(True)
     sys.excepthook = lambda _, error, __: _log.critical("the process ends by an error", exc_info=error)
     threading.excepthook = lambda ended: _log.error("a thread ends by an error", exc_info=ended.exc_value)

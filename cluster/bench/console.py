@@ -17,7 +17,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
-import httpx
+import httpx2
 import msgspec
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SEND_MONEY, MakePaymentRequest, Payment
 from prometheus_client import CollectorRegistry
@@ -119,10 +119,10 @@ async def _measure(layout: Layout, folder: Path) -> None:
     parts = AppState(
         replace(config, file=msgspec.structs.replace(config.file, data_dir=folder, watch=watch)), CollectorRegistry()
     )
-    transport, password = httpx.ASGITransport(application(parts, follows=False)), console_users.demo_logins(layout)[1]
+    transport, password = httpx2.ASGITransport(application(parts, follows=False)), console_users.demo_logins(layout)[1]
     print(f"{'':40}{'first':>8}{'median':>8}{'slowest':>8}  ms")
     for role, paths in _PAGES.items():
-        async with httpx.AsyncClient(transport=transport, base_url=f"http://{layout.review_address}") as browser:
+        async with httpx2.AsyncClient(transport=transport, base_url=f"http://{layout.review_address}") as browser:
             await browser.post("/login", data={"name": role, "password": password}, follow_redirects=True)
             for path in (*(f"/search?q={text}" for text in _SEARCHES if role == "care"), *paths):
                 times_ms = []

@@ -7,13 +7,16 @@ import contextlib
 import json
 import logging
 import time
+from http import HTTPStatus
 
-import httpx
+import aiohttp
 from prometheus_client import CollectorRegistry, Counter, Gauge
 from smpplib import consts
+from yarl import URL
 
 from kibubu_client.proxies import uses_proxy
 from ussd_edge.gateways.seam import SECRET_HEADER
+from ussd_edge.http_client import open_session
 from ussd_edge.smpp import ussd
 from ussd_edge.smpp.connection import LinkError
 from ussd_edge.smpp.link import NotBoundError, SmppLink
@@ -39,14 +42,12 @@ class BridgeMetrics:
 class Bridge:
     def __init__(self, settings: LinkSettings, edge_url: str, secret: str, metrics: BridgeMetrics) -> None:
         self._settings = settings
-        self._edge_url = edge_url
+        self._edge_url = URL(edge_url)
         self._metrics = metrics
-        self._http = httpx.AsyncClient(
-            headers={SECRET_HEADER.decode(): secret} if secret else {}, timeout=EDGE_TIMEOUT_S,
-            limits=httpx.Limits(max_connections=IN_FLIGHT_MAX),
-            # The context is made here so that SSL_CERT_FILE still counts when the proxy variables do not.
-            trust_env=uses_proxy(), verify=httpx.create_ssl_context(),
-        )  # fmt: skip
+        headers = {"Content-Type": "application/json"} | ({SECRET_HEADER.decode(): secret} if secret else {})
+        self._http = open_session(
+            self._edge_url, headers, timeout_s=EDGE_TIMEOUT_S, connections=IN_FLIGHT_MAX, follows_proxy=uses_proxy()
+        )
         self._tasks: set[asyncio.Task[None]] = set()
         self._window = asyncio.Semaphore(settings.window)
         self._paused_until_s = 0.0
@@ -63,7 +64,7 @@ class Bridge:
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=EDGE_TIMEOUT_S)
         await self._link.close()
-        await self._http.aclose()
+        await self._http.close()
 
     def _take(self, delivered: Delivered) -> None:
         if not delivered.op:
@@ -80,9 +81,10 @@ class Bridge:
         if delivered.session is not None:
             fields["session"] = delivered.session
         try:
-            reply = await self._http.post(self._edge_url, content=json.dumps(fields))
-            answer = reply.json() if reply.status_code == httpx.codes.OK else None
-        except (httpx.HTTPError, ValueError) as error:
+            async with self._http.post(self._edge_url, data=json.dumps(fields), allow_redirects=False) as reply:
+                body = await reply.read()
+            answer = json.loads(body) if reply.status == HTTPStatus.OK else None
+        except (aiohttp.ClientError, ValueError) as error:
             _log.warning("the edge does not answer: %s", type(error).__name__)
             self._metrics.steps.labels("edge_down").inc()
             return  # a payment is still confirmed by SMS, and a retry of the step does not pay twice

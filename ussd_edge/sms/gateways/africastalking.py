@@ -11,12 +11,11 @@ import json
 import logging
 from http import HTTPStatus
 from urllib.parse import quote_plus, urlencode
-from urllib.request import getproxies, proxy_bypass
 
 import aiohttp
-import httpx
 from yarl import URL
 
+from ussd_edge.http_client import open_session
 from ussd_edge.sms.limits import GATEWAY_TIMEOUT_S, REFUSED_IN_A_ROW_MAX, SENDERS_DEFAULT
 from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError, ignore
 
@@ -26,7 +25,6 @@ _GIVEN_UP = frozenset({401, 500, 501, 502})  # risk hold, internal error, gatewa
 _INVALID_SENDER, _NO_CREDIT = 402, 405
 _HTTP_OUTAGES = frozenset({401, 502, 503, 504})  # any other status may be caused by one message, and delays no other
 _FORM = "application/x-www-form-urlencoded"
-_IDLE_S = 5.0  # close an idle connection before the provider closes it during a request
 _log = logging.getLogger("kibubu.sms")
 
 
@@ -46,16 +44,9 @@ class AfricasTalkingSms:
         self._given_up_on: set[str] = set()  # the phones that failed since the last accepted message
         self._is_sender_known = False  # whether the provider has accepted any message with this sender ID
         self._logs_message_ids = logs_message_ids
-        self._http = aiohttp.ClientSession(
-            headers={"apiKey": api_key, "Accept": "application/json", "Content-Type": _FORM},
-            timeout=aiohttp.ClientTimeout(sock_connect=GATEWAY_TIMEOUT_S, sock_read=GATEWAY_TIMEOUT_S),
-            # Trust the same certificate authorities as httpx: those of SSL_CERT_FILE or SSL_CERT_DIR, otherwise
-            # Mozilla's.
-            connector=aiohttp.TCPConnector(
-                limit=connections, keepalive_timeout=_IDLE_S, ssl=httpx.create_ssl_context()
-            ),
-            cookie_jar=aiohttp.DummyCookieJar(),
-            proxy=_proxy_for(self._url),
+        headers = {"apiKey": api_key, "Accept": "application/json", "Content-Type": _FORM}
+        self._http = open_session(
+            self._url, headers, timeout_s=GATEWAY_TIMEOUT_S, connections=connections, follows_proxy=True
         )
 
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
@@ -94,16 +85,6 @@ class AfricasTalkingSms:
             return False
         self._given_up_on.add(msisdn)
         return True
-
-
-def _proxy_for(url: URL) -> str | None:
-    """Return the environment's proxy.
-
-    It is looked up once, because aiohttp would do so in a thread for each message.
-    """
-    proxies = {} if proxy_bypass(url.host or "") else getproxies()
-    proxy = proxies.get(url.scheme) or proxies.get("all")
-    return f"http://{proxy}" if proxy and "://" not in proxy else proxy
 
 
 def _http_error(answer: aiohttp.ClientResponse) -> SmsFailedError:
