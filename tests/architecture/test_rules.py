@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,17 @@ def lint_imports(folder: Path) -> subprocess.CompletedProcess[str]:
     )  # fmt: skip
 
 
+def lint_with_planted(folder: Path, planted: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    """Checks a copy of the sources in which each line of `planted` is appended to its file."""
+    for package in PACKAGES:
+        shutil.copytree(ROOT / package, folder / package, ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copy(ROOT / "pyproject.toml", folder)
+    for module, line in planted.items():
+        with (folder / module).open("a", encoding="utf-8") as file:
+            file.write(f"\n{line}\n")
+    return lint_imports(folder)
+
+
 def test_imports_point_one_way() -> None:
     result = lint_imports(ROOT)
     assert result.returncode == 0, result.stdout
@@ -64,18 +76,53 @@ def test_imports_point_one_way() -> None:
         ("kibubu_process/start.py", "import ussd_edge.app", "knows no process BROKEN"),
         ("kibubu_admin/money.py", "import console.labels", "nobody knows the console BROKEN"),
         ("cluster/chaos/checker/model.py", "import node.ledger.statuses", "a model of its own BROKEN"),
-        ("cluster/chaos/testbed.py", "import cluster.chaos.faults.kinds", "no circle of imports BROKEN"),
+        ("node/payments/tariffs/__init__.py", "import pathlib", "are pure BROKEN"),
+        ("console/labels.py", "import cluster.output", "do not import the commands BROKEN"),
+        ("kibubu_admin/money.py", "import cluster.output", "do not import the commands BROKEN"),
+        ("cluster/commands/status.py", "import cluster.bench.histogram", "no chaos test BROKEN"),
+        ("ussd_edge/config.py", "import httpx", "use one library BROKEN"),
     ],
 )
 def test_a_planted_import_is_found(tmp_path: Path, module: str, planted: str, broken: str) -> None:
-    for package in PACKAGES:
-        shutil.copytree(ROOT / package, tmp_path / package, ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copy(ROOT / "pyproject.toml", tmp_path)
-    path = tmp_path / module
-    path.write_text(path.read_text(encoding="utf-8") + f"\n{planted}\n", encoding="utf-8")
-    result = lint_imports(tmp_path)
+    result = lint_with_planted(tmp_path, {module: planted})
     assert result.returncode == 1, result.stdout
     assert broken in result.stdout
+
+
+def test_a_planted_import_cycle_is_found_in_every_package(tmp_path: Path) -> None:
+    folders = (*PACKAGES, "node/storage/books", "cluster/chaos/checker")
+    planted = {
+        f"{folder}/{one}.py": f"import {folder.replace('/', '.')}.{other}"
+        for folder in folders
+        for one, other in (("planted_a", "planted_b"), ("planted_b", "planted_a"))
+    }
+    report = lint_with_planted(tmp_path, planted).stdout
+    assert "in an import cycle with its siblings BROKEN" in report
+    assert [folder for folder in folders if f"No cycles are allowed in {folder.replace('/', '.')}." not in report] == []
+
+
+def repeated_class_names(files: dict[str, str]) -> dict[str, list[str]]:
+    """The classes whose name occurs more than once in a package. Each folder of `node` counts as a package."""
+    defined = defaultdict(list)
+    for path, source in files.items():
+        folders = Path(path).parent.parts
+        package = ".".join(folders[: 2 if folders[0] == "node" else 1])
+        for node in ast.parse(source).body:
+            if isinstance(node, ast.ClassDef):
+                defined[f"{package}: {node.name}"].append(path)
+    return {name: paths for name, paths in defined.items() if len(paths) > 1}
+
+
+def test_no_two_classes_of_a_package_share_a_name() -> None:
+    files = {path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8") for path in sources()}
+    assert (
+        repeated_class_names({path: text for path, text in files.items() if not path.startswith("node/service/")}) == {}
+    )
+
+
+def test_a_planted_second_class_name_is_found() -> None:
+    paths = ("cluster/bench/a.py", "cluster/chaos/b.py", "console/c.py", "node/ledger/d.py", "node/storage/e.py")
+    assert repeated_class_names(dict.fromkeys(paths, "class Step: ...")) == {"cluster: Step": list(paths[:2])}
 
 
 def test_nothing_unpickles_or_evaluates() -> None:

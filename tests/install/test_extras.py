@@ -21,7 +21,7 @@ for name in sys.argv[1:]:
             importlib.import_module(module.name)
 """
 CODE = {
-    "": "cluster.commands cluster.host cluster.setup kibubu_admin.tables kibubu_tables",
+    "": "cluster.commands cluster.host cluster.setup kibubu_admin.tables kibubu_admin.nodes kibubu_tables",
     "node": "node",
     "edge": "ussd_edge api_edge",
     "console": "console",

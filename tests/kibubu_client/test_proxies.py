@@ -86,6 +86,16 @@ async def test_smpp_bridge(proxied: list[str], wants_proxy: bool) -> None:
 
 
 def test_no_source_calls_urlopen() -> None:
-    folders = ("api_edge", "cluster", "console", "fraud", "kibubu_client", "kibubu_process", "node", "ussd_edge")
+    folders = (
+        "api_edge",
+        "cluster",
+        "console",
+        "fraud",
+        "kibubu_admin",
+        "kibubu_client",
+        "kibubu_process",
+        "node",
+        "ussd_edge",
+    )
     sources = [path for folder in folders for path in (PROJECT_ROOT / folder).rglob("*.py")]
     assert [path for path in sources if re.search(r"\burlopen\(", path.read_text(encoding="utf-8"))] == []
