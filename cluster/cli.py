@@ -14,6 +14,7 @@ from kibubu_process import release
 COMMANDS = {
     "account": ".account:account",
     "api": ".api:api",
+    "approvals": ".approvals:approvals",
     "archive": ".archive:archive",
     "audit": ".audit:audit",
     "backup": ".backup:backup",
@@ -56,7 +57,7 @@ SECTIONS = {
     "Run a local cluster": ("up", "down", "start", "kill", "pause", "resume"),
     "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
     "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit"),
-    "Configuration and access": ("tariff", "document", "proposal", "api", "console", "certificate"),
+    "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate"),
     "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive"),
     "Testing and measuring": ("bench", "chaos", "simulate"),
 }

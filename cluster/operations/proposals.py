@@ -64,6 +64,7 @@ def shown(one: config_pb2.Proposal) -> str:
     """With the difference to how it is now."""
     lines = [f"{one.what}: proposed by {one.maker} on {_proposed_at(one):%d/%m/%Y %H:%M:%S} UTC"]
     lines.append(f"  {_STATES[one.state]}" + (f" by {one.checker}: {one.outcome}" if one.checker else ""))
+    lines += [f"  reason: {one.rejection_reason}"] if one.rejection_reason else []
     if one.now:
         changes = difflib.unified_diff(one.now.splitlines(), one.asked.splitlines(), "now", "proposed", lineterm="")
         lines += list(changes) or ["  nothing would change"]

@@ -112,6 +112,7 @@ WITHOUT_A_QUESTION = {
     "api callback": "list show switch-on",
     "api consent": "list",
     "api key": "change create list",
+    "approvals": "list show",
     "archive": "check status",
     "backups": "check init list",
     "bulk": "list review show submit",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -64,6 +65,22 @@ def test_documents_pins_and_issued_money_wait(kibubu: Callable[..., str], file: 
     assert rate not in kibubu("proposal", "list")
     assert "approved by baraka" in kibubu("proposal", "list", "--decided")
     assert "there is no proposal x" in kibubu("proposal", "show", "x", fails=True)
+
+
+def test_approvals_lists_a_request_and_shows_why_it_was_rejected(
+    kibubu: Callable[..., str], file: Callable[[str], Path]
+) -> None:
+    kibubu("document", "put", "two_persons", file(RULES))
+    money = proposal_in(kibubu("transfer", "system:KES/issuance", "254712000002", "500", "--as", "amina"))
+    assert re.search(rf"transfer .*{money}.*1 transfer of KES 500.00.*amina", kibubu("approvals", "list"))
+    (listed,) = json.loads(kibubu("approvals", "list", "-o", "json"))["approvals"]
+    assert (listed["request_id"], listed["state"], listed["approvers_missing"]) == (money, "waits", 1)
+    assert f"approve with: kibubu proposal approve {money} --as NAME" in kibubu("approvals", "show", money)
+    kibubu("proposal", "refuse", money, "--as", "baraka", "--reason", "No [bank] slip")
+    assert money not in kibubu("approvals", "list")
+    assert "rejected by baraka: No [bank] slip" in kibubu("approvals", "show", money)
+    assert "reason: No [bank] slip" in kibubu("proposal", "show", money)
+    assert "No approval request has the ID x" in kibubu("approvals", "show", "x", fails=True)
 
 
 def test_the_amount_for_two_analysts_is_raised_by_two(kibubu: Callable[..., str]) -> None:
