@@ -29,7 +29,7 @@ from kibubu_process.settings import (
 )
 
 _Addresses = Annotated[tuple[Address, ...], Meta(title="a list of host:port")]
-_Words = Annotated[tuple[Annotated[str, Meta(pattern=r"\A\S+\Z")], ...], Meta(title="a list of texts without spaces")]
+_Words = Annotated[tuple[Annotated[str, Meta(pattern=r"\A\S+\Z")], ...], Meta(title="a list of strings without spaces")]
 
 
 class ConsoleListen(Listen, frozen=True):
@@ -76,7 +76,7 @@ class ConsoleFile(Table, frozen=True):
         bool, "Declares that a TLS proxy is in front of the console. Cookies are then sent over TLS only."
     ] = False
     host_names: Annotated[
-        tuple[str, ...], Meta(title="a list of texts"), "The host names by which browsers reach the proxy."
+        tuple[str, ...], Meta(title="a list of strings"), "The host names by which browsers reach the proxy."
     ] = ()
     watch: Watch = Watch()
     restart: Restart = Restart()

@@ -93,7 +93,7 @@ def _run(job: Job, caller: Caller, work: Work) -> None:
     except (KibubuError, ClusterError, BatchStoppedError, TableError) as error:
         job.problem = str(error) or type(error).__name__  # an empty problem would count as success
     except Exception:
-        _log.exception("a job has failed")
+        _log.exception("a job failed")
         job.problem = Sentence(
             N_(
                 "The task failed with an internal error and may be partly done. Check the result before you try again. "

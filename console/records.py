@@ -55,7 +55,7 @@ _MIGRATIONS = (
 
 
 class Records:
-    """The database, with one connection that threads share under a lock. If `folder` is None, it is kept in memory."""
+    """The database, with one connection that threads share under a lock. Without a `folder`, it is kept in memory."""
 
     def __init__(self, folder: Path | None) -> None:
         """Open and migrate the database. Raises sqlite3.Error and OSError."""

@@ -59,11 +59,14 @@ def report_settings(config: EdgeConfig, registry: CollectorRegistry) -> None:
 def _warnings(config: EdgeConfig) -> Iterator[str]:
     """Yield what an operator must fix, although the edge can start."""
     if not config.settings.customer_care:
-        yield 'screens cannot say which number to call, and send people to an agent: set it, as customer_care = "234"'
+        yield (
+            "customer_care is not set, so screens send customers to an agent instead of naming a number to "
+            'call: set it, for example customer_care = "234"'
+        )
     if config.takes_pins_in_clear:
         yield (
-            "PINs MAY REACH THIS EDGE IN THE CLEAR, over whatever network lies between it and its gateways: put a TLS "
-            "proxy or a VPN between them, then say behind_tls = true; or name https.cert and https.key"
+            "PINs MAY REACH THIS EDGE IN THE CLEAR from its gateways: put a TLS proxy or a VPN between "
+            "them and set behind_tls = true, or set https.cert and https.key"
         )
     yield from config.unmet_guards
 
@@ -99,7 +102,7 @@ async def _serve(config: EdgeConfig, registry: CollectorRegistry) -> int:
         nonlocal has_failed
         while not others.has_lost_one():
             await asyncio.sleep(_WATCH_WORKERS_S)
-        _log.error("a worker process has ended, so the edge stops")
+        _log.error("a worker process exited, so the edge is stopping")
         has_failed = True
 
     await until_stopped(watch_workers())

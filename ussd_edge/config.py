@@ -42,7 +42,7 @@ from ussd_edge.sessions import SessionKeyError, load_key
 
 _RedisUrl = Annotated[
     str,
-    Meta(title="a text that begins with redis://, rediss:// or unix://", extra={"secret": True, "check": parse_url}),
+    Meta(title="a URL that begins with redis://, rediss:// or unix://", extra={"secret": True, "check": parse_url}),
 ]
 
 
@@ -81,7 +81,7 @@ class EdgeFile(Table, frozen=True):
     sessions: Sessions
     gateways: Annotated[
         dict[str, GatewayTable],
-        Meta(min_length=1, title="at least one table, as [gateways.africastalking]"),
+        Meta(min_length=1, title="at least one table, such as [gateways.africastalking]"),
         f"One table for each gateway. NAME is one of {', '.join(GATEWAYS)}.",
     ]
     default_language: Annotated[
@@ -165,13 +165,14 @@ def _check_guards(settings: EdgeSettings) -> None:
     for name, gateway in settings.gateways.items():
         if gateway.access == Access():
             raise ConfigError(
-                f"gateways.{name}.open: whoever reaches this edge could speak for any phone; name a secret_file, "
-                "hmac_key_file or allow instead, or let listen.http be a loopback address without a proxy"
+                f"gateways.{name}.open: anybody who can reach this edge could impersonate any phone; set "
+                "secret_file, hmac_key_file or allow instead, or make listen.http a loopback address "
+                "without a proxy"
             )
     if settings.browser_phone:
         raise ConfigError(
-            "development.browser_phone: whoever reaches this edge could read anybody's SMS; leave [development] out, "
-            "or let listen.http be a loopback address without a proxy"
+            "development.browser_phone: anybody who can reach this edge could read every customer's SMS; "
+            "remove [development], or make listen.http a loopback address without a proxy"
         )
 
 
@@ -201,8 +202,9 @@ def _https(table: Https, settings: EdgeSettings) -> ServerContext | None:
     context = server_context(table, [one.issuers for one in clients.values()])
     if context is None and clients:
         raise ConfigError(
-            f"gateways.{min(clients)}.client_ca_file: the edge sees a certificate only where TLS ends at it; name "
-            "https.cert and https.key, or let your proxy check the certificate and add the secret of secret_file"
+            f"gateways.{min(clients)}.client_ca_file: the edge sees a certificate only if it terminates "
+            "TLS itself; set https.cert and https.key, or let your proxy check the certificate and add "
+            "the secret of secret_file"
         )
     return context
 

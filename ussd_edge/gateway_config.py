@@ -66,7 +66,7 @@ def gateway_settings(name: str, table: GatewayTable) -> GatewaySettings:
     """Return a gateway's validated settings. Raises ConfigError."""
     key = f"gateways.{name}"
     if name not in GATEWAYS:
-        raise ConfigError(f"{key}: is none of {', '.join(GATEWAYS)}")
+        raise ConfigError(f"{key}: unknown gateway; must be one of {', '.join(GATEWAYS)}")
     access = Access(
         secret=secret_in(table.secret_file, f"{key}.secret_file"),
         hmac_key=secret_in(table.hmac_key_file, f"{key}.hmac_key_file"),
@@ -96,18 +96,21 @@ def unmet_without_proxy(name: str, access: Access, listen_host: str) -> Iterator
     """Yield a message, with its remedy, for each guard that the provider cannot pass without a proxy."""
     key = f"gateways.{name}"
     way_out = (
-        f"use secret_file with the callback /ussd/{name}/SECRET, or allow; "
-        "if a proxy of yours does it, name that in trusted_proxies"
+        f"use secret_file with the callback /ussd/{name}/SECRET, or allow; if your own proxy does it, add "
+        "the proxy to trusted_proxies"
     )
     if access.hmac_key:
         yield f"{key}.hmac_key_file: {name} does not sign its calls; {way_out}"
     if access.client is not None and not GATEWAYS[name].shows_certificate:
-        yield f"{key}.client_ca_file: {name} shows no certificate; {way_out}"
+        yield f"{key}.client_ca_file: {name} presents no client certificate; {way_out}"
     if access.secret.decode(errors="ignore").encode() != access.secret:
-        yield f"{key}.secret_file: must hold text, to stand in a callback; make one with `openssl rand -hex 24`"
+        yield (
+            f"{key}.secret_file: must hold text, because it is part of the callback URL; create one with "
+            "`openssl rand -hex 24`"
+        )
     networks = access.networks
     if networks and is_loopback(listen_host) and not any(is_within(networks, own) for own in ("127.0.0.1", "::1")):
         yield (
-            f"NOBODY CAN CALL AS {name}: only this machine reaches listen.http, and {key}.allow does "
-            'not have it. If a proxy here passes the calls on, say trusted_proxies = ["127.0.0.1"]'
+            f"NOBODY CAN CALL AS {name}: only this machine can reach listen.http, and {key}.allow does "
+            'not include it. If a local proxy forwards the calls, set trusted_proxies = ["127.0.0.1"]'
         )

@@ -81,7 +81,7 @@ class Promises:
         return Answer("ok")
 
     async def shown(self, screen: int, what: str) -> Promise | None:
-        """Return the quote that this screen showed for the order, or None if there is none or the store is down."""
+        """Return the quote that this screen showed for the order, or None if it showed none or the store is down."""
         with contextlib.suppress(StoreDownError):
             for context in self._places(screen, what):
                 promise = await self._records.get(context, Promise, PROMISE_S_MAX)
@@ -99,7 +99,7 @@ class Promises:
                 return promise
             if (first := await self.shown(screen, promise.what)) is not None:
                 return first
-        raise StoreDownError("what was promised cannot be read")
+        raise StoreDownError("the stored quote cannot be read")
 
     def _places(self, screen: int, what: str) -> tuple[Context, Context]:
         """Return the two store keys of a quote.

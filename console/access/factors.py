@@ -46,7 +46,7 @@ class Factors:
         return (row := self._row(member)) is not None and row["subject"] is None
 
     def sealed(self, member: Member, held: Secrets, password: str | None) -> tuple[bytes, bytes]:
-        """Return a new salt and the encrypted secrets. `password` is None for single sign-on."""
+        """Return a new salt and the encrypted secrets. For single sign-on, pass None as `password`."""
         salt, nonce = secrets.token_bytes(_SALT_BYTES), secrets.token_bytes(_NONCE_BYTES)
         key = self._own_key(salt) if password is None else _stretched(password, salt)
         return salt, nonce + AESGCM(key).encrypt(nonce, msgspec.json.encode(held), member.name.encode())

@@ -79,7 +79,7 @@ def _read_only(path: Path) -> str:
 
 
 class IndexFile:
-    """The search index's file. If `folder` is None, there is no index."""
+    """The search index's file. Without a `folder`, there is no index."""
 
     def __init__(self, folder: Path | None) -> None:
         self.path = folder / "index.sqlite" if folder is not None else None
@@ -94,7 +94,7 @@ class IndexFile:
                 if _code_of(error) in _NOT_THE_FILES_FAULT:
                     self._db.close()
                     raise
-                _log.warning("the index is made anew: %s", error)
+                _log.warning("rebuilding the search index: %s", error)
                 self.begin_anew()
 
     def _open(self, path: Path) -> None:
@@ -107,7 +107,7 @@ class IndexFile:
         if not found:
             db.executescript(f"BEGIN; {TABLES} {INDEXES} PRAGMA user_version = {FORMAT}; COMMIT")
         elif found != FORMAT:
-            raise sqlite3.DatabaseError(f"it has the format {found}")
+            raise sqlite3.DatabaseError(f"the file has the unsupported format {found}")
         (self.as_of_ns,) = db.execute("SELECT as_of_ns FROM cursor").fetchone()
 
     def begin_anew(self) -> None:

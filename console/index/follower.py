@@ -49,13 +49,13 @@ class Follower:
                     await asyncio.to_thread(self._index.begin_anew)
                 await self._follow(turn)
             except AheadOfLogError as error:
-                _log.warning("the index is made anew: %s", error)
+                _log.warning("rebuilding the search index: %s", error)
                 self._index.is_to_begin_anew = True
                 await asyncio.sleep(LOOK_EVERY_S)
             except Exception as error:  # nobody awaits this task, so it would otherwise end silently
                 if (trouble := f"{type(error).__name__}: {error}") != self._trouble:
                     is_foreseen = isinstance(error, KibubuError | grpc.RpcError | sqlite3.Error | OSError)
-                    _log.warning("the index stands still: %s", trouble, exc_info=not is_foreseen)
+                    _log.warning("the search index cannot be updated: %s", trouble, exc_info=not is_foreseen)
                 self._index.is_to_begin_anew |= is_damage(error)
                 self._trouble, turn = trouble, turn + 1
                 await asyncio.sleep(RETRY_S)

@@ -39,7 +39,7 @@ def ledgers(db: sqlite3.Connection) -> list[int]:
 def accounts_named(db: sqlite3.Connection, words: Sequence[str], count: int = ROWS_SHOWN_MAX + 1) -> Rows:
     """Return the accounts whose names have all these words, newest first.
 
-    If there are none, match the words as prefixes.
+    If no name has them, match the words as prefixes.
     """
     if not words:
         return []

@@ -53,7 +53,7 @@ class _Assurance:
         # Once a provider has sent auth_time, always require it.
         self._requires_auth_time |= "auth_time" in claims
         if lack := self._lack_in(claims, max(asked_s, time.time() - UNFINISHED_LOGIN_S)):
-            _log.warning("single sign-on is refused: %s", lack)
+            _log.warning("single sign-on was refused: %s", lack)
             raise RefusedError(N_("The provider did not confirm a new login with the required factors."), status=401)
 
     def _lack_in(self, claims: Mapping[str, Any], asked_s: float) -> str:
@@ -103,7 +103,7 @@ def routes(parts: AppState) -> list[Route]:
         except RefusedError as error:
             ctx.problem, status = ctx.say(error.sentence), error.status
         except Exception as error:  # any failure of the provider, the network or the URL
-            _log.warning("single sign-on has failed: %s", _describe(error))
+            _log.warning("single sign-on failed: %s", _describe(error))
             ctx.problem, status = ctx.say(N_("Single sign-on failed. Try again.")), 401
         response = login_form(ctx)
         response.status_code = status

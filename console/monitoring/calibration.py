@@ -70,7 +70,7 @@ class CalibrationWatch(Collector):
                 self.now = calibration_of(await self._labels(leader))
                 self._read_ns = self._time_ns()
             except KibubuError as error:
-                _log.warning("labels were not read: %s", type(error).__name__)
+                _log.warning("the fraud labels could not be read: %s", type(error).__name__)
             await asyncio.sleep(EVERY_S)
 
     async def _labels(self, leader: LeaderCaller) -> list[review_pb2.Label]:

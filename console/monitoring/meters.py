@@ -40,7 +40,7 @@ Sample = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
 
 def fetch_all(addresses: Sequence[str], path: str) -> list[bytes | None]:
-    """Fetch a path from all addresses concurrently. The result is None for an address that did not answer."""
+    """Fetch a path from all addresses concurrently. An address that did not answer yields None."""
 
     def fetch(address: str) -> bytes | None:
         try:

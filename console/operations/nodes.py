@@ -124,13 +124,13 @@ def _hand_over(ctx: RequestContext) -> Response:
 
 def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
     if ailments := wait_for_healthy_nodes(layout, caller, _WELL_S, job.lines.append):
-        raise ClusterError(f"{'; '.join(map(str, ailments))} (the lead stays where it is)")
+        raise ClusterError(f"{'; '.join(map(str, ailments))} (leadership was not transferred)")
     if (leader := find_leader(caller, layout)) != node:
         request = admin_pb2.TransferLeadershipRequest(target_node_id=node)
         address = layout.api_address(leader or node)
         if not caller.one(address, lambda channel: AdminServiceStub(channel).TransferLeadership, request).transferred:
-            raise ClusterError(f"{node} did not take the lead in time")
-    job.lines.append(f"{node} leads")
+            raise ClusterError(f"{node} did not become the leader in time")
+    job.lines.append(f"{node} is now the leader")
 
 
 @pages.post("/nodes/index", _ROLES, back=_nodes)

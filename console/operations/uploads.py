@@ -84,7 +84,7 @@ def _read(
         if not account.account_number:
             salaries.table.refuse(line, PHONE, f"{row.payee} has no account in {letters}")
         elif (band := bisect_left(uppers, row.amount_minor)) == len(bands):
-            salaries.table.refuse(line, AMOUNT, "the tariff has no price for it")
+            salaries.table.refuse(line, AMOUNT, "the tariff has no fee for this amount")
         else:
             rows.append((line, row, account.name, bands[band].payer_fee_minor))
     return Draft(submission, upload.name, payer, rows)

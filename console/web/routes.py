@@ -78,7 +78,7 @@ class PageRoute:
             is_unknown = isinstance(error, UnknownOutcomeError)
             is_ledger_away = is_unknown or isinstance(error, NotAppliedError)
         except Exception:
-            _log.exception("a page has failed: %s %s", self.method, self.path)
+            _log.exception("a page failed: %s %s", self.method, self.path)
             ctx.problem = ctx.say(
                 N_("The console had an internal error. Check whether your change was applied before you try again.")
             )
@@ -144,7 +144,7 @@ def _note(ctx: RequestContext, error: Exception) -> int:
         rule = str(error).removeprefix("invalid argument: ")
         ctx.problem = ctx.say(N_("The ledger rejected the request: {rule}."), rule=rule)
         return 400
-    _log.warning("a page has failed: %s: %s", type(error).__name__, error)
+    _log.warning("a page failed: %s: %s", type(error).__name__, error)
     if isinstance(error, UnknownOutcomeError):
         ctx.problem = ctx.say(_UNKNOWN)
     elif isinstance(error, NotAppliedError):

@@ -93,7 +93,7 @@ MISTAKES = [
     ("[sessions]", URL + SENTINELS + CLUSTER, "sessions: takes redis_sentinels or redis_cluster, not both"),
     ("[sessions]", "[sessions]\n" + SENTINELS, "HOST is the Sentinels' name for the primary"),
     ("[sessions]", URL.replace("/0", "/1") + CLUSTER, "a Cluster has only database 0"),
-    ("[sessions]", URL + SENTINELS.replace("redis://", ""), "sessions.redis_sentinels[0]: must be a text that begins"),
+    ("[sessions]", URL + SENTINELS.replace("redis://", ""), "sessions.redis_sentinels[0]: must be a URL that begins"),
     ('nodes = ["127.0.0.1:1", "127.0.0.1:2"]', "", "nodes: missing, must be a list"),
     ('nodes = ["127.0.0.1:1", "127.0.0.1:2"]', "nodes = []", "nodes: must be a list"),
     ('nodes = ["127.0.0.1:1", "127.0.0.1:2"]', "nodes = [1]", "nodes[0]: must be a text"),
@@ -112,14 +112,18 @@ MISTAKES = [
     ('key_file = "session.key"', 'key_file = "none.key"', "sessions.key_file: "),
     ('key_file = "session.key"', 'key_file = "short.key"', "must hold 32 bytes, holds 31"),
     ('key_file = "session.key"', 'key_file = "loose.key"', "must have mode 0400, has 0600"),
-    ('key_file = "session.key"', 'key_file = "session.key"\nredis_url = 5', "sessions.redis_url: must be a text"),
+    ('key_file = "session.key"', 'key_file = "session.key"\nredis_url = 5', "sessions.redis_url: must be a URL"),
     ('secret_file = "secret"', "", "gateways.africastalking: needs secret_file"),
     ('secret_file = "secret"', 'secret_file = "none"', "gateways.africastalking.secret_file: "),
     ('secret_file = "secret"', 'secret_file = "empty"', "must hold a secret and be closed"),
     ('secret_file = "secret"', 'secret_file = "bare"', "must hold a secret and be closed"),
     ('secret_file = "secret"', 'secret = "s3cret"', "gateways.africastalking.secret: unknown; there are secret_file"),
     ('secret_file = "secret"', 'secret_file = "secret"\nopen = true', "gateways.africastalking: needs secret_file"),
-    ("[gateways.airtel]", "[gateways.telegraph]", "gateways.telegraph: is none of africastalking, "),
+    (
+        "[gateways.airtel]",
+        "[gateways.telegraph]",
+        "gateways.telegraph: unknown gateway; must be one of africastalking, ",
+    ),
     ('"203.0.113.0/24"', '"203.0.113.1/24"', "gateways.hubtel.allow[0]: must be a network like"),
     ('currency = "KES"', 'currency = "KES"\ntrusted_proxies = []', "trusted_proxies: must be a list of networks"),
     ('currency = "KES"', 'currency = "KES"\nbehind_tls = 1', "behind_tls: must be true or false, is 1"),
@@ -154,10 +158,10 @@ def test_what_others_reach_is_guarded(tmp_path: Path, reached: tuple[str, str]) 
     """By its own address, or through a proxy on this machine."""
     load_config(write(tmp_path, GOOD + PHONE))
     with pytest.raises(
-        ConfigError, match=r"gateways\.airtel\.open: whoever .* name a secret_file, hmac_key_file or allow"
+        ConfigError, match=r"gateways\.airtel\.open: anybody .* set secret_file, hmac_key_file or allow"
     ):
         load_config(write(tmp_path, GOOD.replace(*reached)))
-    with pytest.raises(ConfigError, match=r"development\.browser_phone: whoever .* leave \[development\] out"):
+    with pytest.raises(ConfigError, match=r"development\.browser_phone: anybody .* remove \[development\]"):
         load_config(write(tmp_path, (GUARDED + PHONE).replace(*reached)))
     load_config(write(tmp_path, (GUARDED + PHONE.replace("true", "false")).replace(*reached)))
 
@@ -171,7 +175,7 @@ def test_pins_in_the_clear_are_told_and_not_refused(tmp_path: Path, caplog: pyte
         caplog.clear()
         report_settings(load_config(write(tmp_path, text)), registry)
         assert registry.get_sample_value("kibubu_ussd_pins_in_clear_info") == in_clear
-        assert caplog.text.count("then say behind_tls = true") == in_clear
+        assert caplog.text.count("and set behind_tls = true") == in_clear
 
 
 def test_an_edge_without_a_number_to_call_starts_and_says_so(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -42,10 +42,10 @@ def loaded(folder: Path, more: str) -> EdgeConfig:
     ("more", "complaint"),
     [
         (HTTPS + SIGNED, "hubtel does not sign its calls; use secret_file with the callback /ussd/hubtel/SECRET"),
-        (HTTPS + NALO + CERTIFICATE, "nalo shows no certificate; use secret_file"),
-        (HTTPS + NALO + 'allow = ["203.0.113.0/24"]', "say trusted_proxies"),
+        (HTTPS + NALO + CERTIFICATE, "nalo presents no client certificate; use secret_file"),
+        (HTTPS + NALO + 'allow = ["203.0.113.0/24"]', "set trusted_proxies"),
         (HTTPS + NALO.replace('"secret"', '"bytes"'), "gateways.nalo.secret_file: must hold text"),
-        ("[gateways.mtn]\n" + CERTIFICATE, "name https.cert and https.key"),
+        ("[gateways.mtn]\n" + CERTIFICATE, "set https.cert and https.key"),
         (NALO + 'client_ca_file = "ca.crt"', "needs both client_ca_file and client_name"),
         (NALO + 'client_name = "gateway"', "needs both client_ca_file and client_name"),
         (NALO + CERTIFICATE.replace("ca.crt", "secret"), "must hold certificates in PEM"),

@@ -93,7 +93,7 @@ def _as_text(value: Any) -> str:
 def _once(pairs: list[tuple[str, str]], where: str, *, fold: bool) -> Fields:
     found = {(name.lower() if fold else name): value for name, value in pairs}
     if len(found) != len(pairs):
-        raise BadRequestError(f"{where}: a field is there twice")
+        raise BadRequestError(f"{where}: a field occurs twice")
     return found
 
 

@@ -85,7 +85,7 @@ class Bridge:
                 body = await reply.read()
             answer = json.loads(body) if reply.status == HTTPStatus.OK else None
         except (aiohttp.ClientError, ValueError) as error:
-            _log.warning("the edge does not answer: %s", type(error).__name__)
+            _log.warning("the edge did not answer: %s", type(error).__name__)
             self._metrics.steps.labels("edge_down").inc()
             return  # a payment is still confirmed by SMS, and a retry of the step does not pay twice
         if answer is None:

@@ -200,7 +200,7 @@ class Connection:
         try:
             pdu = parse_deliver_sm(body)
         except ValueError:
-            _log.warning("a deliver_sm is cut short and cannot be read")
+            _log.warning("a deliver_sm is truncated and was rejected")
             return int(consts.SMPP_ESME_RX_P_APPN)
         self._take(pdu)
         return int(consts.SMPP_ESME_ROK)

@@ -140,4 +140,4 @@ class SmppLink:
         finally:
             for task in keeping:
                 task.cancel()
-        _log.warning("the message centre is gone")
+        _log.warning("the connection to the message centre was lost; binding again")

@@ -66,7 +66,7 @@ def main() -> int:
     text_log = TextLog()
     config, registry = begin(
         "sms", "python -m ussd_edge.sms", __doc__, load_config, lambda config: source_of(config.tls),
-        options={"start": ("--from", "where a new outbox begins, instead of the file's `start`")},
+        options={"start": ("--from", "where in the feed a new outbox starts; overrides `start` in the configuration")},
         pages={"/texts": text_log.page},
     )  # fmt: skip
     try:

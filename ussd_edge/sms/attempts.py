@@ -35,21 +35,21 @@ async def attempt(
     try:
         await gateway.send(one.sms, on_part)
     except SmsRefusedError as error:
-        _log.warning("text %s was refused for good: %s", one.sms.id, error)
+        _log.warning("SMS %s was rejected permanently: %s", one.sms.id, error)
         return Outcome.REFUSED
     except SmsTooFastError as error:
         pace.too_fast(began_s, monotonic(), error.retry_after_s)
         return Outcome.THROTTLED
     except SmsOutageError as error:
         if pace.pause(began_s, monotonic()):
-            _log.warning("the gateway takes no texts, all wait: %s", error)
+            _log.warning("the SMS gateway is unavailable, so sending is paused: %s", error)
         return Outcome.OUTAGE
     except SmsFailedError as error:
-        _log.warning("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
+        _log.warning("SMS %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
         return Outcome.FAILED
     except Exception as error:
         # Log only the error's type, because its message may quote the SMS.
-        _log.error("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, type(error).__name__)
+        _log.error("SMS %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, type(error).__name__)
         return Outcome.FAILED
     pace.taken()
     return Outcome.SENT

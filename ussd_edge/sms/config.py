@@ -52,7 +52,7 @@ from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.writing import GRAMMARS, SHORT, Style
 
 _MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # its argument counts delivery reports
-_START_RULE = "now, beginning or a time as 2026-12-19T14:05"
+_START_RULE = "now, beginning or a time such as 2026-12-19T14:05"
 _OFFSET = between(OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX)
 _log = logging.getLogger("kibubu.sms")
 
@@ -151,7 +151,10 @@ def load_config(path: Path, start: str = "") -> SmsConfig:
             shards=file.shards,
         )
     if not file.customer_care:
-        _log.warning("%s: customer_care is not set: texts send people to an agent and name no number to call", path)
+        _log.warning(
+            "%s: customer_care is not set, so messages send customers to an agent instead of naming a number to call",
+            path,
+        )
     return config
 
 

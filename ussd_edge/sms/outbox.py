@@ -113,7 +113,7 @@ class Outbox:
                 read_up_to, _ = self._store.cursor or (error.next_position, 0)
                 self._gone.append(range(error.next_position, read_up_to + 1))
                 dropped = self._store.go_back(error.next_position)
-                _log.warning("%s. %d texts of what is gone are not sent", error, dropped)
+                _log.warning("%s. %d SMS messages about the removed entries will not be sent", error, dropped)
                 self._is_in_place.set()
 
     async def _follow(self) -> None:

@@ -23,7 +23,7 @@ from ussd_edge.sms.source import Source
 from ussd_edge.sms.store import OutboxStore
 from ussd_edge.sms.takeover import share_of, take_over
 
-_NO_LEASES = "stands by: the leader's release knows no leases. If no outbox sends, finish the upgrade"
+_NO_LEASES = "stands by: the leader's release does not support leases. If no outbox is sending, finish the upgrade"
 _log = logging.getLogger("kibubu.sms")
 
 
@@ -65,7 +65,9 @@ class Standby:
                     await self._lease.ask(HoldLeaseRequest(gives_up=True))
                     return
             elif response is not None and not response.holder_name:
-                _log.warning("other outboxes began before this one: what its file had left to send may not be sent")
+                _log.warning(
+                    "other outboxes started before this one, so the unsent messages in its state file may never be sent"
+                )
                 self._store.become_one_of_several()
             elif self._lease.is_unknown_to_nodes:
                 self._enter(_NO_LEASES)
@@ -82,7 +84,7 @@ class Standby:
 
     async def _send_alone(self) -> HoldLeaseResponse:
         """Send without a lease until a leader supports leases, and return that leader's response."""
-        self._enter("goes on alone: the leader's release knows no leases")
+        self._enter("sends without a lease: the leader's release does not support leases")
         async with self._sending(HoldLeaseResponse()):
             while (response := await self._take()) is None:
                 await asyncio.sleep(RENEW_EVERY_S)

@@ -69,12 +69,12 @@ class TextLog:
         asked = "SELECT position || '.' || offset || '.' || party, outcome, time_ns FROM texts"
         with self._lock:
             if self._db is None:
-                raise ValueError("this outbox keeps no log of texts")
+                raise ValueError("this outbox keeps no SMS log")
             rows = [
                 row for one in places for row in self._db.execute(f"{asked} WHERE position = ? AND offset = ?", one)
             ]
         return json.dumps(rows).encode()
 
     def _give_up(self, error: sqlite3.Error) -> None:
-        _log.error("the log of texts is not kept any more; delete its file and restart: %s", error)
+        _log.error("the SMS log failed and is disabled; delete its file and restart: %s", error)
         self.close()

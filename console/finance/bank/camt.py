@@ -28,7 +28,7 @@ _DECLARATION = re.compile(r"""\s*<\?xml[^>]{0,200}?(?:encoding\s*=\s*["']([\w.-]
 _ENTRY, _STATEMENT = (re.compile(rf"<(?:[\w.-]{{1,40}}:)?{name}[\s>/]") for name in ("Ntry", "Stmt"))
 _REFERENCES = ("Ref", "EndToEndId", "NtryRef", "AcctSvcrRef")  # the payer's own reference first
 _WORDS = ("Nm", "Ustrd", "AddtlRmtInf", "AddtlTxInf", "AddtlNtryInf", *_REFERENCES, "InstrId", "TxId")
-_OTHER_KINDS = {"BkToCstmrAcctRpt": "camt.052, a report within the day", "BkToCstmrDbtCdtNtfctn": "camt.054, a notice"}
+_OTHER_KINDS = {"BkToCstmrAcctRpt": "camt.052, an intraday report", "BkToCstmrDbtCdtNtfctn": "camt.054, a notification"}
 
 
 def is_xml(content: bytes) -> bool:
@@ -68,9 +68,9 @@ def _parsed(content: bytes) -> Element:
     try:
         root: Element = ElementTree.fromstring(text, forbid_dtd=True)
     except DefusedXmlException as error:
-        raise TableError("this XML has a DOCTYPE, and no camt.053 has one: is it a saved web page?") from error
+        raise TableError("this XML has a DOCTYPE, which camt.053 never has: is it a saved web page?") from error
     except (ParseError, ValueError) as error:
-        raise TableError(f"this is no XML that can be read: {error}") from error
+        raise TableError(f"this file is not valid XML: {error}") from error
     for element in root.iter():
         element.tag = element.tag.rpartition("}")[2]
     return root

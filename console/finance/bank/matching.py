@@ -58,10 +58,10 @@ class Reconciliation:
         for statement in statements:
             statement.check()
             if statement.currency != self._currency:
-                raise TableError(f"it is in {statement.currency}, and must be in {self._currency}")
+                raise TableError(f"the statement is in {statement.currency}, and must be in {self._currency}")
             if (statement.last_day - today).days > MATCH_DAYS_MAX:  # banks book a weekend's lines on the Monday
                 raise TableError(
-                    f"it goes up to {statement.last_day}, which is yet to come: are day and month swapped?"
+                    f"the statement ends on {statement.last_day}, which is in the future: are day and month swapped?"
                 )
         with self._records.open() as db:
             # Import outwards from the known period, so that each statement adjoins one that is already stored.
@@ -107,7 +107,7 @@ class Reconciliation:
         One account under two names, such as its number and its IBAN, would be counted twice.
         """
         if len(accounts) >= BANK_ACCOUNTS_MAX:
-            raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} accounts at banks")
+            raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} bank accounts")
         for account in accounts:
             try:
                 _, new = self._joined(db, account, statement)
@@ -115,8 +115,8 @@ class Reconciliation:
                 continue
             if len(statement.lines) - len(new) >= _SAME_LINES_MIN:
                 raise TableError(
-                    f"it is of {statement.bank_account}, but has the lines and balances of {account.name}: "
-                    "one account must keep one name"
+                    f"the statement is for {statement.bank_account}, but has the lines and balances of "
+                    f"{account.name}: one account must keep one name"
                 )
 
     def remove(self, name: str) -> None:

@@ -48,8 +48,9 @@ def joined(
     for day, amount_minor in sorted(lacking):
         if statement.first_day < day < statement.last_day:
             raise TableError(
-                f"the statements of {account.name} that are here have a line of "
-                f"{money(statement.currency, amount_minor)} on {day}, and this one has not: is it of another account?"
+                f"the imported statements of {account.name} have a line of "
+                f"{money(statement.currency, amount_minor)} on {day}, and this one does not: is it for "
+                "another account?"
             )
     both: tuple[BankAccount | Statement, ...] = (account, statement)
     total_minor = account.closing_minor - account.opening_minor + _sum_minor(new, days[1])
@@ -121,7 +122,8 @@ def _why_not(account: BankAccount, statement: Statement) -> str:
         for one in (account, statement)
     )
     is_apart = statement.first_day >= account.last_day or statement.last_day <= account.first_day
-    question = "Is a statement missing between them?" if is_apart else "Is it of another account?"
+    question = "Is a statement missing between them?" if is_apart else "Is it for another account?"
     return (
-        f"it does not join the statements of {account.name} that are here: they go {here}, it goes {this}. {question}"
+        f"the statement does not join the imported statements of {account.name}: they run {here}, and it "
+        f"runs {this}. {question}"
     )

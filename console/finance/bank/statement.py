@@ -37,11 +37,13 @@ class Statement:
         """Raise TableError unless the size and dates are valid and the lines add up to the closing balance."""
         check_line_count(len(self.lines))
         if not _YEAR_MIN <= self.first_day.year <= self.last_day.year <= _YEAR_MAX:
-            raise TableError(f"its days must lie in the years {_YEAR_MIN} to {_YEAR_MAX}")
+            raise TableError(f"the statement's dates must lie in the years {_YEAR_MIN} to {_YEAR_MAX}")
         reached_minor = self.opening_minor + sum(line.amount_minor for line in self.lines)
         if reached_minor != self.closing_minor:
             reached, closing = money(self.currency, reached_minor), money(self.currency, self.closing_minor)
-            raise TableError(f"its lines lead to {reached}, but it closes with {closing}: is a line missing?")
+            raise TableError(
+                f"the statement's lines lead to {reached}, but it closes with {closing}: is a line missing?"
+            )
 
     def digest(self) -> bytes:
         """Return a hash that identifies the statement.

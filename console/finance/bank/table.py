@@ -72,12 +72,17 @@ def read_bank_table(path: Path, bank_account: str, currency: str, saved: Saved, 
         raise TableError("the file has no rows")
     broken, broken_backwards = _first_break(read), _first_break(read[::-1])
     if not (broken or broken_backwards) and read[0][1].day == read[-1][1].day and _ends(read) != _ends(read[::-1]):
-        raise TableError("its balances fit whether the newest line is the first or the last: save more days in it")
+        raise TableError(
+            "the balances fit whether the newest line is the first or the last: export a statement that "
+            "covers more days"
+        )
     if (broken and not broken_backwards) or (not broken_backwards and read[0][1].day > read[-1][1].day):
         read.reverse()  # the file has the newest line first
     elif broken:
         number = broken_backwards if read[0][1].day > read[-1][1].day else broken
-        raise TableError(f"line {number}, balance: is not the one before with this line's amount: is a line missing?")
+        raise TableError(
+            f"line {number}, balance: does not equal the previous balance plus this line's amount: is a line missing?"
+        )
     days, lines = [line.day for _, line, _ in read], [line for _, line, _ in read if line.amount_minor]
     return Statement(bank_account, currency, min(days), max(days), *_ends(read), lines)
 
@@ -122,7 +127,7 @@ class _Reader:
         if not self._is_dated(line):
             is_row = self._is_movement(line) and table.text(line, BALANCE) and not table.text(line, DAY)
             if is_row and not any(map(says_total, line.cells)):
-                table.refuse(line, DAY, "is empty: each line must have its day")
+                table.refuse(line, DAY, "is empty: each line must have a date")
             return None
         day = table.value(line, DAY, lambda text: self._day(_without_time(text)))
         balance_minor = table.value(line, BALANCE, self._signed_minor)
@@ -193,7 +198,7 @@ class _Reader:
         try:
             return sign * values.amount_minor(text, self._currency, self._mark)
         except values.AmbiguousError as error:
-            raise ValueError(f"{str(error).rpartition(':')[0]}: say in the form which the decimal mark is") from error
+            raise ValueError(f"{str(error).rpartition(':')[0]}: choose the decimal mark in the form") from error
 
 
 def _without_time(text: str) -> str:
@@ -218,7 +223,7 @@ def _day(text: str, order: str) -> date:
             try:
                 return date(year, *((second, first) if order == "day" else (first, second)))
             except ValueError:
-                raise ValueError(f"{quoted(text)} is no day if the {order} comes first") from None
+                raise ValueError(f"{quoted(text)} is not a valid date if the {order} comes first") from None
         text = f"{first}/{second}/{year}"
     elif found := _SHORT_YEAR.fullmatch(text):
         text = found.expand(r"\1 \2 20\3")
@@ -227,4 +232,4 @@ def _day(text: str, order: str) -> date:
     try:
         return values.day(text)
     except values.AmbiguousError as error:
-        raise ValueError(f"{str(error).partition(':')[0]}: say in the form whether the day comes first") from error
+        raise ValueError(f"{str(error).partition(':')[0]}: choose in the form whether the day comes first") from error

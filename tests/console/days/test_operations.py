@@ -21,7 +21,7 @@ def test_nodes_live_restart_and_hand_over(desk, town):
     desk.shows("USSD africastalking")
     assert re.search(rf"{leader} \S+ Leader", desk.see("operations-nodes"))
     desk.send("#hand-over", node=follower)
-    desk.shows(f"{follower} leads", "#ended")
+    desk.shows(f"{follower} is now the leader", "#ended")
     assert find_leader(town.caller, layout) == follower
 
     processes.kill(layout.pid_file(other))

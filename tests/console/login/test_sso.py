@@ -149,7 +149,7 @@ def test_settings_demand_their_claims_from_the_first_sign_on(serve_with, provide
 def test_the_log_has_the_error_code_of_the_provider(served, provider, caplog):
     client = served.client()
     assert FAILED in client.get(provider.way_back(client, "subject-1").copy_set_param("code", "wrong"))
-    assert "single sign-on has failed: OAuthError 'invalid_grant'" in caplog.messages
+    assert "single sign-on failed: OAuthError 'invalid_grant'" in caplog.messages
 
 
 def test_passwords_work_while_the_provider_is_down(serve_with, deaf_address, invite):

@@ -70,4 +70,4 @@ def test_a_fault_is_a_page_and_a_line_in_the_log(served, invite, monkeypatch, ca
     amina = invite(served, "amina", console_users.OPERATIONS).begin().client
     monkeypatch.setattr(RequestContext, "ask", lambda *_: 1 / 0)
     assert "Check whether your change was applied" in amina.post("/outlets", **OUTLET)
-    assert (amina.last.status_code, "a page has failed: POST /outlets" in caplog.text) == (500, True)
+    assert (amina.last.status_code, "a page failed: POST /outlets" in caplog.text) == (500, True)

@@ -121,7 +121,7 @@ def test_what_is_new_does_no_harm_and_what_is_doubled_or_too_much_is_refused(nam
         doubled = HttpCall(whole.method, whole.path, b"", {}, whole.body + b"&" + urlencode({first: "x"}).encode())
     else:
         doubled = HttpCall(whole.method, whole.path, whole.query + b"&" + urlencode({first: "x"}).encode(), {}, b"")
-    with pytest.raises(BadRequestError, match="there twice"):
+    with pytest.raises(BadRequestError, match="occurs twice"):
         gateway.parse(doubled, CODE)
 
 

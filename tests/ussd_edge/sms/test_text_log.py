@@ -70,5 +70,5 @@ def test_a_damaged_file_is_told_once_and_raises_nothing_at_the_outbox(
     for _ in range(2):
         log.note([("7.2.payer", "sent")])
     assert [one.levelname for one in caplog.records] == ["ERROR"]
-    with pytest.raises(ValueError, match="keeps no log"):
+    with pytest.raises(ValueError, match="keeps no SMS log"):
         log.page("event=7.2")

@@ -106,4 +106,4 @@ def _result_in(content: bytes) -> tuple[int, str]:
             return int(recipients[0]["statusCode"]), str(recipients[0].get("messageId", ""))
         return _INVALID_SENDER if data.get("Message") == "InvalidSenderId" else 0, ""
     except (ValueError, KeyError, TypeError, IndexError) as error:
-        raise SmsFailedError("the answer is not in the form that was agreed") from error
+        raise SmsFailedError("the provider's response has an unexpected format") from error

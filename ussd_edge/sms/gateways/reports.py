@@ -44,7 +44,7 @@ class Reports:
             receipted = pdu.optional.get(RECEIPTED_MESSAGE_ID, b"").partition(b"\0")[0]
             message_id = receipted.decode("ascii", "replace") or _field(b"id", text)
             sms_id = self._awaited.get(message_id, "(unknown)")
-            _log.warning("text %s, the centre's %r, did not arrive: %s", sms_id, message_id, state)
+            _log.warning("SMS %s (the centre's ID is %r) did not arrive: %s", sms_id, message_id, state)
 
 
 def _field(name: bytes, text: bytes) -> str:

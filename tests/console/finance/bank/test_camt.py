@@ -89,7 +89,7 @@ def test_a_table_is_no_xml():
 @pytest.mark.parametrize(
     ("old", "new", "cause"),
     [
-        ("</Document>", "", "no XML that can be read"),
+        ("</Document>", "", "not valid XML"),
         ("<Document", '<!DOCTYPE d [<!ENTITY a "b">]><Document', "has a DOCTYPE"),
         ("BkToCstmrStmt", "BkToCstmrAcctRpt", "is camt.052"),
         ("BkToCstmrStmt", "Other", "has no BkToCstmrStmt"),
@@ -135,7 +135,7 @@ def test_a_long_text_is_cut():
 
 @pytest.mark.parametrize(("tag", "most"), [("<Ntry>", BANK_LINES_MAX), ("<a:Stmt>", STATEMENTS_MAX)])
 def test_a_limit_refuses_before_the_file_is_parsed(tag, most):
-    with pytest.raises(TableError, match="no XML that can be read"):
+    with pytest.raises(TableError, match="not valid XML"):
         read_camt(f"&{tag * most}".encode())
     with pytest.raises(TableError, match=f"at most.* {most:,} "):
         read_camt(f"&{tag * (most + 1)}".encode())

@@ -95,15 +95,15 @@ def test_only_what_is_new_is_taken_in(bank, case):
 
 
 REFUSED = {
-    "a gap after": (statement(200, (9, 1)), "to KES 1.74 on 2026-11-06, it goes from KES 2.00.*missing between"),
+    "a gap after": (statement(200, (9, 1)), "to KES 1.74 on 2026-11-06, and it runs from KES 2.00.*missing between"),
     "a gap before": (statement(0, (1, 1)), "missing between"),
-    "other balances": (statement(0, (3, 7), (3, 7)), "of another account"),
+    "other balances": (statement(0, (3, 7), (3, 7)), "for another account"),
     "other lines": (statement(100, (2, 50), (4, 14), (5, -20), (6, 30)), "a line of KES 0.07 on 2026-11-03"),
-    "a line more": (statement(150, (3, 7), (3, 7), (4, 1), (5, -20)), "of another account"),
+    "a line more": (statement(150, (3, 7), (3, 7), (4, 1), (5, -20)), "for another account"),
     "a line less": (replace(WEEK, lines=WEEK.lines[1:]), "is a line missing"),
     "another name": (replace(WEEK, bank_account="KE12A"), "has the lines and balances of A"),
     "another currency": (replace(WEEK, currency="UGX"), "must be in KES"),
-    "days to come": (statement(174, (TODAY + MATCH_DAYS_MAX + 1, 1)), "yet to come"),
+    "days to come": (statement(174, (TODAY + MATCH_DAYS_MAX + 1, 1)), "in the future"),
 }
 
 
@@ -154,7 +154,7 @@ def test_any_downloads_of_one_history_give_that_history(bank, seed):
 def test_the_most_accounts_each_with_the_same_sum_and_one_more(bank):
     assert bank.take(*(statement(0, (1, 5), name=f"B{at}") for at in range(BANK_ACCOUNTS_MAX))) == BANK_ACCOUNTS_MAX
     assert sum(bank.balance_minor(one, day(1)) for one in bank.accounts()) == 5 * BANK_ACCOUNTS_MAX
-    with pytest.raises(TableError, match="at most 50 accounts"):
+    with pytest.raises(TableError, match="at most 50 bank accounts"):
         bank.take(WEEK)
 
 

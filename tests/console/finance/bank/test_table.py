@@ -76,14 +76,14 @@ def test_a_workbook_with_real_days_and_numbers(tmp_path):
 WRONG = {
     "no column balance": "Date,Amount\n2026-11-02,5\n",
     "must have a column amount": "Date,Credit,Balance\n2026-11-02,5,5\n",
-    "line 3, balance: is not the one before": CLEAN.replace("2249.50", "2000.00"),
+    "line 3, balance: does not equal the previous balance": CLEAN.replace("2249.50", "2000.00"),
     "line 3, date: is empty": CLEAN.replace("2026-11-13", ""),
     "line 2, amount: is empty": CLEAN.replace("1500.00", ""),
     "line 2, amount: '15-00' is no amount": CLEAN.replace("1500.00", "15-00"),
     "line 2, amount: '.1500' is no amount": CLEAN.replace("1500.00", "(1500"),
     "whether the day comes first": with_days("02/11/2026", "03/11/2026"),
     "the year may be first or last": with_days("26-11-02", "26-11-13"),
-    "which the decimal mark is": "Date;Amount;Balance\n2026-11-02;1.500;2.500\n",
+    "choose the decimal mark": "Date;Amount;Balance\n2026-11-02;1.500;2.500\n",
     "must be in KES": CLEAN.replace("Amount", "Amount (USD)"),
     "line 2, currency: must be KES, is 'USD'": "Date,Ccy,Amount,Balance\n2026-11-02,USD,5,5\n",
     "whether the newest line is the first": "Date,Amount,Balance\n2026-11-02,5,15\n2026-11-02,-5,10\n",
@@ -104,7 +104,7 @@ def test_the_form_settles_what_the_file_does_not_show(read):
 
 
 def test_an_order_that_the_file_contradicts_is_refused(read):
-    with pytest.raises(TableError, match="line 3, date: '13/11/2026' is no day if the month comes first"):
+    with pytest.raises(TableError, match="line 3, date: '13/11/2026' is not a valid date if the month comes first"):
         read(with_days("02/11/2026", "13/11/2026"), "month")
 
 

@@ -152,6 +152,6 @@ async def test_delivery_reports_are_taken_while_nothing_is_sent(
     await pool.close()
     assert states == ["delivered", "undeliverable", "expired", "unknown"]
     assert [record.message for record in caplog.records if record.name == "kibubu.sms"] == [
-        "text 7.0.payer, the centre's 'm2', did not arrive: undeliverable",
-        "text (unknown), the centre's 'm1', did not arrive: expired",
+        "SMS 7.0.payer (the centre's ID is 'm2') did not arrive: undeliverable",
+        "SMS (unknown) (the centre's ID is 'm1') did not arrive: expired",
     ]
