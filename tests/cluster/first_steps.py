@@ -38,7 +38,7 @@ def pasted(line: str, cluster: Layout, folder: Path) -> Iterator[subprocess.Pope
                 os.killpg(shell.pid, signal.SIGKILL)
 
 
-def output_of(shell: subprocess.Popen[str]) -> str:
-    output = shell.communicate(timeout=90)[0]
+def output_of(shell: subprocess.Popen[str], timeout_s: float = 90) -> str:
+    output = shell.communicate(timeout=timeout_s)[0]
     assert shell.returncode == 0, output
     return output
