@@ -63,9 +63,9 @@ def rows_of(burden: Burden, days: float) -> list[list[str]]:
         [
             f"honest payers, {days:.3g} days",
             "number",
-            "met a hold or a question",
-            "met a hold",
-            "payments questioned",
+            "held or challenged",
+            "held",
+            "payments challenged",
             "payments held",
         ],
         *([name, f"{group['payers']:,}", *(f"{group[key]:.2%}" for key in shares)] for name, group in burden.items()),

@@ -39,11 +39,11 @@ def card_text(card: Card) -> str:
 
 
 def later_tables(report: Card) -> list[Table]:
-    kinds = [["kind of fraud", "payments", "held or refused", "money that meets a hold or a question"]]
+    kinds = [["kind of fraud", "payments", "held or refused", "money held, refused or challenged"]]
     for name, count in report["frauds_by_typology"].items():
         shares = (f"{report[key][name]:.1%}" for key in ("recall_by_typology", "value_met_by_typology"))
         kinds.append([in_words(name), f"{count:,}", *shares])
-    rarer = [["fraud is, and is set to", "honest payments met", "victims' money met", "fraud among what is met"]]
+    rarer = [["fraud rate, real and configured", "honest payments flagged", "victims' money flagged", "precision"]]
     rarer += [
         [
             f"1 in {1 / row['fraud_share']:,.0f}",
@@ -58,7 +58,7 @@ def later_tables(report: Card) -> list[Table]:
 
 
 def _borders(costs: Costs) -> Table:
-    rows = [["amount, shillings", "a question from a probability of", "where nobody can be asked, held from"]]
+    rows = [["amount in KES", "challenged from a probability of", "held from, if no challenge is possible"]]
     for amount in (100, 1_000, 10_000, 100_000):
         borders = (border(amount * 100, costs) for border in (challenge_probability, hold_probability))
         rows.append([f"{amount:,}", *(f"{border:.4f}" for border in borders)])

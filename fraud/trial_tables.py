@@ -9,18 +9,22 @@ from fraud.trial import ALL, TARGETS, Figures, headline
 
 Table = list[list[str]]
 WORDS = {
-    "take_over": "everything at once",
-    "primed": "a little first, the rest later",
-    "day_by_day": "a fifth each day",
-    "after_reset": "after a PIN reset",
-    "usual_agent": "at the victim's usual agent",
-    "social": "talked into paying",
-    "float_drain": "an agent's float (deposits are never stopped)",
+    "take_over": "takeover: everything at once",
+    "primed": "takeover: a little first, the rest later",
+    "day_by_day": "takeover: a fifth each day",
+    "after_reset": "takeover after a PIN reset",
+    "usual_agent": "withdrawal at the victim's usual agent",
+    "cut_up": "many payments of the victim's usual size",
+    "customer_care": "scam: a caller poses as customer care",
+    "social": "scam: the victim is talked into paying",
+    "fake_reversal": "scam: returning money that never arrived",
+    "real_reversal": "scam: returning stolen money to a third number",
+    "float_drain": "theft of an agent's float (deposits are never stopped)",
     ALL: "all customers' losses",
-    "mule": "mules' onward hops, of what reached them",
-    "honest_met": "honest customers met in 15 days",
-    "first_days_held": "held in a new operator's first 3 days",
-    "after_reset_held": "held in the day after a PIN reset",
+    "mule": "mules' onward transfers, of the money that reached them",
+    "honest_met": "honest customers affected in 15 days",
+    "first_days_held": "honest payments held in a new operator's first 3 days",
+    "after_reset_held": "honest payments held in the day after a PIN reset",
 }
 
 
@@ -33,7 +37,7 @@ def _percent(share: float | None) -> str:
 
 
 def targets(by_model: Mapping[str, Figures]) -> Table:
-    rows = [["money that gets away; honest people", "target: under", *by_model]]
+    rows = [["share of money lost, or of honest use affected", "target: under", *by_model]]
     for name, target in TARGETS.items():
         shares = (headline(figures).get(name) for figures in by_model.values())
         cells = (_percent(share) + (" (missed)" if share and share >= target else "") for share in shares)
@@ -47,8 +51,8 @@ def losses(figures: Figures) -> Table:
             "strategy",
             "incidents",
             "KES at stake",
-            "leaves the victim",
-            "gets away",
+            "taken from the victim",
+            "lost",
             "standard error",
             "victims who lose most of it",
         ]
@@ -65,7 +69,7 @@ def _curve(title: str, runs: Mapping[str, Mapping[str, float]]) -> Table:
 
 
 def details(figures: Figures) -> list[Table]:
-    curves = (("fraud_share", "by_fraud_share"), ("if instead", "by_answers"))
+    curves = (("fraud_share", "by_fraud_share"), ("other assumption", "by_answers"))
     return [
         losses(figures),
         burden.rows_of(figures["month"], burden.MONTH_DAYS),

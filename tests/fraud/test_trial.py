@@ -15,7 +15,7 @@ from fraud.trial import TARGETS, Figures, Trial, headline
 from node.ledger.fraud_costs import Costs
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried, pytest.mark.timeout(300)]
-# Where a target is missed (docs/staff/fraud-review.md says why), the bound keeps what is reached from getting worse.
+# Where a target is missed (see docs/staff/fraud-review.md), the bound keeps what is reached from getting worse.
 BOUNDS = TARGETS | {"usual_agent": 0.36, "honest_met": 0.017}
 CARD_BOUNDS = TARGETS | {"usual_agent": 0.312}
 
@@ -51,6 +51,6 @@ def test_the_card_is_of_the_shipped_thresholds() -> None:
 def test_the_command_sets_the_released_model_beside_it() -> None:
     result = CliRunner().invoke(main, ["fraud", "trial", "--customers", "200", "--curve"])
     assert result.exit_code == 0, result.output
-    for text in (load_model(FIRST).sha256[:8], "a fifth each day", "mules' onward hops", "1 in 100,000"):
+    for text in (load_model(FIRST).sha256[:8], "a fifth each day", "mules' onward transfers", "1 in 100,000"):
         assert text in result.output
     assert CliRunner().invoke(main, ["fraud", "trial", "--model", "nowhere"]).output.startswith("Error: nowhere")
