@@ -1,4 +1,7 @@
-"""The public Python client: finds the leader, asks again with the same id, joins concurrent calls into batches."""
+"""This package is Kibubu's public Python client.
+
+The client finds the leader, retries calls with the same ID, and combines concurrent calls into batches.
+"""
 
 import importlib.util
 from typing import TYPE_CHECKING

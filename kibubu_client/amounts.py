@@ -1,7 +1,7 @@
-"""Amounts as people write them: `1,000`, `Ksh 500`, `500/=`, `500,50`, `1 000`. Never a float between. Pure.
+"""Parses amounts as people write them, such as `1,000`, `Ksh 500`, `500/=`, `500,50` and `1 000`, without floats.
 
-A text is read once with a decimal point and once with a decimal comma. Most have one meaning only; what has two
-(`1.234`) is for the caller to settle, or to ask back.
+Each text is parsed once with a decimal point and once with a decimal comma. Most texts have only one valid reading.
+When there are two (`1.234`), the caller must choose one or ask the user.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _SIGNS = {
     "GHS": ("gh₵", "gh¢", "₵", "ghc", "cedis"), "RWF": ("frw", "rf"), "ZMW": ("zk", "k"), "MWK": ("mk", "k"),
     "MZN": ("mt", "mtn"), "LSL": ("m",), "SZL": ("e",), "EUR": ("€",),
 }  # fmt: skip
-_PLAIN = re.compile(r"[0-9]{1,9}")  # nearly all that is typed, and the menu reads it again at every step
+_PLAIN = re.compile(r"[0-9]{1,9}")  # the common case, which the menu parses again at every step
 _SPACED_OUT = re.compile(r"[0-9](?: [0-9])+", re.ASCII)  # some keypads put a space after each key
 
 
@@ -54,14 +54,17 @@ def typed_minor(text: str, currency: Currency) -> int:
 
 
 def without_currency(text: str, letters: str) -> str:
-    """Another currency's name stays, so that `USD 500` is never taken for shillings."""
+    """Remove this currency's code or symbol from `text`.
+
+    The name of any other currency is kept, so that `USD 500` is never read as shillings.
+    """
     if len(text) > AMOUNT_CHARACTERS_MAX:
         return text
     return _signs(letters).sub("", " ".join(text.split()))
 
 
 def currencies_named(text: str) -> list[str]:
-    """`kes` and `Ksh.` name one, `Shs` three."""
+    """Return the codes of the currencies that `text` can mean: one for `kes` or `Ksh.`, three for `Shs`."""
     sign = text.strip(" .").lower()
     return [letters for letters in CURRENCIES if sign == letters.lower() or sign in _SIGNS.get(letters, ())]
 
@@ -71,12 +74,12 @@ def _signs(letters: str) -> re.Pattern[str]:
     signs = sorted((letters, *_SIGNS.get(letters, ())), key=len, reverse=True)
     before = "|".join(re.escape(sign) for sign in signs if sign[:1] not in "/=")
     after = "|".join(re.escape(sign) for sign in signs if len(sign) > 1 or not sign.isalpha())  # 5k is not 5 kwacha
-    # The point of "Ksh.500" ends the word; that of "$.50" does not.
+    # In "Ksh.500" the point ends an abbreviation. In "$.50" it is a decimal point.
     return re.compile(rf"^(?:{before})(?:(?<=[a-z]{{2}})\.)? ?| ?(?:{after})\.?$", re.IGNORECASE)
 
 
 def readings(number: str) -> dict[str, Decimal]:
-    """What it is worth with each decimal mark, "." and ",", that it can be read with."""
+    """Return the value of `number` for each decimal mark ("." or ",") with which it can be parsed."""
     if len(number) > AMOUNT_CHARACTERS_MAX:
         return {}
     return {
@@ -87,7 +90,7 @@ def readings(number: str) -> dict[str, Decimal]:
 
 
 def whole_minor(units: Decimal, exponent: int) -> int | None:
-    """None = it has a part of the smallest coin."""
+    """Convert whole currency units to minor units. Return None if a fraction of a minor unit would remain."""
     numerator, denominator = units.as_integer_ratio()
     minor, rest = divmod(numerator * 10**exponent, denominator)
     return None if rest else int(minor)

@@ -12,29 +12,33 @@ from __future__ import annotations
 
 
 class KibubuError(Exception):
-    """The common ancestor."""
+    """The base class of the client's exceptions."""
 
 
 class NotAppliedError(KibubuError):
-    """Surely nothing happened: no attempt reached a leader that took it."""
+    """The request was definitely not applied, because no leader accepted any attempt."""
 
 
 class OlderReleaseError(NotAppliedError):
-    """The leader runs a release that does not know the call."""
+    """The request was not applied, because the leader runs an older release that does not implement the call."""
 
 
 class UnknownOutcomeError(KibubuError):
-    """It may have happened. Ask again with the same id: it happens at most once."""
+    """The request may or may not have been applied. Send it again with the same ID: it is applied at most once."""
 
 
 class InvalidRequestError(KibubuError):
-    """The request breaks a rule of its form, or this certificate may not make it; nothing happened. The message names
-    the field and the rule."""
+    """The request is malformed, or this certificate may not make it. Nothing was changed.
+
+    The message names the field and the rule.
+    """
 
 
 class AheadOfLogError(InvalidRequestError):
-    """A reader of the feed has been further than the log goes: a backup was restored since, and what was read behind it
-    is not in the books. `next_position` is where the reader goes on once it has taken that back; 0 = unknown."""
+    """A reader of the change feed has read events that are no longer in the log, because a backup was restored.
+
+    The reader must undo the events that came after the backup, and then resume at `next_position` (0 if unknown).
+    """
 
     def __init__(self, message: str, next_position: int = 0) -> None:
         super().__init__(message)

@@ -1,5 +1,7 @@
-"""The certificates that a process has in use, as metrics: when its own and its authority's end, whether it asks the
-servers that it calls for their role, and which authorities it trusts. A change of authority goes by the last."""
+"""Exports metrics about a process's certificates: expiry times, server role checks and trusted CAs.
+
+A CA rotation uses the metrics about trusted CAs to follow its progress.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from kibubu_process.config import ConfigError
 from kibubu_process.reloading import Reloadable
 
-ROLES_PROVED = b"# Every server proves its role."  # as kibubu_client/certificates.py looks for it
+ROLES_PROVED = b"# Every server proves its role."  # the same marker line as in kibubu_client/certificates.py
 _Form_co = TypeVar("_Form_co", covariant=True)
 
 
@@ -27,7 +29,7 @@ class _Pair(Protocol[_Form_co]):
 
 
 class TlsSource(Reloadable, Protocol):
-    """As kibubu_client/tls_source.py makes it."""
+    """The interface of `TlsSource` in kibubu_client/tls_source.py."""
 
     @property
     def files(self) -> _Pair[Path]: ...
@@ -39,7 +41,10 @@ class TlsSource(Reloadable, Protocol):
 
 
 def note_certificate(source: TlsSource, registry: CollectorRegistry) -> None:
-    """Raises ConfigError when nobody would accept it."""
+    """Register the certificate metrics.
+
+    Raise ConfigError if the certificate is invalid, or it or its CA has expired.
+    """
     files = source.files
     try:
         ends_s, authority_ends_s = _ends_s(source), _authority_ends_s(source)
@@ -91,6 +96,6 @@ def _ends_s(source: TlsSource) -> float:
 
 
 def _authority_ends_s(source: TlsSource) -> float:
-    """Where several authorities are trusted, the one that signed counts; if it is not there, the last to end."""
+    """Return when the CA that signed the certificate expires. If no trusted CA signed it, return the latest expiry."""
     authorities = source.signers() or x509.load_pem_x509_certificates(source.pems.ca)
     return max(one.not_valid_after_utc.timestamp() for one in authorities)

@@ -1,4 +1,4 @@
-"""The table [https] of an edge that ends TLS itself, and its files, which may be replaced while it runs."""
+"""Handles the `[https]` table of an edge that terminates TLS itself, and reloads its files while the edge runs."""
 
 from __future__ import annotations
 
@@ -25,21 +25,24 @@ class Https(Table, frozen=True, forbid_unknown_fields=True):
 
 
 class Issuers:
-    """The authorities of some callers' certificates, which a ServerContext keeps up to date."""
+    """The CAs that issue one group of clients' certificates. A `ServerContext` reloads them."""
 
     def __init__(self, file: Path) -> None:
-        """Raises OSError or ValueError."""
+        """Load the CA certificates from `file`. Raise OSError or ValueError if it is unreadable or invalid."""
         self.file, self.certificates = file, _certificates_in(file)
 
 
 class ServerContext(ssl.SSLContext):
-    """Hands each new connection to a context of the newest good files; open connections go on. Loading into the
-    context in use would leave it broken by a key that does not fit, and could drop no authority."""
+    """An SSL context that gives each new connection the newest valid TLS files, and leaves open connections alone.
 
-    problem = ""  # why the files that are there are not the ones in use
+    Each reload builds a new inner context. Loading into the one in use would break it if the key did not match, and
+    could never remove a CA.
+    """
+
+    problem = ""  # why the files on disk were rejected; empty if they are in use
 
     def load(self, cert: Path, key: Path, issuers: Sequence[Issuers]) -> None:
-        """Raises OSError or ValueError."""
+        """Load the certificate, key and client CAs. Raise OSError or ValueError if they are unreadable or invalid."""
         self._cert, self._key, self._issuers = cert, key, issuers
         self._take_up(self._read())
 
@@ -63,12 +66,12 @@ class ServerContext(ssl.SSLContext):
 
     def _take_up(self, found: list[bytes]) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(self._cert, self._key, password="")  # never ask on the terminal
+        context.load_cert_chain(self._cert, self._key, password="")  # never prompt for a password
         ends_s = _certificates_in(self._cert)[0].not_valid_after_utc.timestamp()
         trusted = {one: _certificates_in(one.file) for one in self._issuers}
         if der := b"".join(one.public_bytes(Encoding.DER) for several in trusted.values() for one in several):
             context.load_verify_locations(cadata=der)
-            context.verify_mode = ssl.CERT_OPTIONAL  # callers without a certificate share the port
+            context.verify_mode = ssl.CERT_OPTIONAL  # clients without a certificate use the same port
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an issuer need not be a root
         if self._read() != found:
             raise ValueError("the files changed while they were read")
@@ -80,7 +83,10 @@ class ServerContext(ssl.SSLContext):
 
 
 def server_context(table: Https, issuers: Sequence[Issuers] = ()) -> ServerContext | None:
-    """None = the table is empty. With `issuers`, callers are asked for a certificate. Raises ConfigError."""
+    """Return the SSL context for an `[https]` table, or None if the table is empty. Raise ConfigError if it is invalid.
+
+    With `issuers`, clients are asked for a certificate.
+    """
     if table == Https():
         return None
     if table.cert is None or table.key is None:

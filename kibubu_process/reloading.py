@@ -1,4 +1,4 @@
-"""Files that a process takes up anew while it runs: it looks at them every second, and at once on SIGHUP."""
+"""Reloads certificates and keys while a process runs. The files are checked every second, and at once on SIGHUP."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ _log = logging.getLogger("kibubu.process")
 
 
 class Reloadable(Protocol):
-    problem: str  # why what is on the disk is not in use; empty if it is
+    problem: str  # why the files on disk were rejected; empty if they are in use
 
     def reload(self) -> None: ...
 
 
 def survive_sighup() -> None:
-    """For the time until a Reloader starts. Unlike an ignored signal, a handler is not passed on to children."""
+    """Make SIGHUP harmless until a `Reloader` starts. Unlike SIG_IGN, a handler is not inherited by child processes."""
     signal.signal(signal.SIGHUP, lambda *_: None)
 
 
 class Reloader:
-    """Also a collector of metrics. It has a thread of its own, so that a slow disk holds up no call."""
+    """A background thread that reloads files, so that a slow disk delays no call. It is also a metrics collector."""
 
     def __init__(self, **by_setting: Reloadable | None) -> None:
         self._files = {setting: one for setting, one in by_setting.items() if one is not None}
-        self._signals: queue.SimpleQueue[int] = queue.SimpleQueue()  # the one queue that a handler may write to
+        self._signals: queue.SimpleQueue[int] = queue.SimpleQueue()  # SimpleQueue is safe to use in a signal handler
 
     def start(self, registry: CollectorRegistry) -> None:
-        """From the main thread, for the rest of the process's life."""
+        """Start reloading for the rest of the process's life. Call this from the main thread."""
         registry.register(self)
         signal.signal(signal.SIGHUP, lambda number, _: self._signals.put(number))
         threading.Thread(target=self._run, name="reloader", daemon=True).start()

@@ -1,4 +1,4 @@
-"""The kinds of setting and the tables that the configuration files of several processes have in common."""
+"""Defines the setting types and tables that the configuration files of several processes share."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def one_of(names: Collection[str]) -> Meta:
 
 
 def host_and_port(address: str) -> tuple[str, int]:
-    """Raises ValueError."""
+    """Split `host:port` into its two parts. Raise ValueError if the address is malformed."""
     host, _, port = address.rpartition(":")
     if not (host and port.isascii() and port.isdecimal() and int(port) <= PORT_MAX):
         raise ValueError(f"{address!r} is not host:port")
@@ -34,7 +34,10 @@ def host_and_port(address: str) -> tuple[str, int]:
 
 
 def secret_in(file: Path | None, key: str) -> bytes:
-    """The content of the file that the setting `key` names, empty if it names none. Raises ConfigError."""
+    """Return the secret in the file that the setting `key` names, or b"" if it names no file.
+
+    Raise ConfigError if the file is unreadable, empty or accessible to other users.
+    """
     if file is None:
         return b""
     try:
@@ -51,7 +54,8 @@ def _not_empty(name: str) -> None:
         raise ValueError("the path is empty")
 
 
-_PATH = Meta(title="a path", extra={"check": _not_empty, "secret": True})  # a password may stand in its file's place
+# secret, because somebody may enter a password instead of its file
+_PATH = Meta(title="a path", extra={"check": _not_empty, "secret": True})
 _Network = Annotated[str, Meta(title="a network like 203.0.113.0/24", extra={"check": ipaddress.ip_network})]
 
 Text = Annotated[str, Meta(min_length=1)]

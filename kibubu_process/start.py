@@ -1,4 +1,7 @@
-"""How a process begins and ends: --config, the log, /metrics; a mistake prints one line and ends it with code 2."""
+"""Starts and stops a process: parses --config, sets up logging and serves /metrics.
+
+A start-up error prints one line and exits with code 2.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +35,8 @@ from kibubu_process.metrics_page import NO_PAGES, MetricsPage, Pages
 from kibubu_process.reloading import Reloader, survive_sighup
 from kibubu_process.watching import begin_watching
 
-REFUSED = 2  # the exit code of a process that cannot begin
-METRICS_CALL_S_MAX = 5.0  # for a scraper's request to arrive
+REFUSED = 2  # the exit code of a process that cannot start
+METRICS_CALL_S_MAX = 5.0  # the time allowed for a scraper's request to arrive
 
 
 class Measured(Protocol):
@@ -54,9 +57,12 @@ def begin(
     https: Callable[[Config], ServerContext | None] = lambda config: None,
     pages: Pages = NO_PAGES,
 ) -> tuple[Config, CollectorRegistry]:
-    """The configuration and a registry that is served. Exits when either cannot be had. `certificate`: of a process
-    that shows one. `options`: further ones, that `load` takes by these names: flag and help. Files that the process
-    makes are its user's alone."""
+    """Load the configuration, start logging and metrics, and return the configuration and the metrics registry.
+
+    Exit with code 2 if that fails. `certificate` returns the TLS source of a process that has one. `options` maps extra
+    keyword arguments of `load` to their command-line flag and help text. Files that the process creates afterwards are
+    accessible only to its user.
+    """
     survive_sighup()
     os.umask(0o077)
     parser = argparse.ArgumentParser(prog=program, description=about)
@@ -92,23 +98,25 @@ def serve_metrics(
     address: tuple[str, int], registry: CollectorRegistry, *, call_s: float = METRICS_CALL_S_MAX,
     pages: Pages = NO_PAGES,
 ) -> WSGIServer:  # fmt: skip
-    """Each connection has a thread, so a silent caller holds up nobody. The server's app is a MetricsPage. Raises
-    OSError."""
+    """Start the metrics server, whose app is a `MetricsPage`, and return it. Raise OSError if it cannot listen.
+
+    Each connection has its own thread, so an idle client blocks nobody.
+    """
     server: Any = start_http_server(address[1], address[0], registry=registry)[0]
     server.set_app(MetricsPage(registry, pages))
     server.RequestHandlerClass.timeout = call_s
-    server.handle_error = lambda request, caller: None  # no traceback for a caller that timed out
+    server.handle_error = lambda request, caller: None  # no traceback for a client that timed out
     return cast(WSGIServer, server)
 
 
 def refuse(name: str, error: BaseException) -> NoReturn:
-    """Prints the reason and exits."""
+    """Report why the process cannot start or continue, and exit with code 2."""
     log_refusal(name, error)
     sys.exit(REFUSED)
 
 
 async def until_stopped(work: Coroutine[Any, Any, None]) -> None:
-    """Does it until it ends, or until SIGTERM or SIGINT cancels it."""
+    """Run `work` until it finishes, or until SIGTERM or SIGINT cancels it."""
     running = asyncio.create_task(work)
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -1,13 +1,13 @@
-"""The receipts of a ledger: unique, unpredictable without its key, and found again without an index.
+"""Generates keyed receipt codes, which are unique, unpredictable without the key, and found without an index.
 
-Every payment has a tick of the ledger's time to itself: an entry with n payments is stamped at least n ticks after the
-entry before it (node/ledger/entry.py), and the payment at offset i takes the i-th tick before the entry's. A receipt's
-code is that tick, encrypted. So it depends neither on the number of log entries nor on their positions, and a restored
-log, whose time is later, cannot repeat it. There are more codes than there are ticks in one date of all time zones.
+Every payment has its own tick of ledger time. An entry with n payments is stamped at least n ticks after the previous
+entry (see node/ledger/entry.py), and the payment at offset i takes the i-th tick before the entry's. A receipt's code
+is that tick, encrypted. It therefore depends on neither the number nor the positions of log entries, and a restored
+log, whose time is later, cannot repeat it. There are more codes than there are ticks in one date across all time zones.
 
 The cipher is a Feistel network over two halves of 6^7 values each. Its round functions are windows into one table that
 SHAKE-256 derives from the key, and each date has its own windows. The key is a document in the log, so every node and
-every backup has it. Payments up to that document's entry keep their unkeyed receipts (receipts.py).
+every backup has it. Payments up to that document's entry keep their unkeyed receipts (see receipts.py).
 """
 
 from __future__ import annotations
@@ -29,11 +29,12 @@ from node.ledger.history import Document, Int64s
 from node.payments import receipts as form
 from node.payments.receipts import CODES, LETTERS, POSITIONS, QUARTER_HOUR_NS, Place
 
-KIND, KEY = "receipt_key", "key"  # of the document, which only the leader writes
-DATE_LASTS_NS = (86_400 + form.DAY_LEAD_S) * 1_000_000_000  # from its start in the first country to its end in the last
+KIND, KEY = "receipt_key", "key"  # the key's document, which only the leader writes
+# from a date's start in the first country to its end in the last
+DATE_LASTS_NS = (86_400 + form.DAY_LEAD_S) * 1_000_000_000
 _HALF = math.isqrt(CODES)
 _ROUNDS = 8
-_AS_ARRAYS_FROM = 10  # receipts; for fewer, numpy's calls cost more than a loop
+_AS_ARRAYS_FROM = 10  # for fewer receipts, numpy's overhead costs more than a loop
 _ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
 
 
@@ -43,12 +44,12 @@ def key_body(key: bytes, unkeyed_from: int) -> bytes:
 
 
 class _Cipher:
-    """A permutation of the numbers below CODES."""
+    """A keyed permutation of the numbers below CODES."""
 
     def __init__(self, table: Int64s, seed: bytes) -> None:
         starts = np.frombuffer(hashlib.shake_256(seed).digest(8 * _ROUNDS), "<u8") % _HALF
         self._windows = [table[start : start + _HALF] for start in starts.tolist()]
-        self._views = [window.data for window in self._windows]  # quicker than arrays for single numbers
+        self._views = [window.data for window in self._windows]  # faster than arrays for single numbers
 
     def encrypt(self, number: int) -> int:
         left, right = divmod(number, _HALF)
@@ -72,15 +73,20 @@ class _Cipher:
 
 @dataclass(frozen=True, slots=True)
 class _Day:
-    """What the keyed receipts of one date have in common."""
+    """The cipher and date letters that the keyed receipts of one date share."""
 
     cipher: _Cipher
     letters: tuple[str, str]
-    restored_from: float  # the position from which a restore on this date makes the second letters the usual ones
-    unkeyed: tuple[Sequence[range], Sequence[range]]  # for each of the letters, positions that may have used them
+    restored_from: float  # from this position on, a restore on this date makes the second date letters the default
+    # for each form of the date letters, the positions whose unkeyed receipts may have used it
+    unkeyed: tuple[Sequence[range], Sequence[range]]
 
     def letters_of(self, position: int, code: int) -> str:
-        """On the date of the key's document, a code that an unkeyed receipt may have gets the other month letter."""
+        """Return the three date letters of a receipt.
+
+        On the date when the key was created, a code that could collide with an unkeyed receipt gets the other month
+        letter.
+        """
         is_second = position >= self.restored_from
         for used in self.unkeyed[is_second]:
             if (form.unkeyed_residue(code) - used.start) % POSITIONS < len(used):
@@ -89,7 +95,7 @@ class _Day:
 
 
 class Receipts:
-    """Makes the receipts of one ledger, on any thread. Without the key's document, all of them are unkeyed."""
+    """The thread-safe generator of one ledger's receipts. Without the key's document, all receipts are unkeyed."""
 
     def __init__(self, key: Document | None = None, generations: Sequence[Generation] = ()) -> None:
         self._keyed_from: float = math.inf
@@ -126,14 +132,17 @@ class Receipts:
         return made
 
     def tick_of(self, place: Place) -> int | None:
-        """Return the tick that a receipt names if it is keyed, or None if the ledger has no keyed receipts."""
+        """Return the tick that a receipt would have if it is keyed, or None if the ledger has no keyed receipts."""
         if self._keyed_from == math.inf:
             return None
         first = place.span_ns[0] // PAYMENT_TICK_NS
         return first + (self._cipher_of(place.day).decrypt(place.code) - first) % CODES
 
     def _days_and_codes(self, position: int, offsets: Int64s, timestamp_ns: int, ledger: int) -> tuple[str, Int64s]:
-        """The days' letters are joined, and given only once where all receipts share them."""
+        """Return the receipts' concatenated date letters and their codes.
+
+        Letters that all share are given only once.
+        """
         if position < self._keyed_from:
             return form.unkeyed_day_letters(position, timestamp_ns, ledger), form.unkeyed_code(position, offsets)
         day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)

@@ -1,8 +1,8 @@
-"""Rates between currencies and quotes that promise one for a while. Pure, integers only, never a float.
+"""Implements exchange rates, and signed quotes that guarantee a rate for a limited time. It uses only integers.
 
-A rate is what the receiver gets for one unit, a decimal number in a document of the kind `rates` under KES/UGX. What is
-converted is rounded down to the receiver's minor unit: the fraction stays with the operator, never the other way. A
-quote is sealed with the operator's key and names everything that it is for, so nothing needs to be stored to keep it.
+A rate is what the recipient gets for one unit. It is a decimal number in a document of kind `rates`, with a key such as
+KES/UGX. A converted amount is rounded down to the recipient's minor unit, so the operator keeps the fraction. A quote
+contains all of its terms and is signed with the operator's key, so it does not need to be stored.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 from kibubu_client.currencies import CURRENCIES
 
-DIGITS_MAX = 12  # on each side of the point
+DIGITS_MAX = 12  # on each side of the decimal point
 VALID_S_MIN, VALID_S_MAX = 10, 24 * 3_600
 AGE_S_MIN, AGE_S_MAX = 60, 366 * 24 * 3_600
 PERCENT_UNUSUAL = 10
@@ -25,33 +25,33 @@ _VERSION, _SEAL_BYTES = 1, 16
 
 
 class RateError(ValueError):
-    """A rate breaks a rule; the message names the field."""
+    """A rate document is invalid. The message names the field."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """numerator / denominator units of the receiver's currency for one of the payer's."""
+    """An exchange rate: one unit of the payer's currency buys numerator / denominator units of the recipient's."""
 
     numerator: int
     denominator: int
-    valid_s: int  # how long a quote of it holds
-    age_s_max: int = 0  # so long after it was put no quote of it is given any more; 0 = it has no end
+    valid_s: int  # how long a quote is valid
+    age_s_max: int = 0  # no quotes are given once the rate is this old; 0 means no limit
 
     def is_too_old(self, age_ns: int) -> bool:
         return 0 < self.age_s_max * 1_000_000_000 < age_ns
 
     def is_far_from(self, other: Rate) -> bool:
-        """More than PERCENT_UNUSUAL per cent of the other."""
+        """Return whether this rate differs from `other` by more than `PERCENT_UNUSUAL` per cent of `other`."""
         own, theirs = self.numerator * other.denominator, other.numerator * self.denominator
         return 100 * abs(own - theirs) > PERCENT_UNUSUAL * theirs
 
     def turned_round(self) -> Rate:
-        """Of the opposite direction. Only to be compared with: it has no decimal form."""
+        """Return the inverse rate. Use it only for comparisons, because it has no exact decimal form."""
         return Rate(self.denominator, self.numerator, self.valid_s)
 
     @property
     def text(self) -> str:
-        """As it was written, without zeros at its end: 28.45."""
+        """Return the rate as decimal text without trailing zeros, such as 28.45."""
         places = len(str(self.denominator)) - 1
         whole, fraction = divmod(self.numerator, self.denominator)
         return f"{whole}.{fraction:0{places}}".rstrip("0").rstrip(".") if places else str(whole)
@@ -78,7 +78,7 @@ class Quote:
 
 
 def opened(key: bytes, sealed: bytes) -> Quote | None:
-    """None = not one that this operator gave."""
+    """Verify and decode a signed quote. Return None if this operator did not issue it."""
     packed, seal = sealed[: _QUOTE.size], sealed[_QUOTE.size :]
     if len(packed) != _QUOTE.size or not hmac.compare_digest(seal, _seal(key, packed)):
         return None
@@ -96,13 +96,13 @@ def _seal(key: bytes, packed: bytes) -> bytes:
 
 
 def converted_minor(amount_minor: int, rate: Rate, from_exponent: int, to_exponent: int) -> int:
-    """Rounded down, which is the customer's loss and never the operator's."""
+    """Convert an amount to the recipient's minor units, rounding down in the operator's favour."""
     scaled = amount_minor * rate.numerator * int(10**to_exponent)
     return scaled // (rate.denominator * int(10**from_exponent))
 
 
 def parse_rate(raw: dict[str, Any]) -> Rate:
-    """Of a document's table. Raises RateError."""
+    """Parse the table of a rate document. Raise RateError if it is invalid."""
     unknown = sorted(set(raw) - {"rate", "valid_s", "age_s_max"})
     if unknown:
         raise RateError(f"{unknown[0]}: unknown; there are rate, valid_s and age_s_max")
@@ -122,7 +122,7 @@ def parse_rate(raw: dict[str, Any]) -> Rate:
 
 
 def check_pair(key: str) -> str:
-    """`KES/UGX`, as a rate is filed. Raises RateError."""
+    """Validate and return a rate's key, such as `KES/UGX`. Raise RateError if it is invalid."""
     parts = key.split("/")
     if len(parts) != 2 or parts[0] == parts[1] or not set(parts) <= set(CURRENCIES):
         raise RateError(f"key: must be two of {', '.join(CURRENCIES)}, such as KES/UGX, is {key[:40]!r}")

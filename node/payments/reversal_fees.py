@@ -1,5 +1,8 @@
-"""Whether a payer's fee goes back at a reversal: a document of the kind `reversal_fees` for each currency, with a line
-for each kind of payment, such as `send_money = "always"`."""
+"""Parses the policy on whether a reversal refunds the payer's fee.
+
+Each currency has a document of kind `reversal_fees`, with a line for each kind of payment, such as `send_money =
+"always"`.
+"""
 
 from __future__ import annotations
 
@@ -14,18 +17,18 @@ KIND = "reversal_fees"
 
 
 class FeeReturn(StrEnum):
-    ON_REQUEST = "on_request"  # where an operator proposes it; the default
-    ALWAYS = "always"  # besides, with whichever reversal completes the whole amount
+    ON_REQUEST = "on_request"  # only when an operator proposes it; the default
+    ALWAYS = "always"  # also automatically, with the reversal that completes the whole amount
     NEVER = "never"
 
 
 def parse_reversal_fees(body: bytes) -> dict[int, FeeReturn]:
-    """By PaymentKind. Raises ValueError with field and rule."""
+    """Return the policy for each `PaymentKind`. Raise ValueError, naming the field and the rule, if it is invalid."""
     try:
         table = tomllib.loads(body.decode())
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
         raise ValueError(f"body: must be TOML: {error}") from error
-    # A voucher can be reversed once it has gone to an account.
+    # A voucher can be reversed once it has been redeemed into an account.
     kinds = (*(terms.kind for terms in KINDS.values() if terms.is_reversible), PaymentKind.SEND_TO_UNREGISTERED)
     reversible = {kind.name.lower(): kind for kind in kinds}
     for name, value in table.items():

@@ -1,5 +1,7 @@
-"""What another tariff changes, in words that whoever loads it can check, and what of it is more likely a slip than
-meant: a price that is gone, or is ten times another."""
+"""Describes in words what a new tariff changes, so that the person who loads it can check it.
+
+Changes that are probably mistakes are flagged, such as a price that disappears or changes tenfold.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +15,12 @@ from node.ledger.statuses import PaymentKind
 from node.payments.circles import RING_ACCOUNTS, best_circle, best_ring
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
 
-TIMES_UNUSUAL = 10  # a point that is misplaced by one digit
+TIMES_UNUSUAL = 10  # the effect of a misplaced decimal point
 
 
 @dataclass(slots=True)
 class Changes:
-    """`unusual`: those of the lines that nobody may cause without saying that they are meant."""
+    """The descriptions of a document's changes. Those in `unusual` need explicit confirmation."""
 
     lines: list[str] = field(default_factory=list)
     unusual: list[str] = field(default_factory=list)
@@ -30,14 +32,17 @@ class Changes:
 
 
 def jumps(before: int, after: int) -> bool:
-    """Between amounts that are both more than nothing: what begins or ends to be free is no misplaced point."""
+    """Return whether an amount changes tenfold or more. A change to or from zero does not count."""
     low, high = sorted((before, after))
     return low > 0 and high >= TIMES_UNUSUAL * low
 
 
 def compare_clocks(changes: Changes, setting: str, currency: str, before: Clock | None, after: Clock) -> None:
-    """A document that was copied from another country would end its days at another hour than the books do. One that
-    is in force so already is only pointed out."""
+    """Add a line to `changes` if the UTC offset changes, or differs from that of the currency's country.
+
+    A document copied from another country would end its days at a different hour than the ledger does. A wrong offset
+    that is already in force is mentioned, but not flagged as unusual.
+    """
     country = COUNTRY_CLOCKS.get(currency, after)
     if after != country:
         line = f"{setting}: is {after.offset_minutes}, but the days of {currency} end by {country.offset_minutes}"
@@ -47,7 +52,7 @@ def compare_clocks(changes: Changes, setting: str, currency: str, before: Clock 
 
 
 def tariff_changes(before: Tariff | None, after: Tariff) -> Changes:
-    """`before`: what would be in force without it."""
+    """Compare a new tariff with `before`, the one that would otherwise be in force, and return the changes."""
     changes, currency = Changes(), CURRENCIES[after.currency]
     compare_clocks(changes, "utc_offset_minutes", after.currency, before.clock if before else None, after.clock)
     if before is None:
@@ -70,7 +75,7 @@ def tariff_changes(before: Tariff | None, after: Tariff) -> Changes:
 
 
 def circle_text(tariff: Tariff) -> str:
-    """ "" = nobody earns by sending money round."""
+    """Describe how people could profit by sending money round in a circle, or return "" if they cannot."""
     earned_minor, amount_minor, kinds = best_circle(tariff)
     if earned_minor <= 0:
         return ""
@@ -89,7 +94,7 @@ def _compare_settings(changes: Changes, before: Tariff, after: Tariff) -> None:
             changes.add(f"{KIND_NAMES[kind]}: may be stopped for {old_s} s -> {new_s} s")
 
 
-Amounts = tuple[int, ...]  # what is paid for one payment, by each who pays
+Amounts = tuple[int, ...]  # one payment's fee for each party that pays one
 
 
 def _fees(table: Table, at: int) -> Amounts:
@@ -107,7 +112,7 @@ class _Reader:
     amounts: Callable[[Table, int], Amounts]
 
     def at(self, table: Table, amount_minor: int) -> Amounts | None:
-        """None = no price."""
+        """Return the fees for an amount, or None if the table has no price for it."""
         if amount_minor < table.minimum_minor:
             return None
         band = next((at for at, upper in enumerate(table.uppers_minor) if amount_minor <= upper), None)
@@ -132,7 +137,7 @@ def _compare_tables(
         elif old is not None and new is not None:
             for low, high, was, now in _pieces(old, new, read):
                 per_unit = read.currency.minor_per_unit
-                which = f"{low // per_unit + 1}-{high // per_unit}"  # as published: 101-500 is all above 100
+                which = f"{low // per_unit + 1}-{high // per_unit}"  # as published: 101-500 means everything above 100
                 is_unusual = (was is not None and now is None) or _jump(was, now)
                 changes.add(f"{read.prefix}{name} {which}: {read.text(was)} -> {read.text(now)}", unusual=is_unusual)
 
@@ -142,7 +147,10 @@ def _jump(was: Amounts | None, now: Amounts | None) -> bool:
 
 
 def _pieces(old: Table, new: Table, read: _Reader) -> Iterator[tuple[int, int, Amounts | None, Amounts | None]]:
-    """Amounts above the first up to the second whose price differs, and both prices. Neighbours are told as one."""
+    """Yield (low, high, old price, new price) for each range of amounts whose price changed.
+
+    A range excludes `low` and includes `high`. Adjacent ranges with the same prices are merged.
+    """
     borders = sorted({border for table in (old, new) for border in (table.minimum_minor - 1, *table.uppers_minor)})
     pending: tuple[int, int, Amounts | None, Amounts | None] | None = None
     for low, high in pairwise(borders):

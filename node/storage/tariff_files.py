@@ -12,7 +12,7 @@ SAMPLE_FOLDER = Path(tariffs.__file__).parent
 
 
 def load_tariffs(path: Path | None = None) -> DatedTariffs:
-    """One file, or every *.toml of a folder; None = the sample. Raises TariffError."""
+    """Load one tariff file, every *.toml in a folder, or the sample by default. Raise TariffError on failure."""
     folder = path or SAMPLE_FOLDER
     files = sorted(folder.glob("*.toml")) if folder.is_dir() else [folder]
     if not files:

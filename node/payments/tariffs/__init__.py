@@ -1,7 +1,8 @@
-"""Dated tariffs: what each kind of payment costs on the day it is made, and the tax within it.
+"""Parses dated tariffs, and calculates each payment's fee, excise duty and commission.
 
-A tariff file is data with a date; of several the newest that is in force on the payment's local day applies. Published
-fees contain the excise duty: net = fee / (1 + rate), the duty is what remains, so the two always add up to the fee.
+Each tariff has an effective date, and the newest one in force on the payment's local day applies. Published fees
+include the excise duty. The net fee is fee / (1 + rate) and the duty is the remainder, so the two always add up to the
+fee.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _OTHER_KEYS = frozenset(
     {"name", "currency", "ledger", "effective_date", "utc_offset_minutes", "excise_percent", "commission"}
 )
 _TABLE_KEYS = frozenset({"bands", "bearer", "customer_percent", "stop_s"})
-_STOPPABLE = "send_money"  # whoever else is paid hands something out for it at once
+_STOPPABLE = "send_money"  # other payees hand over goods or cash at once
 STOP_S_MAX = 120
 _BEARERS = ("customer", "business", "shared")
 
@@ -47,13 +48,13 @@ def add_kind(kind: PaymentKind) -> None:
 
 
 class TariffError(Exception):
-    """A tariff file breaks a rule; the message names the file and the field."""
+    """A tariff is invalid. The message names the file and the field."""
 
 
 class Fee(NamedTuple):
-    fee_minor: int  # all that the payer pays on top, duty included
-    excise_minor: int  # the duty within it
-    payee_fee_minor: int = 0  # the payee's share of the charge, which comes out of the amount, duty included
+    fee_minor: int  # everything that the payer pays in addition, including duty
+    excise_minor: int  # the duty within that fee
+    payee_fee_minor: int = 0  # the payee's share of the fee, including duty, deducted from the amount
     payee_excise_minor: int = 0
     commission_minor: int = 0  # what the operator pays the agent
 
@@ -63,11 +64,11 @@ class Table:
     minimum_minor: int
     uppers_minor: tuple[int, ...]
     fees_minor: tuple[int, ...]
-    payee_fees_minor: tuple[int, ...] = ()  # empty = the payer bears it all
-    stop_s: int = 0  # so long the money is only reserved, and its payer may stop the payment
+    payee_fees_minor: tuple[int, ...] = ()  # empty if the payer bears the whole fee
+    stop_s: int = 0  # how long the money stays reserved so that the payer can cancel
 
     def nearest_minor(self, amount_minor: int) -> int:
-        """What has a price, where this has none because it is too little or too much."""
+        """Return the nearest amount that has a price, for an amount that is outside the table's range."""
         return self.minimum_minor if amount_minor < self.minimum_minor else self.uppers_minor[-1]
 
 
@@ -87,8 +88,11 @@ class Tariff:
         return self.effective.year * 10_000 + self.effective.month * 100 + self.effective.day
 
     def fee(self, kind: PaymentKind, amount_minor: int, bearer: str = "") -> Fee | None:
-        """None = the tariff has no band for this kind and amount. bearer: customer or business, where the payee has
-        chosen that one to bear the whole charge; else it is divided as the table has it."""
+        """Return the `Fee` for a kind and amount, or None if the tariff has no price for it.
+
+        `bearer` is "customer" or "business" if the payee has chosen who bears the whole fee. Otherwise the fee is split
+        as the table specifies.
+        """
         table = self.tables.get(kind)
         if table is None or amount_minor < table.minimum_minor:
             return None
@@ -112,7 +116,7 @@ class Tariff:
         return Fee(fee_minor, excise_minor, payee_fee_minor, payee_excise_minor, commission_minor)
 
     def commission_minor(self, kind: PaymentKind, amount_minor: int) -> int:
-        """What the operator pays an agent. The last band has no upper end."""
+        """Return the commission that the operator pays the agent. The last band has no upper limit."""
         commissions = self.commissions.get(kind)
         if commissions is None or amount_minor < commissions.minimum_minor:
             return 0
@@ -121,12 +125,12 @@ class Tariff:
 
 
 def excise_within(fee_minor: int, percent: int) -> int:
-    """The duty in a duty-inclusive fee, rounded half up to a cent; integers only."""
+    """Return the excise duty within a duty-inclusive fee, rounded half up to a minor unit, using only integers."""
     return (2 * fee_minor * percent + (100 + percent)) // (2 * (100 + percent))
 
 
 class Tariffs(Protocol):
-    """Where prices come from: files (DatedTariffs), or documents of the cluster (node/service/documents/tariffs)."""
+    """A source of tariffs: either files (`DatedTariffs`) or the cluster's tariff documents."""
 
     def in_force(self, ledger: int, timestamp_ns: int) -> Tariff | None: ...
 
@@ -140,7 +144,7 @@ class Tariffs(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class DatedTariffs:
-    """Every tariff that the operator has, newest first."""
+    """All of the operator's tariffs, newest first."""
 
     dated: tuple[Tariff, ...]
 
@@ -155,8 +159,8 @@ class DatedTariffs:
         return None
 
     def ledger_of(self, currency: str) -> int:
-        """0 = the operator has no tariff in that currency."""
-        for tariff in self.dated:  # asked for each payment, and a generator takes three times as long
+        """Return the ledger number of a currency code, or 0 if the operator has no tariff in that currency."""
+        for tariff in self.dated:  # runs for every payment, and a generator takes three times as long
             if tariff.currency == currency:
                 return tariff.ledger
         return 0
@@ -166,12 +170,12 @@ class DatedTariffs:
         return {tariff.ledger for tariff in self.dated}
 
     def currency_of(self, ledger: int) -> str:
-        """ "" = the operator has no tariff in that ledger."""
+        """Return the currency code of a ledger, or "" if the operator has no tariff for it."""
         return next((tariff.currency for tariff in self.dated if tariff.ledger == ledger), "")
 
 
 def tariff_of(body: bytes, name: str) -> Tariff:
-    """Of a file or a document. Raises TariffError."""
+    """Parse a tariff from the TOML of a file or document. Raise TariffError if it is invalid."""
     try:
         return parse_tariff(tomllib.loads(body.decode()), name)
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -258,7 +262,7 @@ def _parse_table(raw: Any, where: str, currency: Currency, bearers: Sequence[str
         expected, fees_before = high + 1, sum(fees)
         all_fees.append(fees)
     shares = [_shares(fees, bearer, percent) for fees in all_fees]
-    # A published band "101 to 500" holds everything above 100.00 up to 500.00.
+    # A published band "101 to 500" covers everything above 100.00, up to 500.00.
     return Table(
         stop_s=_stop_s(raw, where),
         minimum_minor=bands[0][0] * currency.minor_per_unit,
@@ -289,7 +293,7 @@ def _stop_s(raw: dict[str, Any], where: str) -> int:
 
 
 def _shares(fees: Sequence[int], bearer: str, percent: int | None) -> tuple[int, int]:
-    """(customer's, business's), all in minor units; the cent that does not divide is the customer's."""
+    """Return the customer's and the business's share of a fee in minor units. The customer's share is rounded up."""
     if len(fees) == 2:
         return fees[0], fees[1]
     total_minor = fees[0]

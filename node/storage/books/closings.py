@@ -1,14 +1,17 @@
-"""What every account had when a day of its country ended, so that a report on days gone by begins there and costs what
-the day holds, not what came after it.
+"""Stores each account's closing balance for each local day.
 
-days   offset (2), day (4), 0 (8)         -> the day's first and last position; what was posted by its end
-       offset (2), day (4), account (8)   -> who moved on the day, up to this account: number, balance, last reference
+A report on a past day starts from these, so its cost depends on that day's transfers and not on all later ones. The
+`days` database has two kinds of key:
 
-Ledgers whose countries are as many minutes ahead of UTC end their days together: `offset`. Days are counted down, so
-that the newest comes first. A checkpoint writes a day with the first entry behind it.
+- offset (2 bytes), day (4), 0 (8): the day's first and last position, and the totals posted by its end.
+- offset (2), day (4), account (8): for the accounts up to this one that moved money that day, the number, balance and
+  last reference.
 
-All of it follows from the log, and no node needs it. A day may be missing where an older program has written. It shows,
-for the entries of one day follow those of the day before; day_maker.py makes it.
+`offset` is the UTC offset in minutes, and ledgers with the same offset end their days together. Days are stored in
+descending order, so that the newest comes first. A checkpoint writes a day once it has the first entry of a later day.
+
+All of this is derived from the log, and a node can run without it. A day may be missing if an older release wrote the
+ledger. That shows as a gap between the positions of consecutive days, and day_maker.py fills it.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ from node.storage.books.row_sums import (
 from node.storage.disk.checked import unseal
 
 NAME = "days"
-ROWS_IN_VALUE = 681  # four pages of LMDB, nearly full
+ROWS_IN_VALUE = 681  # fills almost exactly four LMDB pages
 _CLOCKS = sorted({one.clock for one in CURRENCIES.values()})
 OFFSETS_S = [clock.offset_s for clock in _CLOCKS]
 _OFFSETS: Int64s = np.array(
@@ -56,13 +59,13 @@ _NEVER = (1 << 63) - 1
 
 @dataclass(frozen=True, slots=True)
 class Closing:
-    """A day that has ended."""
+    """A closed local day: its range of log positions, and the totals posted by its end."""
 
     offset_s: int
-    day: int  # from 1970
+    day: int  # counted from 1970
     first_position: int
     last_position: int
-    posted: Int64s  # (n, 4): ledger, kind, debits and credits posted since the beginning
+    posted: Int64s  # (n, 4): ledger, account kind, and all-time posted debits and credits
 
 
 def day_of(timestamp_ns: int, offset_s: int) -> int:
@@ -70,12 +73,12 @@ def day_of(timestamp_ns: int, offset_s: int) -> int:
 
 
 def next_end_ns(timestamp_ns: int) -> int:
-    """The next local midnight in any country."""
+    """Return the next local midnight in any supported country."""
     return min(clock.midnight_ns(timestamp_ns, days_later=1) for clock in _CLOCKS)
 
 
 def ended_between(before_ns: int, after_ns: int) -> Iterator[tuple[int, int]]:
-    """(offset, day) of the days that were open at the first of these times and are not at the second."""
+    """Yield (offset, day) for each local day that was open at `before_ns` and has ended by `after_ns`."""
     for offset_s in OFFSETS_S:
         day = day_of(before_ns, offset_s)
         if day < day_of(after_ns, offset_s):
@@ -87,14 +90,14 @@ def day_start_ns(day: int, offset_s: int) -> int:
 
 
 def posted_now(rows: Rows) -> Int64s:
-    """As Closing.posted, of all ledgers, and of kinds that nothing was posted to as well."""
+    """Return the current totals in the form of `Closing.posted`, for all ledgers and including zero totals."""
     return _looked_through(rows, rows.accounts_total, _NEVER, 0)[0][:, :POSTED_FIELDS]
 
 
 def closed(
     rows: Rows, accounts: int, offset_s: int, day: int, first_position: int, last_position: int
 ) -> list[tuple[bytes, bytes]]:
-    """What is stored of a day, from the account rows as its last entry left them."""
+    """Return the keys and values that store a day's closing, given the account rows after the day's last entry."""
     sums, moved = _looked_through(rows, accounts, reference_of(first_position, 0), offset_s)
     posted = sums[sums[:, SUM_HAS_OFFSET] != 0][:, :POSTED_FIELDS]
     return items(Closing(offset_s, day, first_position, last_position, posted), moved)
@@ -114,7 +117,10 @@ def _looked_through(rows: Rows, accounts: int, since: int, offset_s: int) -> tup
 
 
 def items(closing: Closing, moved: Int64s) -> list[tuple[bytes, bytes]]:
-    """(key, value); the same bytes, however the day was made. `moved`: in the order of accounts."""
+    """Encode a closing as (key, value) pairs, identically however it was computed.
+
+    `moved` must be sorted by account.
+    """
     posted = closing.posted[closing.posted[:, SUM_DEBITS:].any(axis=1)]
     posted = posted[np.lexsort((posted[:, SUM_KIND], posted[:, SUM_LEDGER]))]
     entries = _ENTRIES.pack(closing.first_position, closing.last_position)
@@ -130,11 +136,11 @@ def _key(offset_s: int, day: int, account: int) -> bytes:
 
 
 def is_of(ledgers: Int64s, offset_s: int) -> Any:
-    """Which of these ledgers have this offset from UTC."""
+    """Return a mask of the ledgers that have this UTC offset."""
     return np.isin(ledgers, [one for one in np.unique(ledgers).tolist() if clock_of_ledger(one).offset_s == offset_s])
 
 
-# As a read transaction sees them
+# Reading, within an LMDB transaction
 
 
 def newest_first(txn: Any, database: Any, offset_s: int) -> Iterator[Closing]:
@@ -155,7 +161,7 @@ def newest_first(txn: Any, database: Any, offset_s: int) -> Iterator[Closing]:
 
 
 def row_of(txn: Any, database: Any, closing: Closing, account: int) -> tuple[int, int] | None:
-    """The account's balance at the end of the day, and its last reference; None = it did not move on it."""
+    """Return an account's closing balance and last reference, or None if it moved no money on that day."""
     wanted = _key(closing.offset_s, closing.day, account)
     with txn.cursor(database) as cursor:
         if not cursor.set_range(wanted) or bytes(cursor.key())[:6] != wanted[:6]:

@@ -1,5 +1,7 @@
-"""Makes the days that no checkpoint has written, from the log: those of a folder that an older program wrote. A little
-at a time, oldest first; a day that is not done when the node stops is begun anew."""
+"""Backfills the daily closing balances that an older release did not write, by reading the log.
+
+It works in small steps, oldest day first. A day that is unfinished when the node stops is started again.
+"""
 
 from __future__ import annotations
 
@@ -17,23 +19,29 @@ from node.storage.books.postings import added_up, by_kind, moves_of, postings_of
 from node.storage.books.row_sums import MOVE_ACCOUNT, SUM_LEDGER
 from node.storage.books.scrub import STEP_BYTES
 
-BYTES_PER_S, PASS_S_MIN = 1 << 20, 3_600.0  # beside payments: a day of a million in twenty minutes
-_MOVES_MAX = 1 << 20  # moves in memory before all but each account's last are dropped
+BYTES_PER_S, PASS_S_MIN = 1 << 20, 3_600.0  # throttled: a day of a million payments takes twenty minutes
+_MOVES_MAX = 1 << 20  # beyond this many, only each account's last movement is kept
 _NOTHING: Int64s = np.zeros((0, 4), dtype=np.int64)
 
 
 class DayMaker:
-    """`has_room`: whether something may be written that the node can do without."""
+    """The background task that backfills closed days.
+
+    `has_room` returns whether the disk has space for optional data.
+    """
 
     def __init__(self, store: LedgerStore, has_room: Callable[[], bool] = lambda: True) -> None:
         self._store, self._has_room = store, has_room
         self._steps = self._pass()
 
     def step(self) -> int:
-        """Reads about STEP_BYTES of the log. 0 = no day is missing, or there is no room for one."""
+        """Read about `STEP_BYTES` of the log, and return the size.
+
+        Return 0 if no day is missing, or the disk is too full.
+        """
         try:
             size = next(self._steps, 0)
-        except ArchiveError:  # The archive's scrubber names the file, and the next pass tries again.
+        except ArchiveError:  # The archive's scrubber reports the file, and the next pass tries again.
             size = 0
         if not size:
             self._steps = self._pass()
@@ -43,12 +51,15 @@ class DayMaker:
         ledgers = np.unique(self._store.posted_now()[1][:, SUM_LEDGER]).tolist()
         for offset_s in OFFSETS_S:
             if not any(clock_of_ledger(ledger).offset_s == offset_s for ledger in ledgers):
-                continue  # nobody will ask; and once there is an account, the next pass makes them
+                continue  # no account has this offset; once one does, the next pass backfills it
             while self._has_room() and (missing := self._first_missing(offset_s)) is not None:
                 yield from self._make(offset_s, *missing)
 
     def _first_missing(self, offset_s: int) -> tuple[int, int, Int64s] | None:
-        """(first position, position that is durable, what was posted before); None = all days that ended are there."""
+        """Return the first missing day's first position, the durable position, and the totals before that day.
+
+        Return None if all days that have ended are stored.
+        """
         with self._store.database.snapshot() as snapshot:
             durable = snapshot.state()
             first, posted = 1, _NOTHING
@@ -86,7 +97,7 @@ class DayMaker:
 
 
 class _LastMoves:
-    """The last move (see moves_of) of each account that moved."""
+    """The last movement (see `moves_of`) of each account that moved money."""
 
     def __init__(self) -> None:
         self._parts: list[Int64s] = []
@@ -100,7 +111,7 @@ class _LastMoves:
             self._held = 0
 
     def of_each(self) -> Int64s:
-        """In the order of accounts."""
+        """Return each account's last movement, sorted by account."""
         newest_first = np.concatenate([np.zeros((0, 3), dtype=np.int64), *self._parts])[::-1]
         _, places = np.unique(newest_first[:, MOVE_ACCOUNT], return_index=True)
         last: Int64s = newest_first[places]

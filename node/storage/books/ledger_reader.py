@@ -1,4 +1,4 @@
-"""Reads of applied state, for the state machine itself and for readers on any thread. Memory first, then disk."""
+"""Reads the applied ledger state, for the state machine and for other threads. Memory is searched before the disk."""
 
 from __future__ import annotations
 
@@ -40,32 +40,33 @@ from node.storage.books.verify import VerifyReport, verify_history
 T = TypeVar("T")
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 DOCUMENTS_PAGE_MAX = 1_000
-LEDGER_HASH_FORM = 1  # to be counted up with any change to what goes into it: nodes of both releases run side by side
+LEDGER_HASH_FORM = 1  # increase this when the hash's input changes, because releases run side by side
 
 
 class UnknownReferenceError(Exception):
-    """A page of a statement was to begin at what is no applied transfer of that account."""
+    """A statement page was to start at a reference that is not an applied transfer of that account."""
 
 
 class LedgerReader:
-    """The half of a LedgerStore that changes nothing."""
+    """The read-only half of `LedgerStore`."""
 
     _db: LedgerDb
     _state: LedgerState
     _bound: RowBound
     _reserve_bytes: int
-    # Held while an entry is applied: its references are in rows and id table before its batch can be read.
+    # Held while an entry is applied, because its references enter the rows and ID table before its batch is readable.
     _applying: threading.Lock
     _applied_position: int
     _active: Memtable
     _flushing: Memtable | None
-    _last_opened: OpenBatch | None = None  # payments are read in the order of the log, and opening copies the commands
-    _generations: tuple[Generation, ...]  # after the first one
-    _receipts: Receipts | None  # once the log has their key
+    # a cache, because payments are read in log order and opening copies the commands
+    _last_opened: OpenBatch | None = None
+    _generations: tuple[Generation, ...]  # all generations after the first
+    _receipts: Receipts | None  # set once the log contains the receipt key
 
     @property
     def receipts(self) -> Receipts:
-        """Makes the receipts of all payments that are applied by now."""
+        """Return the receipt generator for all payments that have been applied so far."""
         if self._receipts is None and (key := self.document(keyed_receipts.KIND, keyed_receipts.KEY)) is not None:
             self._receipts = Receipts(key, self._generations)
         return self._receipts or Receipts()
@@ -75,29 +76,29 @@ class LedgerReader:
         return max(self._generations, default=Generation())
 
     def left_out_by(self, position: int) -> Generation | None:
-        """The restore that skipped this position, if any."""
+        """Return the restore that skipped this position, or None."""
         return next((one for one in self._generations if one.behind < position < one.position), None)
 
     def stored_from(self, position: int) -> int:
-        """This position, or the next one that the log has."""
+        """Return this position, or the next existing one if a restore skipped it."""
         left_out_by = self.left_out_by(position) if self._generations else None
         return left_out_by.position if left_out_by is not None else position
 
     def stored_up_to(self, position: int) -> int:
-        """This position, or the last one before it that the log has."""
+        """Return this position, or the previous existing one if a restore skipped it."""
         left_out_by = self.left_out_by(position) if self._generations else None
         return left_out_by.behind if left_out_by is not None else position
 
     def _memtables(self) -> tuple[Memtable, ...]:
-        # The active one is taken first: meanwhile it can only become the one being written, and what leaves that is
-        # on disk.
+        # Read the active memtable first. Meanwhile it can only become the flushing one, whose data is on disk before it
+        # is dropped.
         active = self._active
         flushing = self._flushing
         return (active, flushing) if flushing is not None else (active,)
 
     def find_ids(self, words: Int64s, out: Int64s) -> None:
-        """Where ids were recorded before the active memtable; the state asks that one itself."""
-        flushing = self._flushing  # first: what leaves it is on disk by then
+        """Fill `out` with the references of IDs from before the active memtable, which the state searches itself."""
+        flushing = self._flushing  # read first: its data is on disk before it is dropped
         if flushing is not None and not flushing.ids.find_ids(words, out):
             return
         self._db.find_ids(words, out)
@@ -111,7 +112,7 @@ class LedgerReader:
         return decode_batch(value) if value is not None else None
 
     def _copied(self, reference: int, take: Callable[[OpenBatch, int], T]) -> T:
-        """What `take` copies of one record; a retry of a whole batch must not read the whole for each of them."""
+        """Return what `take` extracts for one record, without copying the record's whole batch."""
         position, offset = reference >> OFFSET_BITS, reference & _OFFSET_MASK
         for memtable in self._memtables():
             batch = memtable.batches.get(position)
@@ -140,13 +141,13 @@ class LedgerReader:
         return self._db.account_by_handle(ledger, key, value)
 
     def accounts_with_handle(self, ledger: int, key: str) -> set[int]:
-        """Returns the accounts that have a handle of this key. Some may have lost it since the last checkpoint."""
+        """Return the accounts that have a handle of this kind. Some may have lost it since the last checkpoint."""
         recent = [item for memtable in self._memtables() for item in memtable.handles.copy().items()]
         found = {number for handle, number in recent if number and handle[:2] == (ledger, key)}
         return found.union(self._db.accounts_with_handle(ledger, key))
 
     def remembered(self, request_id: bytes) -> Remembered | None:
-        found = self._active.requests.get(request_id)  # in the order of `_memtables`, at a third of its cost
+        found = self._active.requests.get(request_id)  # same order as `_memtables`, at a third of its cost
         if found is None and (flushing := self._flushing) is not None:
             found = flushing.requests.get(request_id)
         return found if found is not None else self._db.remembered(request_id)
@@ -159,13 +160,16 @@ class LedgerReader:
         return self._db.profile(account_number)
 
     def document(self, kind: str, key: str) -> Document | None:
-        versions = self._active.documents.get((kind, key))  # in the order of `_memtables`, at a third of its cost
+        versions = self._active.documents.get((kind, key))  # same order as `_memtables`, at a third of its cost
         if not versions and (flushing := self._flushing) is not None:
             versions = flushing.documents.get((kind, key))
         return versions[-1] if versions else self._db.document(kind, key)
 
     def documents(self, kind: str, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX) -> list[Document]:
-        """What is in force of a kind, in key order; a full page is continued behind its last key."""
+        """Return a page of a kind's current documents in key order.
+
+        Pass the last key as `after_key` for the next page.
+        """
         memtables = self._memtables()
         found = {document.key: document for document in self._db.documents(kind, after_key, limit)}
         for memtable in reversed(memtables):
@@ -176,7 +180,7 @@ class LedgerReader:
     def document_versions(
         self, kind: str, key: str, before_version: int = 0, limit: int = DOCUMENTS_PAGE_MAX
     ) -> list[Document]:
-        """Newest first, older than before_version (0 = from the newest)."""
+        """Return a page of a document's versions below `before_version`, newest first. With 0, start at the newest."""
         memtables = self._memtables()
         found = {one.version: one for one in self._db.document_versions(kind, key, before_version, limit)}
         for memtable in memtables:
@@ -188,7 +192,7 @@ class LedgerReader:
         return [found[version] for version in sorted(found, reverse=True)[:limit]]
 
     def references(self, ids: Int64s) -> Int64s:
-        """Where transfers with these ids, low and high word of each, were recorded first; 0 = nowhere."""
+        """Return the reference of each transfer ID's first use, or 0. Each row of `ids` is a low and a high word."""
         words, out = np.zeros((len(ids), TRANSFER_WORDS), dtype=np.int64), np.zeros(len(ids), dtype=np.int64)
         words[:, : ID_HI + 1] = ids
         with self._applying:
@@ -208,7 +212,7 @@ class LedgerReader:
         return self._stored(reference) if reference else None
 
     def reserved_for(self, references: Int64s) -> Int64s:
-        """Of each transfer, what it reserves money for (reservations.py). Each batch is opened once."""
+        """Return the purpose of each transfer's reservation (see reservations.py). Each batch is opened once."""
         found = np.zeros(len(references), dtype=np.int64)
         positions = references >> OFFSET_BITS
         for position in np.unique(positions).tolist():
@@ -224,14 +228,16 @@ class LedgerReader:
     def waiting_references(
         self, codes: Sequence[int], *, debit_account: int = 0, held: bool = False, timed: bool | None = None
     ) -> list[int]:
-        """References of the pending transfers that still wait, oldest first: those of these codes, and with `held` the
-        raw ones that the fraud check held; debit_account 0 = of all accounts; timed: only those that end by themselves,
-        or only those that do not."""
+        """Return the references of the active pending transfers with these codes, oldest first.
+
+        `held` adds the raw transfers that the fraud check held. A non-zero `debit_account` selects one payer. `timed`
+        selects only the transfers with a time-out (True) or only those without (False).
+        """
         with self._applying:
             if debit_account and not int(self._state.columns[debit_account, Column.DEBITS_PENDING]):
                 return []  # the usual case
             rows = self._state.pending_rows
-            # A row is a cache line: one column is read of all rows, the others of the few that are left.
+            # Each row is a cache line, so filter on one column first and read the others only for the few matches.
             some = rows[rows[:, layout.P_DEBIT] == debit_account] if debit_account else rows
             code = some[:, layout.P_CODE]
             some = some[np.isin(code, codes) | (held & (code >= layout.HELD_CODE))]
@@ -241,8 +247,10 @@ class LedgerReader:
             return sorted(some[waits, layout.P_REF].tolist())
 
     def count_held(self, codes: Sequence[int], ending_by_ns: int) -> tuple[int, int]:
-        """How many reserved transfers of these codes, or held by the fraud check, end by themselves; and how many of
-        them by then."""
+        """Count the active pending transfers with a time-out that have these codes or were held by the fraud check.
+
+        Return that count, and how many of them expire by `ending_by_ns`.
+        """
         with self._applying:
             rows = self._state.pending_rows
             code = rows[:, layout.P_CODE]
@@ -252,7 +260,7 @@ class LedgerReader:
         return len(timed), int((timed <= ending_by_ns).sum())
 
     def held_chain(self, reference: int) -> HeldChain | None:
-        """The raw transfers that were held together with this one; None = the fraud check did not hold it."""
+        """Return the chain of raw transfers held with this one, or None if the fraud check did not hold it."""
         return self._copied(reference, held_chain_in)
 
     def transfer_at(self, reference: int) -> StoredTransfer:
@@ -262,12 +270,12 @@ class LedgerReader:
         return self.filled(self._copied(reference, stored_transfer))
 
     def filled(self, stored: StoredTransfer) -> StoredTransfer:
-        """What a post or void left to its pending transfer is written into its record."""
+        """Fill the empty fields of a post or void from its pending transfer, and return it."""
         if not (original := int(stored.outcome["original"])):
             return stored
         left_empty = [name for name in ("debit_account", "credit_account", "ledger") if not int(stored.record[name])]
         if int(stored.record["flags"]) & TransferFlag.POST and not int(stored.record["amount_minor"]):
-            left_empty.append("amount_minor")  # a post of the whole: what was moved
+            left_empty.append("amount_minor")  # 0 means the whole pending amount
         if left_empty:
             pending = self._copied(original, stored_transfer).record
             for name in left_empty:
@@ -275,9 +283,10 @@ class LedgerReader:
         return stored
 
     def statement(self, account_number: int, before_reference: int, limit: int) -> list[StoredTransfer]:
-        """Newest first; before_reference 0 = from the newest.
+        """Return a page of an account's transfers before `before_reference`, newest first. With 0, start at the newest.
 
-        Raises UnknownReferenceError when before_reference is no applied transfer of this account."""
+        Raise UnknownReferenceError if `before_reference` is not an applied transfer of this account.
+        """
         if before_reference:
             reference = self.behind(before_reference, account_number)
         else:
@@ -285,14 +294,17 @@ class LedgerReader:
         return list(islice(self.history(account_number, reference), limit))
 
     def history(self, account_number: int, reference: int) -> Iterator[StoredTransfer]:
-        """From this transfer of the account on, newest first, along the links that each transfer carries; 0 = none."""
+        """Yield an account's transfers from `reference` backwards, following each transfer's link.
+
+        With 0, yield none.
+        """
         while reference:
             stored = self._stored(reference)
             yield stored
             reference = self._previous(stored, account_number)
 
     def debits(self, account_number: int, reference: int, count: int) -> Iterator[Step]:
-        """What the account paid or reserved among so many of its transfers from this one on, newest first."""
+        """Yield the account's outgoing transfers among the `count` transfers from `reference` backwards."""
         while reference and count > 0:
             steps = self._copied(reference, partial(steps_in, account_number, count))
             yield from (step for step in steps if step.payee)
@@ -302,9 +314,11 @@ class LedgerReader:
     def payments_made(
         self, accounts: Sequence[int], references: Sequence[int], transfers_max: int
     ) -> list[tuple[list[PaymentMade], bool]]:
-        """For each account, return its payments among so many transfers from its reference back, and whether the
-        history ends there."""
-        memtables = self._memtables()  # first: a batch that leaves them is on disk by then
+        """Return each account's payments among at most `transfers_max` transfers from its reference backwards.
+
+        Each result also says whether the account's history ends there.
+        """
+        memtables = self._memtables()  # read first: their batches are on disk before they are dropped
         with self._db.stored_batches() as stored:
 
             def read(position: int) -> AppliedBatch:
@@ -317,7 +331,10 @@ class LedgerReader:
             return [payments_made(batches, *one, transfers_max) for one in zip(accounts, references, strict=True)]
 
     def behind(self, reference: int, account_number: int) -> int:
-        """The account's previous transfer, 0 = none. Raises UnknownReferenceError for another account's transfer."""
+        """Return the reference of the account's previous transfer, or 0.
+
+        Raise UnknownReferenceError if `reference` is not an applied transfer of this account.
+        """
         return self._previous(self._page_start(reference, account_number), account_number)
 
     def _page_start(self, reference: int, account_number: int) -> StoredTransfer:
@@ -338,8 +355,10 @@ class LedgerReader:
         raise BrokenHistoryError(f"the history of account {account_number} leads to another account's transfer")
 
     def lookup_payment(self, number: int) -> StoredPayment | None:
-        """The first payment with this id; a later one, proposed by a leader that did not know it, changes nothing. For
-        a challenged payment that was answered, the record that followed from the answer."""
+        """Return the first payment with this ID, or None. For an answered challenge, return the answer's record.
+
+        A later payment with the same ID, proposed by a leader that had not seen the first, has no effect.
+        """
         stored = self._payment(number)
         if stored is None or int(stored.record["status"]) != PaymentStatus.PAYMENT_CHALLENGED:
             return stored
@@ -351,11 +370,11 @@ class LedgerReader:
         return self._copied(reference, stored_payment) if reference else None
 
     def payment_reference(self, number: int) -> int:
-        """Position and offset of the first payment with this id, 0 = none."""
+        """Return the reference (position and offset) of the first payment with this ID, or 0."""
         return self.payment_references([number])[0]
 
     def payment_references(self, numbers: Sequence[int]) -> list[int]:
-        """The references of many payments at once, which costs little more than one."""
+        """Return the references of many payment IDs at once, which costs little more than one look-up."""
         memtables, keys = self._memtables(), list(map(id_key, numbers))
         references = self._db.payments(keys)
         for known in (memtable.payments for memtable in reversed(memtables)):
@@ -364,7 +383,7 @@ class LedgerReader:
         return references
 
     def payments_at(self, place: Place) -> Iterator[StoredPayment]:
-        """Yield the payments that a receipt may name, keyed or unkeyed. The caller compares their receipts."""
+        """Yield the payments that a keyed or unkeyed receipt may identify. The caller must compare their receipts."""
         tick = self.receipts.tick_of(place)
         if tick is not None and (position := self.position_at(tick * PAYMENT_TICK_NS)) <= self._applied_position:
             offset = self.timestamp_at(position) // PAYMENT_TICK_NS - tick
@@ -376,7 +395,7 @@ class LedgerReader:
     def _payments_within(
         self, span_ns: tuple[int, int], first_from: Callable[[int], int], step: int, offset: int
     ) -> Iterator[StoredPayment]:
-        """The payments at `offset` of every `step`th entry of a span of time, the first at `first_from(position)`."""
+        """Yield the payment at `offset` of every `step`th entry in a time span, starting at `first_from(position)`."""
         last = self._applied_position
         position = first_from(max(self.position_at(span_ns[0]), 1))
         while position <= last:
@@ -391,12 +410,12 @@ class LedgerReader:
             position += step
 
     def position_at(self, timestamp_ns: int) -> int:
-        """The first applied position of that time or later; one more than all when there is none."""
+        """Return the first applied position at or after this time, or else the next position to be applied."""
         positions = self._db.positions_around(timestamp_ns, self._applied_position)
         return self.stored_from(positions.start + bisect_left(positions, timestamp_ns, key=self.timestamp_at))
 
     def timestamp_at(self, position: int) -> int:
-        """The timestamp of the entry at this position, or of the next one that the log has."""
+        """Return the timestamp of the entry at this position, or of the next one if a restore skipped it."""
         position = self.stored_from(position)
         for memtable in self._memtables():
             batch = memtable.batches.get(position)
@@ -405,17 +424,17 @@ class LedgerReader:
         return self._db.timestamp_at(position)
 
     def _open_or_none(self, position: int) -> OpenBatch | None:
-        """None = a new leader's no-op."""
+        """Return the decoded batch at this position, or None if it is missing or a leader's no-op."""
         batch = self._batch(position)
         return open_batch(batch) if batch is not None and batch.entry else None
 
     def posted_now(self) -> tuple[int, Int64s]:
-        """A position, and as of it int64 (n, 4): ledger, kind, debits posted, credits posted."""
+        """Return the applied position, and its totals as int64 (n, 4): ledger, kind, debits posted, credits posted."""
         with self._applying:
             return self._applied_position, closings.posted_now(self._state.rows)
 
     def applied_row(self, account_number: int) -> Int64s:
-        """A copy, taken between two entries: its last transfer can be read."""
+        """Return a copy of an account's row, taken between two entries so that its last transfer is readable."""
         with self._applying:
             row: Int64s = self._state.columns[account_number]
         return row
@@ -427,22 +446,22 @@ class LedgerReader:
         return rows
 
     def applied_rows(self, account_numbers: Sequence[int]) -> dict[int, Int64s]:
-        """Copies of those that exist, all taken between the same two entries."""
+        """Return copies of the rows of those accounts that exist, all taken between the same two entries."""
         with self._applying:
             known = [number for number in account_numbers if 0 < number <= self._state.accounts_total]
             rows = self._state.columns[known]
         return dict(zip(known, rows, strict=True))
 
     def newest_move(self, account_number: int) -> tuple[int, int]:
-        """(balance, reference of the last transfer, 0 = none)"""
+        """Return an account's balance and the reference of its last transfer, which is 0 if it has none."""
         with self._applying:
             row = self._state.columns[account_number]
             return int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED]), int(row[Column.LAST_REFERENCE])
 
-    # --- proofs ---------------------------------------------------------------------------------------------------
+    # --- hashes and verification ---
 
     def chain_hash_at(self, position: int) -> bytes | None:
-        """Of all up to there."""
+        """Return the hash chain's value at this position, or None if no batch is stored there."""
         position = self.stored_up_to(position)
         for memtable in self._memtables():
             batch = memtable.batches.get(position)
@@ -454,8 +473,10 @@ class LedgerReader:
     def export(
         self, first: int, last: int, bytes_max: int, is_over: Callable[[], bool] = lambda: False
     ) -> list[AppliedBatch]:
-        """What was applied at these positions, up to about bytes_max or until it `is_over`, at least one; from any
-        thread."""
+        """Return the applied batches from `first` to `last`, and at least one. This is thread-safe.
+
+        The result ends early once it reaches `bytes_max`, or when `is_over()` returns true.
+        """
         batches: list[AppliedBatch] = []
         size, first = 0, self.stored_from(first)
         while first <= last and size < bytes_max:
@@ -471,24 +492,26 @@ class LedgerReader:
 
     @property
     def database(self) -> LedgerDb:
-        """For whoever reads all of it (scrub.py, snapshot_files.py)."""
+        """Return the underlying database, for code that reads all of it (scrub.py and snapshot_files.py)."""
         return self._db
 
     def state_hash(self) -> bytes:
-        """The state hash at the applied position. Waits for an entry that is being applied."""
+        """Return the state hash at the applied position, after waiting for any entry that is being applied."""
         with self._applying:
             return self._state.state_hash()
 
     def state_hash_at(self, position: int) -> tuple[int, bytes]:
-        """(the newest position up to this one whose state hash is kept, that hash); (0, b"") = none is kept."""
+        """Return the newest position up to this one whose state hash is available, and that hash, or (0, b"")."""
         with self._applying:
             if position == self._applied_position:
                 return position, self._state.state_hash()
             return self._kept_hash(position)
 
     def ledger_hash_kept(self, position: int) -> tuple[int, bytes]:
-        """A position and the hash of the whole ledger there: its state and, through the chain hash, every outcome
-        including refusals. Call it from the engine's thread."""
+        """Return a kept position and the hash of the whole ledger there, or (0, b""). Call this on the engine thread.
+
+        The hash covers the state and, through the hash chain, every outcome including refusals.
+        """
         at, state = self._kept_hash(position)
         if not at:
             return 0, b""
@@ -501,8 +524,11 @@ class LedgerReader:
         return (at, hashes[at]) if at in hashes else (0, b"")
 
     def verify(self, is_unwanted: Callable[[], bool] = lambda: False, spare_bytes: int = 0) -> VerifyReport:
-        """Recompute every balance and the hash chain from the stored history, up to the last checkpoint. `spare_bytes`:
-        of memory, see row_scratch.py. Raises ReaderCancelledError if the ledger's file grows too much meanwhile."""
+        """Recompute every balance and the hash chain from the stored history up to the last checkpoint, and report.
+
+        `spare_bytes` is the memory that it may use (see row_scratch.py). Raise ReaderCancelledError if the ledger's
+        file grows too much meanwhile.
+        """
         guard = GrowthGuard(self._db.folder, self._db.map_bytes(), self._reserve_bytes)
 
         def must_stop() -> bool:

@@ -1,8 +1,9 @@
-"""The ledger on a node: the state machine in memory, LMDB trailing behind it.
+"""Defines `LedgerStore`, which applies entries to the state in memory and checkpoints them to LMDB in the background.
 
-Entries are applied in memory and answered at once: the Raft log is what makes them durable. A checkpoint, on a thread
-of its own, writes everything up to one position in one transaction; after a crash the node loads it and the engine
-replays the log behind it. Memory stays bounded: when a checkpoint is due and the last one still runs, apply waits.
+Entries are applied in memory and answered at once, because the Raft log makes them durable. A checkpoint, on its own
+thread, writes everything up to one position in one transaction. After a crash, the node loads the last checkpoint and
+the engine replays the log after it. Memory stays bounded, because applying waits if a checkpoint is due while the last
+one is still running.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from node.storage.books.row_bound import HELD_PERCENT, HELD_ROWS_MIN, RowBound
 from node.storage.books.row_chunks import REDO_BYTES, ROWS_WRITTEN_MIN, RowSweep
 from node.storage.disk.host import SYSTEM_HOST, Background, Host
 
-_NOTED_AT_ONCE = 1 << 16  # accounts
+_NOTED_AT_ONCE = 1 << 16  # accounts read in one step
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,17 +49,18 @@ class StoreConfig:
     reserve_bytes: int = 0  # free space that a long reader must leave; see long_readers.py
     checkpoint_interval_s: float = 5.0
     checkpoint_turn: float = 0.0  # see checkpoint_times.py
-    checkpoint_transfers_max: int = 400_000  # in memory; a checkpoint is due at half of it
-    checkpoint_bytes_max: int = 256 << 20  # the same, of entries and outcomes: commands hold memory as well
+    checkpoint_transfers_max: int = 400_000  # the most in memory; a checkpoint is due at half of this
+    checkpoint_bytes_max: int = 256 << 20  # the same in bytes of entries and outcomes, which includes commands
     rows_written_min: int = ROWS_WRITTEN_MIN
     redo_bytes: int = REDO_BYTES
     rows_held_percent: int = HELD_PERCENT  # see row_bound.py
     rows_held_min: int = HELD_ROWS_MIN
-    state_hash_every: int = STATE_HASH_EVERY  # positions; the same on all nodes, or they cannot be compared
+    # in positions; must be equal on all nodes for their hashes to be comparable
+    state_hash_every: int = STATE_HASH_EVERY
 
 
 class LogEntryLike(Protocol):
-    """What apply needs of a log entry: see node/consensus/contract.LogEntry."""
+    """The fields of a log entry that `apply` needs (see `LogEntry` in node/consensus/contract.py)."""
 
     @property
     def position(self) -> int: ...
@@ -75,7 +77,7 @@ class EntryResult:
     position: int
     timestamp_ns: int
     commands: list[CommandOutcome]
-    replies: Records  # REPLY, one for each transfer
+    replies: Records  # one REPLY record for each transfer
     pin_tries: list[int]
 
 
@@ -98,7 +100,7 @@ class LedgerStore(LedgerReader):
             bound=self._bound,
         )
         self._held_at_checkpoint = self._state.rows.held
-        self._has_stored_rows = False  # that the last checkpoint has taken, and that are still in memory
+        self._has_stored_rows = False  # rows that the last checkpoint took are still in memory
         self._transfers_total = self._durable.transfers_total
         self._applying = threading.Lock()
         self._applied_position = self._durable.position
@@ -110,7 +112,7 @@ class LedgerStore(LedgerReader):
         self._flushing: Memtable | None = None
         self._writer: Background | None = None
         self._writer_error: BaseException | None = None
-        self.on_failure: Callable[[BaseException], None] = lambda error: None  # on the writer's thread, at once
+        self.on_failure: Callable[[BaseException], None] = lambda error: None  # called at once, on the writer's thread
         self._profiles_version = 0
         self._documents_version = 0
         self._kind_versions: dict[str, int] = {}
@@ -124,7 +126,7 @@ class LedgerStore(LedgerReader):
         self._generations = tuple(generation.generation_in(document.body) for document in begun)
         self._receipts = None
 
-    # --- what others read -----------------------------------------------------------------------------------------
+    # --- properties for readers ---
 
     @property
     def applied_position(self) -> int:
@@ -148,7 +150,7 @@ class LedgerStore(LedgerReader):
 
     @property
     def rows_held(self) -> int:
-        """How many account rows are in the process's own memory."""
+        """Return how many account rows are in the process's own memory."""
         return self._state.rows.held
 
     @property
@@ -169,16 +171,16 @@ class LedgerStore(LedgerReader):
 
     @property
     def profiles_version(self) -> int:
-        """Changes whenever a profile may have changed; cached profiles are valid until then."""
+        """Return a counter that changes whenever a profile may have changed, for invalidating caches."""
         return self._profiles_version
 
     @property
     def handles_version(self) -> int:
-        """Changes whenever a handle leaves its account; cached handles are valid until then."""
+        """Return a counter that changes whenever a handle is removed from an account, for invalidating caches."""
         return self._handles_version
 
     def kind_version(self, kind: str) -> int:
-        """Changes whenever a document of this kind has: businesses write thousands of others a second."""
+        """Return a counter that changes only when a document of this kind does. Other kinds can change constantly."""
         return self._kind_versions.get(kind, 0)
 
     @property
@@ -187,7 +189,7 @@ class LedgerStore(LedgerReader):
 
     @property
     def rules(self) -> int:
-        """The version in force: see node/ledger/ruleset.py."""
+        """Return the version of the ledger's rules in force (see node/ledger/ruleset.py)."""
         return self._state.tiers.rules
 
     # --- the state machine, on the engine's thread ----------------------------------------------------------------
@@ -200,7 +202,7 @@ class LedgerStore(LedgerReader):
     def _apply_one(self, position: int, term: int, data: bytes) -> EntryResult:
         if self._share_full() >= 1.0 or self._has_too_many_rows():
             self.checkpoint(wait=False, block=True)
-        if len(data) >= HEADER.size:  # a shorter one is a no-op, or is refused below
+        if len(data) >= HEADER.size:  # a shorter entry is a no-op, or is rejected below
             timestamp_ns = timestamp_of(data, self._state.timestamp_ns, self.rules)
             if timestamp_ns >= self._day_ends_ns:
                 self._close_days(timestamp_ns)
@@ -225,7 +227,7 @@ class LedgerStore(LedgerReader):
         )
 
     def _close_days(self, timestamp_ns: int) -> None:
-        """Called before the first entry of a new day: the closing balances are stored with that entry."""
+        """Record the closing balances of the days that have ended, before the first entry of a new day is applied."""
         state = self._state
         if state.position:
             self._note_ledgers()
@@ -236,7 +238,7 @@ class LedgerStore(LedgerReader):
         self._day_ends_ns = closings.next_end_ns(timestamp_ns)
 
     def _note_ledgers(self) -> None:
-        """How far ahead of UTC the days of all accounts end. Only new ones are looked at."""
+        """Add the UTC offsets of newly created accounts' currencies to the set of offsets in use."""
         first, self._accounts_noted = self._accounts_noted + 1, self._state.accounts_total
         for begin in range(first, self._accounts_noted + 1, _NOTED_AT_ONCE):
             counts = np.bincount(self._state.columns[begin : begin + _NOTED_AT_ONCE, Column.LEDGER])
@@ -253,7 +255,10 @@ class LedgerStore(LedgerReader):
         )
 
     def _drop_stored_rows(self) -> None:
-        """Rows count as stored from the moment in which a checkpoint takes them, so none may be under way."""
+        """Evict the stored rows from memory, unless a checkpoint is running.
+
+        A running checkpoint's rows are already marked as stored, although they are not on disk yet.
+        """
         if self._has_stored_rows and self._flushing is None and not self._bound.keeps_all:
             with self._applying:
                 self._state.rows.drop_stored()
@@ -270,12 +275,15 @@ class LedgerStore(LedgerReader):
             self.checkpoint(wait=False, is_early=not due)
 
     def write_soon(self) -> None:
-        """From any thread: the next tick does not wait for the checkpoint's time."""
+        """Make the next tick start a checkpoint without waiting for the interval. This is thread-safe."""
         self._last_checkpoint_at = -math.inf
 
     def checkpoint(self, *, wait: bool, block: bool = False, is_early: bool = False) -> None:
-        """Start writing what was applied; `block` waits for a running checkpoint first, `wait` for the new one too. One
-        that `is_early` is one of several in an interval, and writes its share of the rows."""
+        """Start a checkpoint of what has been applied.
+
+        If one is already running, this returns at once unless `block` or `wait` is set. `wait` also waits for the new
+        checkpoint. `is_early` marks one of several checkpoints in an interval, which writes only its share of the rows.
+        """
         if self._writer is not None and self._writer.is_alive():
             if not (wait or block):
                 return
@@ -292,11 +300,12 @@ class LedgerStore(LedgerReader):
     def _start_writer(self, share: float) -> None:
         state = self._state
         if self._db.reader_lag():
-            share = 0.0  # Each rewritten chunk would grow the file, so write only what the redo and memory bounds need.
+            # Each rewritten chunk would grow the file, so write only what the replay and memory limits require.
+            share = 0.0
         with self._applying:
             rows, rows_position = self._sweep.take(state.rows, state.position, self._active.bytes_held, share)
             state_hash = state.state_hash()
-        references = pending_items(state, reference_of(self._durable.position + 1, 0))  # older ones are stored already
+        references = pending_items(state, reference_of(self._durable.position + 1, 0))  # older ones are already stored
         checkpoint = Checkpoint(
             DurableState(
                 state.position,
@@ -335,7 +344,7 @@ class LedgerStore(LedgerReader):
             raise self._writer_error
 
     def close(self) -> None:
-        """Write what is left and close; a failed checkpoint is raised."""
+        """Write a final checkpoint and close the database. Raise the checkpoint's error if it fails."""
         try:
             self.checkpoint(wait=True)
         finally:

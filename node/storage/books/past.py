@@ -1,5 +1,8 @@
-"""Where an account's history before a moment begins. Its transfers are linked from the newest back, and some accounts
-move in every payment: whoever asks about last month must not walk through all that came since."""
+"""Finds where to start reading an account's history for a time in the past.
+
+An account's transfers are linked from the newest backwards, and some accounts take part in every payment. A query about
+last month must not have to walk through everything that came since.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,18 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import moves_of
 from node.storage.books.row_sums import MOVE_ACCOUNT, MOVE_BALANCE, MOVE_REFERENCE
 
-ENTRIES_LOOKED_AT_MAX = 128  # before the moment: a busy account is in them, and of others a day holds few transfers
-TRANSFERS_LOOKED_AT_MAX = 10_000  # an entry may hold thousands
+# entries searched before the time; a busy account is in them, and others have few transfers a day
+ENTRIES_LOOKED_AT_MAX = 128
+TRANSFERS_LOOKED_AT_MAX = 10_000  # one entry may hold thousands
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A transfer of the account, and the balance that it left; reference 0 = none. `is_last`: no other of the account
-    came between it and the moment; else all that came before the moment is this one or lies behind it."""
+    """One transfer of an account, and the account's balance after it. A reference of 0 means no transfer.
+
+    `is_last` means that it is the account's last transfer before the requested time. Otherwise, it is only a starting
+    point from which to walk backwards.
+    """
 
     reference: int
     balance_minor: int
@@ -27,7 +34,10 @@ class Move:
 
 
 def newest_move_before(store: LedgerStore, account: int, time_ns: int) -> Move:
-    """The known move nearest to that time. The cost does not depend on how long ago it was."""
+    """Return the account's known transfer that is nearest to this time.
+
+    The cost does not depend on how long ago that was.
+    """
     balance_minor, newest = store.newest_move(account)
     if not newest or store.timestamp_at(newest >> OFFSET_BITS) < time_ns:
         return Move(newest, balance_minor, is_last=True)
@@ -52,12 +62,15 @@ def _in_last_entries(store: LedgerStore, account: int, last: int) -> Move | None
 
 
 def _by_days(store: LedgerStore, account: int, last: int) -> Move | None:
-    """By the days that are closed. `silent_from`: since then the account has surely not moved, up to `last`."""
+    """Find the account's transfer nearest to position `last` from the daily closing balances, or return None.
+
+    The account certainly had no transfer between `silent_from` and `last`.
+    """
     found, silent_from = None, last + 1
     with store.database.snapshot() as snapshot:
         for closing in snapshot.closed_days(clock_of_ledger(int(store.columns[account, Column.LEDGER])).offset_s):
             if store.stored_from(closing.last_position + 1) < silent_from:
-                return found  # days between are not made yet
+                return found  # the days in between have not been backfilled yet
             row = snapshot.row_of_day(closing, account)
             if row is not None:
                 balance_minor, reference = row

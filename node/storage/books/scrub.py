@@ -1,10 +1,8 @@
-"""Reads everything that is stored again and again, a little at a time, so that damage is found while the other nodes
-still have what this one has lost.
+"""Scrubs a node's stored data continuously, so that damage is found while the other nodes still have good copies.
 
-In each database every value is checked against its seal and every key is looked up again from the root, so that a
-damaged page on the way to it is found too; the number of entries must fit. Batches must continue each other's hash
-chain. Of the journal, every entry is checked, and the two small files beside them. One step sees one moment; a pass
-need not.
+In each database, every value's checksum is verified. Every key is also looked up again from the root, which detects a
+damaged branch page, and a database that has entries must be reachable. Batches must continue the hash chain. In the
+journal, every entry and the two small files are checked. Each step reads a consistent view, but a whole pass need not.
 """
 
 from __future__ import annotations
@@ -20,37 +18,40 @@ from node.storage.batch_codec import decode_batch
 from node.storage.books import id_runs
 from node.storage.disk.checked import DamagedDataError, unseal
 
-IDS = ("ids", "payment_ids")  # which id_runs seals
+IDS = ("ids", "payment_ids")  # id_runs.py checksums these itself
 STEP_BYTES = 1 << 20
-_ENTRY_BYTES = 1_024  # an entry costs about as much time as a kibibyte more
+_ENTRY_BYTES = 1_024  # each entry's overhead costs about as much time as one more KiB
 
 
 class Database(Protocol):
-    """What is read: see LedgerDb.read."""
+    """A database that can be scrubbed (see `LedgerDb.read`)."""
 
     def read(self) -> Any:
-        """A context: (transaction with buffers, databases by name)."""
+        """Return a context manager that yields a read transaction with buffers, and the databases by name."""
         ...
 
 
 class Journal(Protocol):
     def check(self, first: int, bytes_max: int) -> tuple[int, int]:
-        """Check stored entries from `first` on: (where to go on, 0 = that was the last; bytes read)."""
+        """Verify stored entries from `first` on.
+
+        Return the next index to check, or 0 at the end, and the bytes read.
+        """
         ...
 
 
 class Scrubber:
-    """`step` raises DamagedDataError or RaftLogCorruptError at the first thing that is not as it was written."""
+    """An incremental scrub. `step` raises DamagedDataError or RaftLogCorruptError at the first damage that it finds."""
 
     def __init__(self, database: Database, journal: Journal | None = None) -> None:
         self._database, self._journal = database, journal
         self.passes = 0
-        self._chain: tuple[int, bytes] | None = None  # position and hash of the batch before
-        self._archived = (0, CHAIN_START)  # the same of the last one that has moved into the archive
+        self._chain: tuple[int, bytes] | None = None  # the position and hash of the previous batch
+        self._archived = (0, CHAIN_START)  # the same for the last archived batch
         self._steps = self._pass()
 
     def step(self) -> int:
-        """Reads about STEP_BYTES; returns how many. 0 = a pass is complete."""
+        """Verify about `STEP_BYTES`, and return how many bytes were read. Return 0 when a pass is complete."""
         size = next(self._steps, 0)
         if not size:
             self.passes += 1
@@ -73,7 +74,7 @@ class Scrubber:
                 yield size + 1
 
     def _read(self, name: str, at: bytes) -> tuple[bytes | None, int]:
-        """From the key behind `at` on; the last key that was read, None = there are no more."""
+        """Verify one step of a database after key `at`. Return the last key read, or None at the end, and the size."""
         size = 0
         with self._database.read() as (txn, databases), txn.cursor(databases[name]) as cursor:
             if name == "batches" and (newest := Catalog(txn, databases["meta"]).newest()) is not None:
@@ -88,7 +89,8 @@ class Scrubber:
                 if at and bytes(key) <= at:
                     raise DamagedDataError(f"{name} {bytes(key).hex()} is out of order")
                 again = txn.get(key, db=databases[name])
-                if again is None or bytes(again) != bytes(value):  # of views, each byte is an object
+                # comparing views would create an object for each byte
+                if again is None or bytes(again) != bytes(value):
                     raise DamagedDataError(f"{name} {bytes(key).hex()} is not found by its key")
                 self._check(name, key, value)
                 size += len(value) + _ENTRY_BYTES
@@ -108,7 +110,7 @@ class Scrubber:
 
     def _check_batch(self, key: int, batch: AppliedBatch) -> None:
         if 0 < key <= self._archived[0]:
-            return  # It has moved, and is about to be deleted.
+            return  # It has been archived, and is about to be deleted.
         before = max(self._chain or self._archived, self._archived)
         if key != batch.position or not may_follow(batch.position, batch.entry, before[0]):
             raise DamagedDataError(f"batch {batch.position} is stored as {key}, behind {before[0]}")
