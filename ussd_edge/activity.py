@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from ussd_edge.gateways.seam import Gateway, Step
+from ussd_edge.gateways.interface import Gateway, Step
 from ussd_edge.limits import ACTIVITY_DEADLINE_S, SESSION_S_MAX
 from ussd_edge.sessions import store_key
 from ussd_edge.store import SessionStore, StoreDownError

@@ -22,7 +22,15 @@ from ussd_edge.activity import is_active, note_activity
 from ussd_edge.browser import BrowserPhone
 from ussd_edge.catalogues import LedgerLanguages, load_words
 from ussd_edge.gateways import GATEWAYS
-from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Showing, Step
+from ussd_edge.gateways.interface import (
+    BadRequestError,
+    Gateway,
+    HttpCall,
+    NoSuchPathError,
+    OutgoingScreen,
+    Phase,
+    Step,
+)
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
 from ussd_edge.http_server import Request, Response
 from ussd_edge.limits import (
@@ -145,7 +153,7 @@ class UssdApp:
         screen, token = await (
             self._signal(gateway, step) if step.phase in _SIGNALS else self._screen(route, step, started_s)
         )
-        reply = gateway.render(step, Showing(screen.fitted, screen.ends, token))
+        reply = gateway.render(step, OutgoingScreen(screen.fitted, screen.ends, token))
         self._metrics.answered(gateway.name, screen.outcome, time.monotonic() - started_s)
         return Response(200, reply.body, reply.headers, reply.content_type)
 

@@ -18,7 +18,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import Client, KibubuError, id_bytes, new_id
 from kibubu_client.currencies import Currency
-from ussd_edge.ledger.holder import Holder
+from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import (
     LANGUAGE_DEADLINE_S,
     LANGUAGE_REMEMBERED_S_MAX,
@@ -68,7 +68,7 @@ class Languages(Protocol):
     def default(self) -> str:
         """The language of a phone whose choice is not known."""
 
-    async def language_of(self, holder: Holder) -> str: ...
+    async def language_of(self, holder: PhoneReader) -> str: ...
 
     async def choose(self, msisdn: str, language: str) -> None: ...
 
@@ -89,7 +89,7 @@ class LedgerLanguages:
     def default(self) -> str:
         return self._default
 
-    async def language_of(self, holder: Holder) -> str:
+    async def language_of(self, holder: PhoneReader) -> str:
         try:
             stored = await self._records.get(("language", holder.msisdn), str, LANGUAGE_S_MAX)
         except StoreDownError:

@@ -21,8 +21,8 @@ LIVE_SESSIONS_MAX, LIVE_SESSION_MS_MAX = 50_000, 60_000  # sessions whose profil
 SESSION_S_MAX = 300  # networks end a session after 120 to 180 seconds
 RESUME_S_MAX = 600  # how long a dropped session can be resumed
 UNSURE_S_MAX = 30  # a payment that the ledger does not have by then was not made
-LATELY_PER_SECOND_MAX = 20  # phones that are shown what they sent before the store lost its data
-PROMISE_S_MAX = SESSION_S_MAX + RESUME_S_MAX  # how long a shown quote is stored; it may expire sooner
+STORE_LOSS_RECAPS_PER_S_MAX = 20  # phones that are shown what they sent before the store lost its data
+SHOWN_SCREEN_S_MAX = SESSION_S_MAX + RESUME_S_MAX  # how long a shown quote is stored; it may expire sooner
 LANGUAGE_S_MAX = 400 * 24 * 3_600  # how long a language choice is stored if the ledger did not accept it
 LANGUAGE_REMEMBERED_S_MAX = 300  # the ledger's answer is cached only briefly: another edge may change it
 LANGUAGE_UNKNOWN_S_MAX = 30  # how long the default language is cached if the ledger did not answer
@@ -44,7 +44,7 @@ ANSWER_MS_LEAST, ANSWER_MS_MOST = 1_000, 60_000
 KEEPING_S_MAX = 0.5  # the part of that time that is reserved for storing the session
 LEDGER_DEADLINE_S = 4.0
 PAYMENT_INTERVAL_S = 0.02  # a busy edge sends its payments together this often, so that they share consensus rounds
-LANGUAGE_DEADLINE_S = LATELY_DEADLINE_S = 1.0
+LANGUAGE_DEADLINE_S = STORE_LOSS_DEADLINE_S = 1.0
 HINT_DEADLINE_S = 1.0  # for a profile or the last payees; after it the plain screen is shown
 STORE_TIMEOUT_S = 0.5
 STORE_CALL_S_MAX = 1.0  # one attempt, including finding the primary and waiting for a connection

@@ -13,7 +13,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from ussd_edge.menu.answers import Offer
-from ussd_edge.sessions import Kept, Sealer, store_key
+from ussd_edge.sessions import Sealer, StoredSession, store_key
 from ussd_edge.store import EmbeddedStore, SessionStore
 
 Value = TypeVar("Value")
@@ -43,11 +43,11 @@ class Records(ABC):
     @abstractmethod
     async def drop(self, context: Context) -> None: ...
 
-    async def get_session(self, context: Context, age_s_max: int) -> tuple[Kept | None, bool]:
+    async def get_session(self, context: Context, age_s_max: int) -> tuple[StoredSession | None, bool]:
         """Return the session, and whether a fail-over of the store may have lost a later version."""
-        return await self.get(context, Kept, age_s_max), False
+        return await self.get(context, StoredSession, age_s_max), False
 
-    async def put_session(self, context: Context, kept: Kept, seconds: int) -> None:
+    async def put_session(self, context: Context, kept: StoredSession, seconds: int) -> None:
         await self.put(context, kept, seconds)
 
 
@@ -98,17 +98,17 @@ class _RemoteRecords(Records):
     async def drop(self, context: Context) -> None:
         await self.store.drop(store_key(*context))
 
-    async def get_session(self, context: Context, age_s_max: int) -> tuple[Kept | None, bool]:
+    async def get_session(self, context: Context, age_s_max: int) -> tuple[StoredSession | None, bool]:
         found = await self.store.get_session(store_key(*context))
-        return self._decoded(found.value, context, Kept, age_s_max), found.may_be_stale
+        return self._decoded(found.value, context, StoredSession, age_s_max), found.may_be_stale
 
-    async def put_session(self, context: Context, kept: Kept, seconds: int) -> None:
+    async def put_session(self, context: Context, kept: StoredSession, seconds: int) -> None:
         await self.store.put_session(store_key(*context), self._encoded(context, kept), seconds)
 
     def _encoded(self, context: Context, value: object) -> str:
         if isinstance(value, str):  # a language or a time, which needs no encryption
             return value
-        if isinstance(value, Kept):
+        if isinstance(value, StoredSession):
             return self.sealer.seal(value, *context)
         return self.sealer.seal_plain({"p": msgspec.to_builtins(value), "t": self.clock_ms()}, *context)
 
@@ -116,7 +116,7 @@ class _RemoteRecords(Records):
         if not stored or kind is str:
             return stored or None
         now_ms, age_ms_max = self.clock_ms(), age_s_max * 1_000
-        if kind is Kept:
+        if kind is StoredSession:
             return self.sealer.open(stored, *context, now_ms=now_ms, age_ms_max=age_ms_max)
         if kind is Offer and stored.isdecimal():  # release 0.2.0 stored only the fee of a plain payment
             return Offer(fee_minor=int(stored))

@@ -23,7 +23,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Struct
 
-from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, Turn, WrongPin
+from ussd_edge.menu.marks import Challenged, Input, InputResult, Mark, StaleQuote, Stoppable, WrongPin
 
 KEY_BYTES = 32
 _NONCE_BYTES = 12
@@ -57,7 +57,7 @@ class Origin(Struct, frozen=True, gc=False):
         return self.gateway == other.gateway and self.session_id == other.session_id
 
 
-class Dropped(Struct, frozen=True, gc=False):
+class DroppedSession(Struct, frozen=True, gc=False):
     """An unfinished session that the phone may resume.
 
     `tried_ms` is the time of a PIN whose outcome is unknown, or 0. If `looks` is true, the phone is offered to check
@@ -72,11 +72,11 @@ class Dropped(Struct, frozen=True, gc=False):
     at_ms: int = 0  # the time of its last step, known only at the next dial
 
 
-class Kept(Struct, frozen=True, gc=False):
+class StoredSession(Struct, frozen=True, gc=False):
     origin: Origin
     inputs: tuple[Input, ...]
     at_ms: int
-    offered: Dropped | None = None
+    offered: DroppedSession | None = None
     ended: bool = False
     tried: bool = False  # the session dropped at a PIN whose outcome is unknown
     recap: str = ""  # the result of its payment
@@ -107,7 +107,7 @@ class Sealer:
         """Return a keyed hash that is the same on every edge."""
         return hmac.digest(self._digest_key, _bound(parts), "sha256")[:16].hex()
 
-    def seal(self, kept: Kept, *context: str) -> str:
+    def seal(self, kept: StoredSession, *context: str) -> str:
         return self.seal_plain(_plain(kept), *context)
 
     def seal_plain(self, plain: dict[str, Any], *context: str) -> str:
@@ -116,7 +116,7 @@ class Sealer:
         content = msgspec.json.encode(plain)
         return base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, content, _bound(context))).decode()
 
-    def open(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> Kept | None:
+    def open(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> StoredSession | None:
         """Decrypt a session, or return None if it has another key or context, or is too old."""
         plain = self.open_plain(sealed, *context, now_ms=now_ms, age_ms_max=age_ms_max)
         try:
@@ -143,7 +143,7 @@ def store_key(*context: str) -> str:
     return f"kibubu:ussd:{hashlib.sha256(_bound(context)).hexdigest()}"
 
 
-def _plain(kept: Kept) -> dict[str, Any]:
+def _plain(kept: StoredSession) -> dict[str, Any]:
     """Return a session's stored form.
 
     Older edges read it too, so a new field gets a new key or goes at the end of a list.
@@ -173,12 +173,12 @@ def _plain(kept: Kept) -> dict[str, Any]:
     return plain
 
 
-def _kept(plain: dict[str, Any]) -> Kept:
+def _kept(plain: dict[str, Any]) -> StoredSession:
     dropped = plain.get("d")
     offered = _dropped(plain.get("dw", ""), plain.get("df", 0), *dropped[:6]) if dropped else None
     gateway, session_id = plain["o"]
     origin = Origin(gateway, session_id, plain.get("b", 0), plain.get("f", 0))
-    return Kept(
+    return StoredSession(
         origin,
         _path(plain["i"]),
         int(plain["t"]),
@@ -190,9 +190,11 @@ def _kept(plain: dict[str, Any]) -> Kept:
     )
 
 
-def _dropped(recap: str, follows_ms: int, gateway: str, session_id: str, inputs: list[str], *newer: Any) -> Dropped:
+def _dropped(
+    recap: str, follows_ms: int, gateway: str, session_id: str, inputs: list[str], *newer: Any
+) -> DroppedSession:
     begun_ms, tried_ms, looks = newer or (0, 0, False)
-    return Dropped(Origin(gateway, session_id, begun_ms, follows_ms), _path(inputs), tried_ms, looks, recap)
+    return DroppedSession(Origin(gateway, session_id, begun_ms, follows_ms), _path(inputs), tried_ms, looks, recap)
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:
@@ -203,7 +205,7 @@ def _decoded(stored: str) -> Input:
     if stored[:1] in _MARKS and _NUMBER.fullmatch(stored[1:]):
         return _MARKS[stored[0]](int(stored[1:]))
     if stored.startswith(_TURN):
-        return msgspec.json.decode(stored.removeprefix(_TURN), type=Turn)
+        return msgspec.json.decode(stored.removeprefix(_TURN), type=InputResult)
     return StaleQuote() if stored == _STALE_QUOTE else stored
 
 
@@ -219,5 +221,5 @@ def _encoded(one: Input) -> str:
             return f"{_CHALLENGED}{question}"
         case StaleQuote():
             return _STALE_QUOTE
-        case Turn():
+        case InputResult():
             return _TURN + msgspec.json.encode(one).decode()

@@ -11,7 +11,7 @@ import hashlib
 
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.limits import CLOCKS_APART_MS_MAX, DAY_S, PROMISE_S_MAX
+from ussd_edge.limits import CLOCKS_APART_MS_MAX, DAY_S, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu.orders import Order
 from ussd_edge.sessions import EVER_MS, Origin
 
@@ -55,7 +55,7 @@ class StepIds:
     def of_payment(self, order: Order, step: int) -> bytes:
         return step_id(self._gateway, self._session_id, self._msisdn, step, what_of(order))
 
-    def of_payment_anew(self, order: Order, step: int) -> bytes:
+    def of_payment_fallback(self, order: Order, step: int) -> bytes:
         """Return the ID to use if another session took the usual one, or b"" if this session's start time is
         unknown.
         """
@@ -63,5 +63,5 @@ class StepIds:
 
     def is_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:
         begun_ms = self._origin.begun_ms
-        since_ms = begun_ms - CLOCKS_APART_MS_MAX if begun_ms else self._now_ms - PROMISE_S_MAX * 1_000
+        since_ms = begun_ms - CLOCKS_APART_MS_MAX if begun_ms else self._now_ms - SHOWN_SCREEN_S_MAX * 1_000
         return 0 < outcome.timestamp_ns < since_ms * 1_000_000

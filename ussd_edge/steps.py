@@ -23,40 +23,40 @@ from msgspec.structs import replace
 from kibubu_client import Client, KibubuError
 from ussd_edge.catalogues import Languages
 from ussd_edge.deadlines import Deadlines
-from ussd_edge.dropped import DroppedSessions
-from ussd_edge.gateways.seam import Gateway, Phase, Step
-from ussd_edge.lately import Lately
+from ussd_edge.dropped_sessions import DroppedSessions
+from ussd_edge.gateways.interface import Gateway, Phase, Step
 from ussd_edge.ledger import LedgerAnswers
-from ussd_edge.ledger.holder import Holder
+from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import (
     ANSWER_MS_MAX,
     KEEPING_S_MAX,
-    LATELY_DEADLINE_S,
     LIVE_SESSION_MS_MAX,
     LIVE_SESSIONS_MAX,
-    PROMISE_S_MAX,
     REPLAY_CHARACTERS_MIN,
     REPLAY_MS_MAX,
     RETRY_MS_MAX,
     SESSION_S_MAX,
+    SHOWN_SCREEN_S_MAX,
+    STORE_LOSS_DEADLINE_S,
 )
 from ussd_edge.menu import resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
 from ussd_edge.menu.marks import Mark, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
-from ussd_edge.menu.session import Progress, converse, dialled_inputs, has_pin
-from ussd_edge.menu.walk import GO_ON, Phone
+from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, run_menu
+from ussd_edge.menu.state import GO_ON, Phone
 from ussd_edge.menu.words import Words
-from ussd_edge.places import SessionPosition, chosen
 from ussd_edge.records import Context, Records
-from ussd_edge.sessions import EVER_MS, Dropped, Kept, Origin
+from ussd_edge.session_position import SessionPosition, after_resume_choice
+from ussd_edge.sessions import EVER_MS, DroppedSession, Origin, StoredSession
 from ussd_edge.store import StoreDownError
+from ussd_edge.store_loss import StoreLossDetector
 
 
 class _Live(Struct, gc=False):
     """This edge's cache of one live session."""
 
-    holder: Holder
+    holder: PhoneReader
     phone: Phone
     until_ms: int
     progress: Progress
@@ -91,7 +91,7 @@ class Steps:
         self._words = words_of[languages.default]
         self._currency, self._numbering = self._words.currency, self._words.numbering
         self._dropped = DroppedSessions(records)
-        self._lately = Lately(records.store, records.clock_ms)
+        self._store_loss = StoreLossDetector(records.store, records.clock_ms)
         self._live: OrderedDict[Context, _Live] = OrderedDict()
         self._deadlines = Deadlines()
         self._loop = self._deadlines.loop
@@ -124,7 +124,7 @@ class Steps:
         if not place.inputs:
             place = await self._offering(step, place, live, call)
         if place.offered is not None:
-            place = chosen(place)
+            place = after_resume_choice(place)
         call.is_placed = True
         if place.offered is None:
             screen = await self._converse(place, live, call)
@@ -143,7 +143,7 @@ class Steps:
         return screen, await self._kept_for_next(gateway, step, place, screen, call.context)
 
     async def _read_phone(self, gateway: Gateway, step: Step) -> _Live:
-        holder = Holder(self._client, step.msisdn, self._currency.letters)
+        holder = PhoneReader(self._client, step.msisdn, self._currency.letters)
         phone = Phone(
             step.msisdn, self._words_of, await self._languages.language_of(holder), gateway.screen_septets_max
         )
@@ -182,20 +182,20 @@ class Steps:
     async def _whole(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition | None:
         """Return the session for a gateway that sends all inputs. This also works without the store."""
         try:
-            kept = await self._records.get(context, Kept, PROMISE_S_MAX)
+            kept = await self._records.get(context, StoredSession, SHOWN_SCREEN_S_MAX)
             if kept is not None and not self._is_earlier_session(kept, step):
                 return SessionPosition(kept.origin, step.inputs, kept.offered)
             origin = _origin_of(gateway, step, kept)
             if self._refuses_dialled_pin and has_pin(step.inputs, self._currency, self._numbering):
                 # A store that has just lost its data may have seen this session, and the PIN may have paid.
-                return None if await self._lately.is_new() else SessionPosition(origin, (), pin_dialled=True)
+                return None if await self._store_loss.is_new() else SessionPosition(origin, (), pin_dialled=True)
             dropped = None if step.inputs else await self._dropped.before(step.msisdn, origin)
         except StoreDownError:
             origin, dropped = _origin_of(gateway, step, None), None
         is_unknown = dropped is not None or not origin.begun_ms or self._refuses_dialled_pin
         return SessionPosition(origin, step.inputs, dropped, is_unknown=is_unknown)
 
-    def _is_earlier_session(self, kept: Kept, step: Step) -> bool:
+    def _is_earlier_session(self, kept: StoredSession, step: Step) -> bool:
         """Return whether the stored record is from an earlier session with the same ID. A dial counts as a retry only
         for a short time.
         """
@@ -209,7 +209,7 @@ class Steps:
         now_ms = self._clock_ms()
         origin = Origin(gateway.name, f"{step.session_id}.{secrets.token_hex(8)}", EVER_MS)
         if step.session_id and not gateway.carries_token:
-            kept = await self._records.get(context, Kept, SESSION_S_MAX)
+            kept = await self._records.get(context, StoredSession, SESSION_S_MAX)
             if kept is not None and not kept.ended and now_ms - kept.at_ms < REPLAY_MS_MAX:
                 return SessionPosition(kept.origin, kept.inputs, kept.offered)
             retry_ms_max = REPLAY_MS_MAX if gateway.numbers_come_again else RETRY_MS_MAX
@@ -220,7 +220,7 @@ class Steps:
     def _begun_now(self, place: SessionPosition) -> SessionPosition:
         return replace(place, origin=replace(place.origin, begun_ms=place.origin.begun_ms or self._clock_ms()))
 
-    def _is_replay(self, kept: Kept, typed: str) -> bool:
+    def _is_replay(self, kept: StoredSession, typed: str) -> bool:
         """Return whether an input is the gateway's retry, when there is no token or sequence number.
 
         Within a second, nobody types the same number again, or reads that a PIN was wrong and types another.
@@ -234,47 +234,55 @@ class Steps:
     async def _offering(self, step: Step, place: SessionPosition, live: _Live, call: _Call) -> SessionPosition:
         """Find the first screen's recap of the last session, and store it if the gateway sends whole paths."""
         offered = place.offered
-        dropped = await self._looked_up(offered, live, call) if offered else await self._sent_lately(place, live, call)
+        dropped = (
+            await self._looked_up(offered, live, call)
+            if offered
+            else await self._sent_before_store_loss(place, live, call)
+        )
         if dropped is None or await _is_overtaken(dropped, place, live.holder):
             return replace(place, offered=None)
         if step.phase is Phase.PATH:
             place = self._begun_now(place)
             try:
-                await self._records.put(call.context, Kept(place.origin, (), self._clock_ms(), dropped), PROMISE_S_MAX)
+                await self._records.put(
+                    call.context, StoredSession(place.origin, (), self._clock_ms(), dropped), SHOWN_SCREEN_S_MAX
+                )
             except StoreDownError:
                 return replace(place, offered=None)
         return replace(place, offered=dropped, is_unknown=False)
 
-    async def _looked_up(self, dropped: Dropped, live: _Live, call: _Call) -> Dropped:
+    async def _looked_up(self, dropped: DroppedSession, live: _Live, call: _Call) -> DroppedSession:
         if dropped.recap and not resuming.offers_key(dropped.recap):
             return dropped
         live.holder.use_leader()  # only the leader may say whether money moved
         tried_s = (self._clock_ms() - dropped.tried_ms) / 1_000 if dropped.tried_ms else None
         asking = resuming.look_up(dropped.inputs, tried_s, live.phone, only_looks=dropped.looks)
         left = await self._answers(live, dropped.origin).run(asking, call.until_s)
-        return Dropped(dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.recap)
+        return DroppedSession(
+            dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.recap
+        )
 
-    async def _sent_lately(self, place: SessionPosition, live: _Live, call: _Call) -> Dropped | None:
+    async def _sent_before_store_loss(self, place: SessionPosition, live: _Live, call: _Call) -> DroppedSession | None:
         try:
-            lost_ms = await self._lately.lost_ms(live.holder.paid_times_ns())
+            lost_ms = await self._store_loss.lost_ms(live.holder.paid_times_ns())
         except StoreDownError:
             return None
         if not lost_ms:
             return None
         answers = self._answers(live, place.origin)
-        until_s = min(call.until_s, self._loop.time() + LATELY_DEADLINE_S)
-        recap = await answers.run(resuming.lately(lost_ms, call.words), until_s)
-        return Dropped(place.origin, (), looks=True, recap=recap) if recap else None
+        until_s = min(call.until_s, self._loop.time() + STORE_LOSS_DEADLINE_S)
+        recap = await answers.run(resuming.recap_after_store_loss(lost_ms, call.words), until_s)
+        return DroppedSession(place.origin, (), looks=True, recap=recap) if recap else None
 
     def _converse(self, place: SessionPosition, live: _Live, call: _Call) -> Awaitable[Screen]:
         answers = live.answers
         if answers is None or answers.origin != place.origin:
             answers, live.progress = self._answers(live, place.origin), Progress()
             live.answers = answers
-        asking = converse(place.inputs, live.phone, is_resumed=place.is_resumed, progress=live.progress)
+        asking = run_menu(place.inputs, live.phone, is_resumed=place.is_resumed, progress=live.progress)
         return answers.run(asking, call.until_s)
 
-    async def _first_screen(self, place: SessionPosition, dropped: Dropped, live: _Live, call: _Call) -> Screen:
+    async def _first_screen(self, place: SessionPosition, dropped: DroppedSession, live: _Live, call: _Call) -> Screen:
         if GO_ON in map(text_of, place.inputs):
             dropped = await self._looked_up(dropped, live, call)
         asking = resuming.first_screen(dropped.recap, place.inputs, live.phone)
@@ -297,12 +305,14 @@ class Steps:
         if step.phase is Phase.PATH:
             if place.is_unknown:
                 with contextlib.suppress(StoreDownError):
-                    await self._records.put(context, Kept(place.origin, (), self._clock_ms()), PROMISE_S_MAX)
+                    await self._records.put(
+                        context, StoredSession(place.origin, (), self._clock_ms()), SHOWN_SCREEN_S_MAX
+                    )
             return ""
         if screen.ends and gateway.carries_token:
             return ""
         path = screen.path[:-1] if screen.ends and step.phase is Phase.INPUT else screen.path
-        kept = Kept(
+        kept = StoredSession(
             place.origin, path, self._clock_ms(), place.offered, ended=screen.ends, is_repeated=place.is_repeated
         )
         if gateway.carries_token:
@@ -315,13 +325,13 @@ class Steps:
         return ""
 
 
-def _origin_of(gateway: Gateway, step: Step, earlier: Kept | None) -> Origin:
+def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None) -> Origin:
     begun_ms = EVER_MS if gateway.is_unique(step.session_id) else 0
     follows_ms = earlier.at_ms if earlier is not None and not begun_ms else 0
     return Origin(gateway.name, step.session_id, begun_ms, follows_ms)
 
 
-async def _is_overtaken(dropped: Dropped, place: SessionPosition, holder: Holder) -> bool:
+async def _is_overtaken(dropped: DroppedSession, place: SessionPosition, holder: PhoneReader) -> bool:
     """Return whether the phone has paid since the last step that this store saw.
 
     The session may have finished on another edge, or while the store was down, so the recap must not say that nothing
@@ -334,7 +344,7 @@ async def _is_overtaken(dropped: Dropped, place: SessionPosition, holder: Holder
     return False
 
 
-async def _may_have_paid(holder: Holder) -> bool:
+async def _may_have_paid(holder: PhoneReader) -> bool:
     """Return whether a path that the store has not seen may be the retry of a payment made while the store was down."""
     holder.use_leader()
     with contextlib.suppress(KibubuError):

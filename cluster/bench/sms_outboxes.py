@@ -94,7 +94,7 @@ def begin_book(layout: Layout, position: int) -> None:
     """As of an outbox that has run alone, which gets a cluster's first lease without waiting for it."""
     with closing(OutboxStore(layout.data_dir(_FOLDER) / "0" / "outbox.sqlite")) as store:
         if store.cursor is None:
-            store.take_in(position, 0, [])
+            store.append(position, 0, [])
 
 
 def _cpu_s(folder: Path) -> float:

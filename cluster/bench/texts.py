@@ -30,8 +30,8 @@ from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.layout import NODE_IDS, Layout
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, id_bytes, new_id
+from ussd_edge.sms.formatting import GRAMMARS, SHORT
 from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX
-from ussd_edge.sms.writing import GRAMMARS, SHORT
 
 STEADY, SLOW = "steady", "slow"
 KILL, RESHARD = "kill", "reshard"

@@ -36,7 +36,7 @@ from kibubu_client.currencies import currency_of
 pages = Pages()
 KIND, _ROLES = "interest", (FINANCE,)
 HOLDERS_PERCENT = 90  # the default share, as Ghana's law requires
-_RECKON_S_MAX, _KEPT_S = 3_600.0, 3_600.0
+_CALCULATE_S_MAX, _KEPT_S = 3_600.0, 3_600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,19 +53,19 @@ class Check:
         return self.job.result is not None and tomllib.loads(self.job.result.document()) == tomllib.loads(self.claimed)
 
 
-def _reckoned(index: IndexFile, terms: Terms) -> Shares:
+def _calculated(index: IndexFile, terms: Terms) -> Shares:
     if index.as_of_ns < terms.currency.clock.end_ns(terms.last_day):
         as_of = time_text(index.as_of_ns, terms.currency.letters)
         raise RefusedError(
             N_("The search index has only reached {time}. Try again when it covers this period."), time=as_of
         )
-    with index.reading(_RECKON_S_MAX) as db:
+    with index.reading(_CALCULATE_S_MAX) as db:
         return shares_of(db, terms)
 
 
 def _check(ctx: RequestContext, terms: Terms, claimed: str = "") -> Check:
     index = ctx.parts.index
-    job = ctx.start_job(f"shares {terms}", lambda caller, job: _reckoned(index, terms), fresh_s=_KEPT_S)
+    job = ctx.start_job(f"shares {terms}", lambda caller, job: _calculated(index, terms), fresh_s=_KEPT_S)
     largest = job.result.largest(ROWS_SHOWN_MAX) if job.result is not None else []
     with index.reading() as db:
         accounts = queries.accounts_numbered(db, [number for number, _ in largest])

@@ -84,7 +84,7 @@ class IndexFile:
     def __init__(self, folder: Path | None) -> None:
         self.path = folder / "index.sqlite" if folder is not None else None
         self.as_of_ns = 0  # the index is complete up to this time
-        self.is_to_begin_anew = False  # asks the follower to rebuild the index
+        self.needs_rebuild = False  # asks the follower to rebuild the index
         self._writing, self._replacing = threading.Lock(), threading.Lock()
         self._db = sqlite3.connect(":memory:", check_same_thread=False)
         if self.path is not None:
@@ -95,7 +95,7 @@ class IndexFile:
                     self._db.close()
                     raise
                 _log.warning("rebuilding the search index: %s", error)
-                self.begin_anew()
+                self.rebuild()
 
     def _open(self, path: Path) -> None:
         self._db.close()
@@ -110,7 +110,7 @@ class IndexFile:
             raise sqlite3.DatabaseError(f"the file has the unsupported format {found}")
         (self.as_of_ns,) = db.execute("SELECT as_of_ns FROM cursor").fetchone()
 
-    def begin_anew(self) -> None:
+    def rebuild(self) -> None:
         assert self.path is not None
         with self._writing, self._replacing:
             self._db.close()
@@ -118,7 +118,7 @@ class IndexFile:
             for end in ("-wal", "-shm", ""):
                 self.path.with_name(self.path.name + end).unlink(missing_ok=True)
             self._open(self.path)
-            self.is_to_begin_anew = False
+            self.needs_rebuild = False
 
     @contextmanager
     def writing(self) -> Iterator[sqlite3.Connection]:
@@ -153,7 +153,7 @@ class IndexFile:
             if _code_of(error) == sqlite3.SQLITE_INTERRUPT:
                 raise RefusedError(N_("The search timed out. Add a date, or more of the name.")) from error
             # The writer may never reach the damaged page. With `beside`, the damage may be in the other file.
-            self.is_to_begin_anew |= is_damage(error) and beside is None
+            self.needs_rebuild |= is_damage(error) and beside is None
             raise
 
     def close(self) -> None:

@@ -45,18 +45,18 @@ class Follower:
         turn = 0
         while True:
             try:
-                if self._index.is_to_begin_anew:
-                    await asyncio.to_thread(self._index.begin_anew)
+                if self._index.needs_rebuild:
+                    await asyncio.to_thread(self._index.rebuild)
                 await self._follow(turn)
             except AheadOfLogError as error:
                 _log.warning("rebuilding the search index: %s", error)
-                self._index.is_to_begin_anew = True
+                self._index.needs_rebuild = True
                 await asyncio.sleep(LOOK_EVERY_S)
             except Exception as error:  # nobody awaits this task, so it would otherwise end silently
                 if (trouble := f"{type(error).__name__}: {error}") != self._trouble:
                     is_foreseen = isinstance(error, KibubuError | grpc.RpcError | sqlite3.Error | OSError)
                     _log.warning("the search index cannot be updated: %s", trouble, exc_info=not is_foreseen)
-                self._index.is_to_begin_anew |= is_damage(error)
+                self._index.needs_rebuild |= is_damage(error)
                 self._trouble, turn = trouble, turn + 1
                 await asyncio.sleep(RETRY_S)
 
@@ -69,7 +69,7 @@ class Follower:
         feed = Feed(self._leader.channels, *place, notices=True, first_node=turn, brief=True, spares_leader=True)
         pages = aiter(feed)
         try:
-            while not self._index.is_to_begin_anew:
+            while not self._index.needs_rebuild:
                 await self._take(await anext(pages))
         finally:
             await pages.aclose()  # type: ignore[attr-defined]

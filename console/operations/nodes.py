@@ -134,9 +134,9 @@ def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
 
 
 @pages.post("/nodes/index", _ROLES, back=_nodes)
-def _make_index_anew(ctx: RequestContext) -> Response:
+def _rebuild_index(ctx: RequestContext) -> Response:
     remark = N_("Until the rebuild finishes, you can search by receipt or number, but not by name or amount.")
     ctx.confirm(N_("Rebuild the search index?"), [], "/nodes", remark=remark)
-    ctx.parts.index.is_to_begin_anew = True
+    ctx.parts.index.needs_rebuild = True
     ctx.record("restarted", "/nodes", "index")
     return ctx.done("/nodes", N_("The search index is being rebuilt."))

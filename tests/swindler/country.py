@@ -28,8 +28,8 @@ from tests.service.one_node import PIN, START_NS
 from tests.service.town import MINOR, UGX, Party, Town
 from tests.swindler.acts import ABROAD, AGENTS, BUSINESS, CUSTOMERS, SHOP
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Style, Writers
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 
 IN_MEMORY = Path("/dev/shm")
 TIER, PAYMENT_MAX, DAY, WEEK, MONTH, BALANCE_MAX = 1, 200_000, 300_000, 450_000, 590_000, 800_000  # shillings
@@ -179,7 +179,7 @@ class Country(Town):
         while position <= last:
             page = self._feed.read(position, offset, last, payments=True, transfers=False)
             for event in page.events:
-                for sms in texts_of(event, Writers(_WORDS, _STYLE)):
+                for sms in messages_of(event, SmsFormatters(_WORDS, _STYLE)):
                     told, at = _BALANCE.search(sms.text), places.get(sms.msisdn)
                     if told is None or at is None:
                         continue

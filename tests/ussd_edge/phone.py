@@ -14,37 +14,37 @@ from node.storage.tariff_files import load_tariffs
 from ussd_edge.catalogues import load_words
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import CHALLENGED, STOPPABLE, WAS_STOPPED, Answer, Offer, Profile, Recent, Waiting
+from ussd_edge.menu.answers import CHALLENGED, STOPPABLE, WAS_STOPPED, Answer, ListItem, Offer, Profile, StatementLine
 from ussd_edge.menu.asks import (
     Ask,
-    AskAnswer,
+    AskAnswerChallenge,
     AskBalance,
     AskBlock,
     AskChangePin,
     AskCheckPin,
+    AskDeclineRequest,
     AskDigest,
     AskForPayment,
     Asking,
-    AskMade,
     AskOffer,
     AskOfHint,
     AskOfMemory,
     AskPay,
+    AskPaymentRequests,
+    AskPaymentState,
     AskQuote,
-    AskRefuse,
     AskReturnable,
     AskSetPin,
     AskStop,
     AskStopNumbered,
     AskStoppable,
-    AskWaiting,
     Result,
 )
-from ussd_edge.menu.marks import Input, Turn
+from ussd_edge.menu.marks import Input, InputResult
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import Screen
-from ussd_edge.menu.session import converse
-from ussd_edge.menu.walk import Phone
+from ussd_edge.menu.session import run_menu
+from ussd_edge.menu.state import Phone
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
@@ -95,17 +95,17 @@ class SmallLedger:
     def __call__(self, ask: Ask) -> Answer:
         if isinstance(ask, AskQuote):
             return self._promise(ask.order, ask.screen) if ask.order.to_currency else self._quote(ask.order)
-        if isinstance(ask, AskWaiting):
-            return Answer("ok", waiting=(Waiting(7, "Mama Mboga", 40_000), Waiting(5, "Kibubu Power", 120_000)))
+        if isinstance(ask, AskPaymentRequests):
+            return Answer("ok", waiting=(ListItem(7, "Mama Mboga", 40_000), ListItem(5, "Kibubu Power", 120_000)))
         if isinstance(ask, AskReturnable):
             return Answer(
                 "ok",
                 waiting=(
-                    Waiting(417, "JANE W.", 50_000, time_ns=_QUOTED_AT_NS),
-                    Waiting(532, "Otieno", 30_000, is_requested=True),
+                    ListItem(417, "JANE W.", 50_000, time_ns=_QUOTED_AT_NS),
+                    ListItem(532, "Otieno", 30_000, is_requested=True),
                 ),
             )
-        if isinstance(ask, AskRefuse):
+        if isinstance(ask, AskDeclineRequest):
             return Answer("ok" if ask.request in (5, 7) else "request_not_found")
         if isinstance(ask, AskChangePin | AskBlock):
             what = "block" if isinstance(ask, AskBlock) else "change"
@@ -117,9 +117,9 @@ class SmallLedger:
         if isinstance(ask, AskForPayment):
             known = Answer("ok" if ask.payer == "0712000002" else "payer_not_found")
             return self._once(f"{ask.step} ask", lambda: self._try_pin(ask.pin) or known)
-        if isinstance(ask, AskAnswer):
+        if isinstance(ask, AskAnswerChallenge):
             return self._now(self._answered(ask))
-        if isinstance(ask, AskMade | AskStop | AskStoppable | AskStopNumbered):
+        if isinstance(ask, AskPaymentState | AskStop | AskStoppable | AskStopNumbered):
             return self._stop(ask)
         if isinstance(ask, AskPay):
             return self._now(self._once(f"{ask.step} {ask.order!r}", lambda: self._decide(ask)))
@@ -133,16 +133,16 @@ class SmallLedger:
             return told
         return replace(told, status=STOPPABLE if self.left_s else "ok", left_s=self.left_s)
 
-    def _stop(self, ask: AskMade | AskStop | AskStoppable | AskStopNumbered) -> Answer:
+    def _stop(self, ask: AskPaymentState | AskStop | AskStoppable | AskStopNumbered) -> Answer:
         waits = [key for key, told in self._known.items() if told.status == STOPPABLE and self.left_s]
         if isinstance(ask, AskStoppable):
-            return Answer("ok", waiting=tuple(Waiting(471, "JANE W.", 50_000) for _ in waits))
+            return Answer("ok", waiting=tuple(ListItem(471, "JANE W.", 50_000) for _ in waits))
         if isinstance(ask, AskStopNumbered):
             key = waits[0] if waits and ask.number == 471 else ""
         else:
             key = f"{ask.step} {ask.order!r}"
         told = self._known.get(key, Answer("original_not_found"))
-        if isinstance(ask, AskMade):
+        if isinstance(ask, AskPaymentState):
             return self._now(told)
         if told.status == STOPPABLE and not self.left_s:
             return Answer("too_late_to_stop")
@@ -151,7 +151,7 @@ class SmallLedger:
             told = self._known[key] = replace(told, status=WAS_STOPPED, balance_minor=1_000_000)
         return replace(told, status="ok") if told.status == WAS_STOPPED else told
 
-    def _answered(self, ask: AskAnswer) -> Answer:
+    def _answered(self, ask: AskAnswerChallenge) -> Answer:
         """The first answer is what the payment ends with, whoever asks again and how."""
         pay = f"{ask.step} {ask.order!r}"
         asked = self._known.get(pay, Answer("question_not_asked"))
@@ -225,7 +225,7 @@ class SmallLedger:
         if wrong is not None:
             return wrong
         if isinstance(ask, AskBalance):
-            recent = (Recent(1_795_600_000_000_000_000, -50_700, "Otieno"),) if ask.recent else ()
+            recent = (StatementLine(1_795_600_000_000_000_000, -50_700, "Otieno"),) if ask.recent else ()
             return Answer("ok", balance_minor=self.balance_minor, available_minor=self.balance_minor, recent=recent)
         if ask.order.payee == ASKED_ABOUT:
             return Answer(CHALLENGED, question=self.question)
@@ -268,7 +268,7 @@ class Memory:
 
     def __init__(self) -> None:
         self._offers: dict[object, Offer] = {}
-        self._turns: dict[object, Turn | None] = {}
+        self._turns: dict[object, InputResult | None] = {}
 
     def __call__(self, ask: AskOfMemory) -> Answer:
         if isinstance(ask, AskDigest):
@@ -308,7 +308,7 @@ def screen(
     septets_max: int = SCREEN_SEPTETS_MAX,
 ) -> Screen:
     phone = Phone(own_number, words_of or {"en": ENGLISH}, language, septets_max)
-    return answered(converse(tuple(inputs), phone), ledger, memory, profile)
+    return answered(run_menu(tuple(inputs), phone), ledger, memory, profile)
 
 
 def home(gateway: str, language: str = "en", profile: Profile = PLAIN) -> str:

@@ -21,7 +21,7 @@ from tests.ussd_edge.wires import AfricasTalking, Hubtel, Safaricom, Shown, Wire
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_MADE, Answer
-from ussd_edge.menu.asks import Ask, AskFirstQuote, AskLeft
+from ussd_edge.menu.asks import Ask, AskDroppedPayment, AskFirstQuote
 from ussd_edge.store import EmbeddedStore
 
 OTIENO, ACHIENG, NOBODY = "0712000002", "0712000003", "0712000099"
@@ -79,7 +79,7 @@ def test_a_journey_of_the_release_needs_no_memory(name: str) -> None:
             return super().__call__(ask) if getattr(ask, "keep", True) else Answer("ok")
 
     def ledger(ask: Ask) -> Answer:
-        return Answer(NOT_MADE) if isinstance(ask, AskFirstQuote | AskLeft) else second(ask)
+        return Answer(NOT_MADE) if isinstance(ask, AskFirstQuote | AskDroppedPayment) else second(ask)
 
     inputs, first, second, memory = RELEASED[name].split("*"), SmallLedger(), SmallLedger(), Memory()
     words_of = load_words(KES)

@@ -13,7 +13,7 @@ from kibubu_process.rates import RateLimit
 from tests.ussd_edge.edge import OPEN, PIN, Node, counted, running_edge
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Airtel, Arkesel, Mtn, Safaricom, Wire
 from ussd_edge.app import GatewaySettings
-from ussd_edge.gateways.seam import HttpCall
+from ussd_edge.gateways.interface import HttpCall
 from ussd_edge.guard import Access, signature
 
 

@@ -19,10 +19,10 @@ from tests.ussd_edge.town import Town
 from ussd_edge.catalogues import load_words
 from ussd_edge.deadlines import Deadlines
 from ussd_edge.ledger import LedgerAnswers
-from ussd_edge.ledger.holder import Holder
+from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.paging import Screen
-from ussd_edge.menu.session import converse
-from ussd_edge.menu.walk import Phone
+from ussd_edge.menu.session import run_menu
+from ussd_edge.menu.state import Phone
 from ussd_edge.records import records_in
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 from ussd_edge.sessions import Origin, Sealer
@@ -44,8 +44,8 @@ class Lives(Town):
     async def shows(self, who: str, session: int, inputs: list[str], language: str) -> Screen:
         origin = Origin("test", f"{who}.{session}")
         records = records_in(self.store, self.sealer, lambda: 1)
-        answers = LedgerAnswers(Holder(self.client, PHONES[who], "KES"), records, origin, Deadlines())
-        conversation = converse(tuple(inputs), Phone(PHONES[who], WORDS_OF, language))
+        answers = LedgerAnswers(PhoneReader(self.client, PHONES[who], "KES"), records, origin, Deadlines())
+        conversation = run_menu(tuple(inputs), Phone(PHONES[who], WORDS_OF, language))
         try:
             ask = next(conversation)
             while True:

@@ -37,7 +37,7 @@ from ussd_edge.limits import (
 )
 from ussd_edge.menu import texts
 from ussd_edge.menu.resuming import STILL_NOT_KNOWN
-from ussd_edge.sessions import Kept, Origin, Sealer
+from ussd_edge.sessions import Origin, Sealer, StoredSession
 from ussd_edge.store import EmbeddedStore, StoreDownError
 
 SEND = ("1", "0712000002", "500")
@@ -195,7 +195,7 @@ async def test_another_phone_does_not_get_into_a_session(wire: NewWire, edge: ht
 async def test_a_state_that_is_not_ours_is_a_lost_session(how: str, edge: httpx.AsyncClient, node: Node) -> None:
     phone = Hubtel()
     await phone.journey(edge, *SEND)
-    kept = Kept(Origin("hubtel", "s1"), SEND, 1_790_000_000_000)
+    kept = StoredSession(Origin("hubtel", "s1"), SEND, 1_790_000_000_000)
     other = Sealer(bytes(32)).seal(kept, "session", "hubtel", "s1", phone.msisdn)
     mine = Sealer(KEY).seal(kept, "session", "hubtel", "s1", phone.msisdn)
     changed = phone.state[:40] + ("A" if phone.state[40] != "A" else "B") + phone.state[41:]

@@ -13,7 +13,7 @@ from tests.ussd_edge.edge import OPEN, PIN, Clock, Node, running_edge
 from tests.ussd_edge.redis_servers import Server, held_port, running
 from tests.ussd_edge.wires import Arkesel, Hubtel, Shown
 from ussd_edge.app import GatewaySettings
-from ussd_edge.limits import ANSWER_MS_LEAST, PROMISE_S_MAX
+from ussd_edge.limits import ANSWER_MS_LEAST, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu import texts
 from ussd_edge.redis_store import RedisStore
 from ussd_edge.store import StoreDownError
@@ -71,14 +71,14 @@ async def test_nothing_in_it_can_be_read_and_all_of_it_ends(server: Server, node
         keys.remove("kibubu:ussd:since")  # when it began to remember
         (stamp,) = client.keys("kibubu:ussd:stamp:*")  # which server took Arkesel's session, and when
         assert re.fullmatch("[0-9]{16} [0-9a-f]{40}", client.get(stamp))
-        assert 0 < client.ttl(stamp) <= PROMISE_S_MAX
+        assert 0 < client.ttl(stamp) <= SHOWN_SCREEN_S_MAX
         keys.remove(stamp)
         # Arkesel's session, and for each phone what it may go on with, the payees and the fee shown, and its language
         assert len(keys) == 9
         for key in keys:
             text = f"{key} {client.get(key)}"
             assert not any(secret in text for secret in ("254712", "0712000002", "1111", "2222", "arkesel"))
-            assert 0 < client.ttl(key) <= PROMISE_S_MAX
+            assert 0 < client.ttl(key) <= SHOWN_SCREEN_S_MAX
 
 
 async def test_another_edge_key_opens_none_of_it(server: Server, node: Node, tmp_path: Path) -> None:

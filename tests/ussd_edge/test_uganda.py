@@ -13,8 +13,8 @@ from tests.service.one_node import PIN
 from tests.ussd_edge.streets import Streets
 from tests.ussd_edge.wires import AfricasTalking
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Style, Writers
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 
 NAKATO, MUKASA, UGANDA = "256772000001", "256772000002", 800
 
@@ -47,7 +47,7 @@ async def test_screen_charge_and_sms_agree(uganda: Streets) -> None:
     assert (uganda.balance("nakato"), uganda.balance("mukasa")) == (94_943, 5_000)
     store, view = uganda.town.node.store, uganda.town.leader.view
     page = FeedReader(store, view).read(1, 0, store.applied_position, payments=True, transfers=False)
-    told = [sms.text for event in page.events for sms in texts_of(event, Writers(load_sentences(), Style()))]
+    told = [sms.text for event in page.events for sms in messages_of(event, SmsFormatters(load_sentences(), Style()))]
     assert "Confirmed. USh5,000 sent to Mukasa 0772000002 on " in told[-2]
     assert "New Kibubu balance is USh94,943. Transaction cost, USh57." in told[-2]
     assert "You have received USh5,000 from Nakato 0772000001" in told[-1]

@@ -11,11 +11,11 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger import tiers
 from node.service.outputs.feed.events import FeedReader
 from tests.service.one_node import PIN
-from tests.ussd_edge.sms.test_texts import STYLE, WORDS_OF
+from tests.ussd_edge.sms.test_messages import STYLE, WORDS_OF
 from tests.ussd_edge.streets import Streets
 from tests.ussd_edge.wires import AfricasTalking
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Writers
+from ussd_edge.sms.formatting import SmsFormatters
+from ussd_edge.sms.messages import messages_of
 
 WANJIKU, OTIENO, AGENT, RECEIVER = "254712000001", "254712000002", "254711000001", "254712000099"
 COLLECT, PAY_OUT = ("9", "12"), ("10", "3")
@@ -33,7 +33,7 @@ def texts_to(streets: Streets, msisdn: str) -> list[str]:
     page = FeedReader(store, streets.town.leader.view).read(
         1, 0, store.applied_position, payments=True, transfers=False, notices=True
     )
-    every = (sms for event in page.events for sms in texts_of(event, Writers(WORDS_OF, STYLE)))
+    every = (sms for event in page.events for sms in messages_of(event, SmsFormatters(WORDS_OF, STYLE)))
     return [sms.text for sms in every if sms.msisdn == msisdn]
 
 

@@ -10,7 +10,7 @@ import re
 from functools import lru_cache
 
 from ussd_edge.gateways.fields import choice_of, form_fields, msisdn_of, needed, session_of, split_path
-from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
 from ussd_edge.limits import LIVE_SESSIONS_MAX
 
 NAME = "africastalking"
@@ -51,7 +51,7 @@ def _event(call: HttpCall) -> Step:
     return Step(Phase.END, session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", call.currency), ending=ending)
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     if step.phase is Phase.END:
         return Reply(b"")
     return Reply((b"END " if showing.ends else b"CON ") + showing.text.encode())

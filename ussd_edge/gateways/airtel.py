@@ -7,7 +7,16 @@ distinguishes it from a later input. The response's headers say whether the sess
 from __future__ import annotations
 
 from ussd_edge.gateways.fields import input_of, msisdn_of, query_fields, session_of, tail_of
-from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import (
+    BadRequestError,
+    Gateway,
+    HttpCall,
+    NoSuchPathError,
+    OutgoingScreen,
+    Phase,
+    Reply,
+    Step,
+)
 
 NAME = "airtel"
 
@@ -32,7 +41,7 @@ def presented(call: HttpCall) -> bytes:
     return f"{query.get('userid', '')}:{query.get('password', '')}".encode()
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     headers = ((b"Freeflow", b"FB" if showing.ends else b"FC"), (b"charge", b"N"), (b"amount", b"0"))
     return Reply(showing.text.encode(), headers=headers)
 

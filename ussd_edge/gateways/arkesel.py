@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, session_of, tail_of, truth_of
-from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
 
 NAME = "arkesel"
 
@@ -20,7 +20,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply({**step.echo, "message": showing.text, "continueSession": not showing.ends})
 
 

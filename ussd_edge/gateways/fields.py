@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from kibubu_client.phones import normalised
-from ussd_edge.gateways.seam import BadRequestError, Reply
+from ussd_edge.gateways.interface import BadRequestError, Reply
 from ussd_edge.limits import FIELDS_MAX, QUERY_BYTES_MAX, SESSION_ID_CHARACTERS_MAX, TEXT_CHARACTERS_MAX
 
 Fields = Mapping[str, str]

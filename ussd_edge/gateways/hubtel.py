@@ -15,7 +15,16 @@ from ussd_edge.gateways.fields import (
     session_of,
     tail_of,
 )  # fmt: skip
-from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import (
+    BadRequestError,
+    Gateway,
+    HttpCall,
+    NoSuchPathError,
+    OutgoingScreen,
+    Phase,
+    Reply,
+    Step,
+)
 from ussd_edge.limits import TOKEN_CHARACTERS_MAX
 
 NAME = "hubtel"
@@ -46,7 +55,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     return Step(phase, session_id, msisdn, typed, token=token, echo=echo)
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     content = {
         **step.echo, "Type": "Release" if showing.ends else "Response", "Message": showing.text, "Label": "Kibubu",
         "ClientState": showing.token, "DataType": "display" if showing.ends else "input", "FieldType": "text",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, session_of, tail_of_either
-from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
 
 NAME = "infobip"
 _PATH = re.compile(r"/session/([^/]+)/(start|response|end|status)", re.ASCII)
@@ -34,7 +34,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.BEGIN, session_id, msisdn, tail=tail)
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     if step.phase is Phase.STATUS:
         return json_reply({"sessionActive": not showing.ends, "responseExitCode": 200, "responseMessage": ""})
     if step.phase is Phase.END:

@@ -6,7 +6,16 @@ A request is JSON with one input. `ussdServiceOp` 1 begins a session, 18 continu
 from __future__ import annotations
 
 from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, operation_of, session_of, tail_of
-from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import (
+    BadRequestError,
+    Gateway,
+    HttpCall,
+    NoSuchPathError,
+    OutgoingScreen,
+    Phase,
+    Reply,
+    Step,
+)
 
 NAME = "korba"
 _BEGIN, _GO_ON, _ASK, _END = 1, 18, 2, 17
@@ -29,7 +38,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     raise BadRequestError(f"ussdServiceOp: must be {_BEGIN}, {_GO_ON}, or {_ABORTS_FROM} and above")
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply({"message": showing.text, "ussdServiceOp": _END if showing.ends else _ASK})
 
 

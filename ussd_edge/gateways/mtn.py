@@ -15,7 +15,7 @@ from ussd_edge.gateways.fields import (
     session_of,
     tail_of_either,
 )
-from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
 
 NAME = "mtn"
 PATH = "/messages/ussd/inbound"
@@ -41,7 +41,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     return Step(phase, session_id, msisdn, typed, echo=echo)
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     """Return the response.
 
     MTN's specification describes `inboundResponse` but requires `outboundResponse`, so both contain the screen.

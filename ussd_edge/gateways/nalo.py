@@ -7,7 +7,7 @@ SESSIONID is missing, the phone number identifies the session.
 from __future__ import annotations
 
 from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, session_of, tail_of, truth_of
-from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
 
 NAME = "nalo"
 
@@ -27,7 +27,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     """Return the response. Its format requires USERDATA, which stays empty because the input may be a PIN."""
     return json_reply({**step.echo, "USERDATA": "", "MSGTYPE": not showing.ends, "MSG": showing.text})
 

@@ -7,7 +7,7 @@ dialled after it, and then every input.
 from __future__ import annotations
 
 from ussd_edge.gateways.fields import msisdn_of, needed, query_fields, session_of, split_path
-from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
 
 NAME = "safaricom"
 
@@ -30,7 +30,7 @@ def _inputs(dest: str, params: str, service_code: str) -> tuple[str, ...] | None
     return split_path(typed[len(own) + 1 :]) if typed.startswith(f"{own}*") else None
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     return Reply(f"{'END' if showing.ends else 'CON'} {showing.text}".encode())
 
 

@@ -16,7 +16,16 @@ from ussd_edge.gateways.fields import (
     session_of,
     tail_of_either,
 )
-from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.interface import (
+    BadRequestError,
+    Gateway,
+    HttpCall,
+    NoSuchPathError,
+    OutgoingScreen,
+    Phase,
+    Reply,
+    Step,
+)
 
 NAME = "smpp"
 PSSR_INDICATION, USSR_CONFIRM, USSN_CONFIRM = 1, 18, 19
@@ -41,7 +50,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     )
 
 
-def render(step: Step, showing: Showing) -> Reply:
+def render(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply({"text": showing.text, "ends": showing.ends, "silent": step.phase is Phase.END})
 
 

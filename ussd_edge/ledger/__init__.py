@@ -7,15 +7,14 @@ from typing import Any, get_args
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from ussd_edge.deadlines import Deadlines
 from ussd_edge.ledger import account, consents, customers
-from ussd_edge.ledger.holder import Holder
 from ussd_edge.ledger.payments import PaymentAnswers
+from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import HINT_DEADLINE_S
 from ussd_edge.menu.answers import NOT_APPLIED, UNKNOWN, Answer
 from ussd_edge.menu.asks import (
     AskApproveConsent,
     AskBalance,
     AskForPayment,
-    AskHabits,
     Asking,
     AskOfAccount,
     AskOfConsent,
@@ -25,17 +24,18 @@ from ussd_edge.menu.asks import (
     AskOfList,
     AskOfMemory,
     AskOfPayment,
+    AskPastPayees,
     AskProfile,
     AskQuote,
     Result,
 )
 from ussd_edge.menu.orders import Kind
-from ussd_edge.promises import Promises
 from ussd_edge.records import Records
 from ussd_edge.sessions import Origin
+from ussd_edge.shown_screens import ShownScreens
 from ussd_edge.step_ids import StepIds
 
-_HABITS_OF_SEND = AskHabits(Kind.SEND_MONEY)
+_HABITS_OF_SEND = AskPastPayees(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
 _OF_MEMORY, _OF_PAYMENT, _HINTS = (frozenset(get_args(one)) for one in (AskOfMemory, AskOfPayment, AskOfHint))
 # a read that gets no answer has certainly changed nothing
@@ -45,11 +45,11 @@ _READS = frozenset({AskQuote, *_HINTS, *get_args(AskOfList)})
 class LedgerAnswers:
     """Answers the menu's requests in one session."""
 
-    __slots__ = ("_deadlines", "_holder", "_promises", "_records", "origin")
+    __slots__ = ("_deadlines", "_holder", "_records", "_shown", "origin")
 
-    def __init__(self, holder: Holder, records: Records, origin: Origin, deadlines: Deadlines) -> None:
+    def __init__(self, holder: PhoneReader, records: Records, origin: Origin, deadlines: Deadlines) -> None:
         self._holder, self._records, self.origin, self._deadlines = holder, records, origin, deadlines
-        self._promises = Promises(records, origin, holder.msisdn)
+        self._shown = ShownScreens(records, origin, holder.msisdn)
 
     async def run(self, asking: Asking[Result], until_s: float) -> Result:
         """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock."""
@@ -58,7 +58,7 @@ class LedgerAnswers:
             ask = next(asking)
             while True:
                 if type(ask) is AskOffer:
-                    answer = await self._promises.offer(ask)
+                    answer = await self._shown.offer(ask)
                 elif type(ask) is AskProfile and holder.profile is not None:
                     answer = Answer("ok", profile=holder.profile)
                 elif holder.payees is not None and ask == _HABITS_OF_SEND:
@@ -73,7 +73,7 @@ class LedgerAnswers:
     async def answer(self, ask: Any, until_s: float) -> Answer:
         kind = type(ask)
         if kind in _OF_MEMORY:
-            return await self._promises.answer(ask)
+            return await self._shown.answer(ask)
         if kind in _HINTS:
             until_s = min(until_s, self._deadlines.loop.time() + HINT_DEADLINE_S)
         elif kind not in _READS:
@@ -90,14 +90,14 @@ class LedgerAnswers:
         return StepIds(self.origin, self._holder.msisdn, self._records.clock_ms())
 
     def _payments(self) -> PaymentAnswers:
-        return PaymentAnswers(self._holder, self._ids(), self._promises)
+        return PaymentAnswers(self._holder, self._ids(), self._shown)
 
     async def _dispatch(self, ask: AskProfile | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
         holder, ids = self._holder, self._ids()
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await holder.read_profile())
         if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent):
-            ids.is_number_reused = await self._promises.is_number_reused()
+            ids.is_number_reused = await self._shown.is_number_reused()
         if isinstance(ask, AskOfAccount):
             return await account.answer(holder, ids, ask)
         if isinstance(ask, AskOfConsent):

@@ -6,19 +6,19 @@ from collections.abc import Sequence
 
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.ledger.holder import Holder
-from ussd_edge.menu.answers import Answer, Habit, Habits, Recent, Voucher, Waiting
+from ussd_edge.ledger.phone_reader import PhoneReader
+from ussd_edge.menu.answers import Answer, ListItem, PastPayees, PastPayment, StatementLine, Voucher
 from ussd_edge.menu.asks import (
     AskBalance,
+    AskDeclineRequest,
     AskDispute,
     AskForgetBiller,
     AskForPayment,
-    AskHabits,
     AskIdentity,
     AskOfAccount,
-    AskRefuse,
+    AskPastPayees,
+    AskPaymentRequests,
     AskReturnable,
-    AskWaiting,
 )
 from ussd_edge.menu.journeys import OF_KIND
 from ussd_edge.menu.orders import Kind, Order
@@ -26,10 +26,10 @@ from ussd_edge.references import shown_reference
 from ussd_edge.step_ids import StepIds
 
 
-async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
+async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfAccount) -> Answer:
     client, msisdn, currency = holder.client, holder.msisdn, holder.currency
     match ask:
-        case AskHabits(only):
+        case AskPastPayees(only):
             return Answer("ok", habits=_habits(await holder.habits(only or 0)))
         case AskBalance():
             return await _balance(holder, ids, ask)
@@ -47,10 +47,10 @@ async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
                 msisdn=msisdn, currency=currency, paybill=paybill, reference=reference
             )
             return Answer((await client.forget_biller(biller)).status_name)
-        case AskWaiting():
+        case AskPaymentRequests():
             newest_first = reversed((await client.waiting(msisdn, currency)).requests)
             waiting = (
-                Waiting(
+                ListItem(
                     one.number,
                     one.merchant_name,
                     one.amount_minor,
@@ -60,7 +60,7 @@ async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
                 for one in newest_first
             )
             return Answer("ok", waiting=tuple(waiting))
-        case AskRefuse(request):
+        case AskDeclineRequest(request):
             return Answer(
                 (await client.decline_pay_request(b"", msisdn, number=request, currency=currency)).status_name
             )
@@ -68,7 +68,7 @@ async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
             return await _request_payment(holder, ids, ask)
 
 
-async def _balance(holder: Holder, ids: StepIds, ask: AskBalance) -> Answer:
+async def _balance(holder: PhoneReader, ids: StepIds, ask: AskBalance) -> Answer:
     request = payments_pb2.CheckBalanceRequest(
         request_id=ids.of(ask.step, "balance"),
         msisdn=holder.msisdn,
@@ -91,7 +91,7 @@ async def _balance(holder: Holder, ids: StepIds, ask: AskBalance) -> Answer:
     )
 
 
-async def _request_payment(holder: Holder, ids: StepIds, ask: AskForPayment) -> Answer:
+async def _request_payment(holder: PhoneReader, ids: StepIds, ask: AskForPayment) -> Answer:
     request = payments_pb2.RequestPaymentRequest(
         pay_request_id=ids.of(ask.step, f"ask {ask.payer} {ask.amount_minor}"),
         merchant_msisdn=holder.msisdn,
@@ -105,25 +105,25 @@ async def _request_payment(holder: Holder, ids: StepIds, ask: AskForPayment) -> 
     return Answer(status, tries_left=response.pin_tries_left)
 
 
-def _recent(one: payments_pb2.RecentPayment) -> Recent:
-    return Recent(
+def _recent(one: payments_pb2.RecentPayment) -> StatementLine:
+    return StatementLine(
         one.timestamp_ns, one.amount_minor, one.other_name, one.other_number, one.kind, one.waits, one.commission_minor
     )
 
 
-def _returnable(one: payments_pb2.Returnable) -> Waiting:
-    return Waiting(
+def _returnable(one: payments_pb2.Returnable) -> ListItem:
+    return ListItem(
         one.number, one.other_name, one.amount_minor, one.is_asked, one.pay_time_ns, one.other_number, one.receipt,
         one.expire_time_ns, is_received=one.is_received,
     )  # fmt: skip
 
 
 def recent_payees(payees: Sequence[payments_pb2.PastPayment]) -> Answer:
-    return Answer("ok", habits=Habits(tuple(map(_habit, payees))))
+    return Answer("ok", habits=PastPayees(tuple(map(_habit, payees))))
 
 
-def _habits(found: payments_pb2.Habits) -> Habits:
-    return Habits(
+def _habits(found: payments_pb2.Habits) -> PastPayees:
+    return PastPayees(
         payees=tuple(map(_habit, found.payees)),
         tills=tuple(map(_habit, found.tills)),
         billers=tuple(map(_habit, found.billers)),
@@ -131,8 +131,8 @@ def _habits(found: payments_pb2.Habits) -> Habits:
     )
 
 
-def _habit(past: payments_pb2.PastPayment) -> Habit:
-    return Habit(Order(Kind(past.kind), past.payee, past.amount_minor, past.reference), past.payee_name)
+def _habit(past: payments_pb2.PastPayment) -> PastPayment:
+    return PastPayment(Order(Kind(past.kind), past.payee, past.amount_minor, past.reference), past.payee_name)
 
 
 def _payable_as(found: payments_pb2.NumberIdentity) -> tuple[tuple[Kind, str], ...]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from kibubu.consents.v1 import consents_pb2
 
-from ussd_edge.ledger.holder import Holder
+from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.answers import Answer, Consent
 from ussd_edge.menu.asks import AskApproveConsent, AskConsents, AskEndConsent, AskOfConsent
 from ussd_edge.step_ids import StepIds
 
 
-async def answer(holder: Holder, ids: StepIds, ask: AskOfConsent) -> Answer:
+async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfConsent) -> Answer:
     client, msisdn, currency = holder.client, holder.msisdn, holder.currency
     match ask:
         case AskConsents():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.customers.v1 import customers_pb2
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.ledger.holder import Holder
+from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import (
     AskBlock,
@@ -20,7 +20,7 @@ from ussd_edge.menu.asks import (
 from ussd_edge.step_ids import StepIds
 
 
-async def answer(holder: Holder, ids: StepIds, ask: AskOfCustomer) -> Answer:
+async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfCustomer) -> Answer:
     client, msisdn, currency = holder.client, holder.msisdn, holder.currency
     match ask:
         case AskChangePin():
@@ -57,7 +57,7 @@ async def answer(holder: Holder, ids: StepIds, ask: AskOfCustomer) -> Answer:
     )
 
 
-def _registration(holder: Holder, ids: StepIds, ask: AskRegister) -> customers_pb2.RegisterRequest:
+def _registration(holder: PhoneReader, ids: StepIds, ask: AskRegister) -> customers_pb2.RegisterRequest:
     number, name, id_kind, id_number, birth_date = (*ask.given, "", "", "", "")[:5]
     return customers_pb2.RegisterRequest(
         request_id=ids.of(ask.step, f"register {number}"),
@@ -72,7 +72,7 @@ def _registration(holder: Holder, ids: StepIds, ask: AskRegister) -> customers_p
     )
 
 
-async def _change_pin(holder: Holder, ids: StepIds, ask: AskChangePin) -> Answer:
+async def _change_pin(holder: PhoneReader, ids: StepIds, ask: AskChangePin) -> Answer:
     request = payments_pb2.ChangePinRequest(
         request_id=ids.of(ask.step, "change PIN"), msisdn=holder.msisdn, currency=holder.currency, pin=ask.pin,
         new_pin=ask.new_pin,
@@ -81,7 +81,7 @@ async def _change_pin(holder: Holder, ids: StepIds, ask: AskChangePin) -> Answer
     return Answer(response.status_name, tries_left=response.pin_tries_left)
 
 
-async def _block(holder: Holder, ids: StepIds, ask: AskBlock) -> Answer:
+async def _block(holder: PhoneReader, ids: StepIds, ask: AskBlock) -> Answer:
     request = payments_pb2.BlockAccountRequest(
         request_id=ids.of(ask.step, f"block {ask.number}"), msisdn=ask.number, currency=holder.currency, pin=ask.pin,
         from_msisdn=holder.msisdn,

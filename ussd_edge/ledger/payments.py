@@ -8,32 +8,32 @@ from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
 from kibubu_process.trail import ERROR, TRAIL
-from ussd_edge.ledger.holder import Holder
-from ussd_edge.menu.answers import NOT_MADE, SESSION_LOST, STOPPABLE, UNKNOWN, WAS_STOPPED, Answer, Waiting
+from ussd_edge.ledger.phone_reader import PhoneReader
+from ussd_edge.menu.answers import NOT_MADE, SESSION_LOST, STOPPABLE, UNKNOWN, WAS_STOPPED, Answer, ListItem
 from ussd_edge.menu.asks import (
-    AskAnswer,
+    AskAnswerChallenge,
+    AskDroppedPayment,
     AskFirstQuote,
-    AskLeft,
-    AskMade,
     AskOfPayment,
     AskOfStop,
     AskPay,
+    AskPaymentState,
     AskQuote,
     AskStop,
     AskStoppable,
 )
 from ussd_edge.menu.orders import Kind, Order
-from ussd_edge.promises import Promise, Promises
+from ussd_edge.shown_screens import ShownQuote, ShownScreens
 from ussd_edge.step_ids import StepIds, what_of
 
 RECEIPT_CHARACTERS = 10
 _ENDED = {payments_pb2.PAYMENT_END_POSTED: "ok", payments_pb2.PAYMENT_END_VOIDED: WAS_STOPPED}
 
 
-def _promised(promise: Promise) -> Answer:
+def _answer_of_shown(shown_quote: ShownQuote) -> Answer:
     return Answer(
-        "ok", promise.name, promise.fee_minor, gets_minor=promise.gets_minor, currency=promise.currency,
-        rate=promise.rate, until_ns=promise.until_ns, hides_name=promise.hides_name,
+        "ok", shown_quote.name, shown_quote.fee_minor, gets_minor=shown_quote.gets_minor, currency=shown_quote.currency,
+        rate=shown_quote.rate, until_ns=shown_quote.until_ns, hides_name=shown_quote.hides_name,
     )  # fmt: skip
 
 
@@ -48,7 +48,7 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
     )  # fmt: skip
 
 
-def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer:
+def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) -> Answer:
     """Convert an outcome to an answer.
 
     The name comes from the stored quote, if there is one, because for an earlier payment the node returns only the
@@ -56,7 +56,7 @@ def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer
     """
     return Answer(
         outcome.status_name,
-        payee_name=promise.name if promise is not None else outcome.payee_name,
+        payee_name=shown_quote.name if shown_quote is not None else outcome.payee_name,
         fee_minor=outcome.fee_minor,
         balance_minor=outcome.payer_available_minor,
         tries_left=outcome.pin_tries_left,
@@ -81,16 +81,16 @@ def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer
 
 
 class PaymentAnswers:
-    def __init__(self, holder: Holder, ids: StepIds, promises: Promises) -> None:
+    def __init__(self, holder: PhoneReader, ids: StepIds, shown: ShownScreens) -> None:
         self._client, self._msisdn, self._currency = holder.client, holder.msisdn, holder.currency
-        self._holder, self._ids, self._promises = holder, ids, promises
+        self._holder, self._ids, self._shown = holder, ids, shown
 
     async def answer(self, ask: AskOfPayment) -> Answer:
         if isinstance(ask, AskQuote):
             return await self._quote(ask)
         if isinstance(ask, AskPay):
             return await self._pay(ask, pin=ask.pin)
-        if isinstance(ask, AskAnswer):
+        if isinstance(ask, AskAnswerChallenge):
             return await self._pay(ask, answer=ask.answer)
         if isinstance(ask, AskFirstQuote):
             return await self._first_quote(ask)
@@ -115,18 +115,18 @@ class PaymentAnswers:
         if not order.to_currency and (quote := await self._holder.quote(self._payment(order, b""))) is not None:
             return _quoted(quote)
         what = what_of(order)
-        promise = await self._promises.shown(ask.screen, what) if order.to_currency else None
-        if promise is not None:
-            return _promised(promise)
+        shown_quote = await self._shown.quote(ask.screen, what) if order.to_currency else None
+        if shown_quote is not None:
+            return _answer_of_shown(shown_quote)
         quote = await self._client.quote(self._payment(order, self._ids.of_quote(order, ask.screen)))
         if order.to_currency and quote.status_name == "ok":
-            promise = Promise(
+            shown_quote = ShownQuote(
                 what, base64.b64encode(quote.quote).decode(), quote.payee_name, quote.fee_minor,
                 quote.payee_amount_minor, quote.payee_currency, quote.rate, quote.expire_time_ns,
                 quote.is_name_withheld,
             )  # fmt: skip
             return replace(
-                _promised(await self._promises.keep(ask.screen, promise)), earlier_ns=quote.earlier.pay_time_ns
+                _answer_of_shown(await self._shown.keep(ask.screen, shown_quote)), earlier_ns=quote.earlier.pay_time_ns
             )
         return _quoted(quote)
 
@@ -134,14 +134,14 @@ class PaymentAnswers:
         found = await self._client.lookup_payment(self._ids.of_quote(ask.order, ask.screen), self._msisdn)
         return _quoted(found.first_quote) if found.HasField("first_quote") else Answer(NOT_MADE)
 
-    async def _pay(self, ask: AskPay | AskAnswer, *, pin: str = "", answer: str = "") -> Answer:
+    async def _pay(self, ask: AskPay | AskAnswerChallenge, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer
         payment = self._payment(order, self._ids.of_payment(order, step))
         payment.question_max = payments_pb2.QUESTION_ID_DIGITS
         payment.save_biller = order.kind is Kind.PAY_BILL
-        promise = await self._promises.shown(ask.screen, what_of(order)) if order.to_currency else None
-        if promise is not None:
-            payment.quote = promise.sealed_quote
+        shown_quote = await self._shown.quote(ask.screen, what_of(order)) if order.to_currency else None
+        if shown_quote is not None:
+            payment.quote = shown_quote.sealed_quote
         if offer is not None:  # without an offer, the confirmation of a duplicate could not be remembered
             payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
@@ -150,14 +150,14 @@ class PaymentAnswers:
         outcome = await self._outcome(request)
         self._client.screen_reads.note_position(outcome.position)
         if outcome.duplicate and self._ids.is_of_another_session(outcome):
-            request.payment.payment_id = self._ids.of_payment_anew(order, step)
+            request.payment.payment_id = self._ids.of_payment_fallback(order, step)
             if not request.payment.payment_id:
                 return Answer(SESSION_LOST)
             outcome = await self._outcome(request)
         if outcome.stop_until_ns and outcome.duplicate:
             # a retry returns the first outcome, not the current state
             return await self._made(request.payment.payment_id)
-        return _answer_of(outcome, promise)
+        return _answer_of(outcome, shown_quote)
 
     async def _outcome(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
         """Return the payment's outcome.
@@ -187,11 +187,11 @@ class PaymentAnswers:
 
     async def _payment_id(self, order: Order, step: int) -> bytes:
         """Return the ID under which this step's payment was made."""
-        payment_id, anew = self._ids.of_payment(order, step), self._ids.of_payment_anew(order, step)
-        if anew:
+        payment_id, fallback_id = self._ids.of_payment(order, step), self._ids.of_payment_fallback(order, step)
+        if fallback_id:
             found = await self._client.lookup_payment(payment_id, self._msisdn)
             if found.found and self._ids.is_of_another_session(found.outcome):
-                return anew
+                return fallback_id
         return payment_id
 
     async def _made(self, payment_id: bytes, unless_found: str = UNKNOWN) -> Answer:
@@ -204,12 +204,12 @@ class PaymentAnswers:
         return replace(answer, status=_ENDED.get(found.end, STOPPABLE), left_s=-(-found.stop_left_ms // 1_000))
 
     async def _stop(self, ask: AskOfStop) -> Answer:
-        if isinstance(ask, AskMade | AskLeft):
-            unless_found = NOT_MADE if isinstance(ask, AskLeft) else UNKNOWN
+        if isinstance(ask, AskPaymentState | AskDroppedPayment):
+            unless_found = NOT_MADE if isinstance(ask, AskDroppedPayment) else UNKNOWN
             return await self._made(await self._payment_id(ask.order, ask.step), unless_found)
         if isinstance(ask, AskStoppable):
             found = await self._client.stoppable(self._msisdn, self._currency)
-            waiting = tuple(Waiting(one.number, one.payee_name, one.amount_minor) for one in found)
+            waiting = tuple(ListItem(one.number, one.payee_name, one.amount_minor) for one in found)
             return Answer("ok", waiting=waiting)
         request = payments_pb2.StopPaymentRequest(payer_msisdn=self._msisdn, currency=self._currency)
         if isinstance(ask, AskStop):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, Recent, Voucher
+from ussd_edge.menu.answers import Answer, StatementLine, Voucher
 from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
@@ -40,7 +40,7 @@ def _voucher_line(words: Words, one: Voucher) -> str:
     return words.say(line, amount=amount, name=words.number(one.number), secret=one.secret)
 
 
-def _line(words: Words, recent: Recent) -> str:
+def _line(words: Words, recent: StatementLine) -> str:
     name = words.name(recent.name, recent.number, RECENT_NAME_SEPTETS_MAX) or texts.BRAND
     if recent.kind == Kind.BUY_AIRTIME:
         name = words(N_("Airtime"))

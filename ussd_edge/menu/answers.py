@@ -6,12 +6,12 @@ from dataclasses import dataclass
 
 from msgspec import Struct
 
-from ussd_edge.menu.marks import Turn
+from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
 
 @dataclass(frozen=True, slots=True)
-class Recent:
+class StatementLine:
     """A line of the mini statement. A negative amount left the account."""
 
     timestamp_ns: int
@@ -24,7 +24,7 @@ class Recent:
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class ListItem:
     """An item that the customer can choose: a payment request, or a payment that can be stopped or reversed.
 
     `is_requested` is true if the other party has requested the reversal.
@@ -73,18 +73,18 @@ class Consent:
     first_due_date: str = ""  # set where payments are due on a day such as the last Friday of the month
 
 
-class Habit(Struct, frozen=True, gc=False):
+class PastPayment(Struct, frozen=True, gc=False):
     """An earlier payment that the menu offers as a shortcut."""
 
     order: Order
     name: str
 
 
-class Habits(Struct, frozen=True, gc=False):
-    payees: tuple[Habit, ...] = ()
-    tills: tuple[Habit, ...] = ()
-    billers: tuple[Habit, ...] = ()
-    last: Habit | None = None
+class PastPayees(Struct, frozen=True, gc=False):
+    payees: tuple[PastPayment, ...] = ()
+    tills: tuple[PastPayment, ...] = ()
+    billers: tuple[PastPayment, ...] = ()
+    last: PastPayment | None = None
 
 
 class Profile(Struct, frozen=True, gc=False):
@@ -150,10 +150,10 @@ class Answer(Struct, gc=False):
     available_minor: int = 0
     tries_left: int = 0
     receipt: str = ""
-    recent: tuple[Recent, ...] = ()
+    recent: tuple[StatementLine, ...] = ()
     amount_minor: int = 0  # the amount, for an order that names none, such as a reversal
     secret: str = ""  # a voucher's withdrawal code, or an authorisation code
-    waiting: tuple[Waiting, ...] = ()
+    waiting: tuple[ListItem, ...] = ()
     question: int = 0  # with CHALLENGED, the step-up challenge as a kibubu.payments.v1.Question number
     gets_minor: int = 0  # what the recipient abroad receives, in `currency`
     currency: str = ""
@@ -179,11 +179,11 @@ class Answer(Struct, gc=False):
     consents: tuple[Consent, ...] = ()
     payable_as: tuple[tuple[Kind, str], ...] = ()  # the payment kinds and numbers by which a number's owner can be paid
     profile: Profile = Profile()
-    habits: Habits = Habits()
+    habits: PastPayees = PastPayees()
     permit: str = ""
     age_years_min: int = 0
     offer: Offer | None = None
-    turn: Turn | None = None
+    turn: InputResult | None = None
     digest: str = ""
     hides_balance: bool = False  # a retry came without the right PIN
 

@@ -9,7 +9,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from ussd_edge.menu.answers import Answer, Offer
-from ussd_edge.menu.marks import Turn
+from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
 
@@ -51,7 +51,7 @@ class AskPay:
 
 
 @dataclass(frozen=True, slots=True)
-class AskAnswer:
+class AskAnswerChallenge:
     """Answer a payment's step-up challenge. `step` is the index of the payment's PIN, which identifies it."""
 
     order: Order
@@ -62,7 +62,7 @@ class AskAnswer:
 
 
 @dataclass(frozen=True, slots=True)
-class AskMade:
+class AskPaymentState:
     """Look up the state of a stoppable payment. `step` is the index of its PIN."""
 
     order: Order
@@ -70,7 +70,7 @@ class AskMade:
 
 
 @dataclass(frozen=True, slots=True)
-class AskLeft:
+class AskDroppedPayment:
     """Look up the payment of a session that dropped at the PIN. The status is NOT_MADE if the ledger has none."""
 
     order: Order
@@ -108,7 +108,7 @@ class AskBalance:
 
 
 @dataclass(frozen=True, slots=True)
-class AskWaiting:
+class AskPaymentRequests:
     """List this phone's pending payment requests."""
 
 
@@ -118,7 +118,7 @@ class AskReturnable:
 
 
 @dataclass(frozen=True, slots=True)
-class AskRefuse:
+class AskDeclineRequest:
     """Decline a payment request."""
 
     request: int
@@ -154,7 +154,7 @@ class AskProfile(Struct, frozen=True, gc=False):
     """Read this phone's profile."""
 
 
-class AskHabits(Struct, frozen=True, gc=False):
+class AskPastPayees(Struct, frozen=True, gc=False):
     """List this phone's frequent payees."""
 
     only: Kind | None = None
@@ -252,7 +252,7 @@ class AskOffer(Struct, frozen=True, gc=False):
 
 
 @dataclass(frozen=True, slots=True)
-class AskTurn:
+class AskInputResult:
     """Read the stored result of an input, or store `keep` as its result.
 
     `typed` holds the accepted inputs followed by this one.
@@ -260,7 +260,7 @@ class AskTurn:
 
     step: int
     typed: tuple[str, ...]
-    keep: Turn | None = None
+    keep: InputResult | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -270,15 +270,15 @@ class AskDigest:
     pin: str
 
 
-AskOfList = AskWaiting | AskReturnable | AskStoppable | AskConsents
-AskOfHint = AskProfile | AskHabits | AskIdentity  # the menu works without these if the ledger is slow
-AskOfStop = AskMade | AskLeft | AskStop | AskStoppable | AskStopNumbered
-AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswer | AskOfStop
-AskOfRequest = AskWaiting | AskRefuse | AskForPayment
-AskOfAccount = AskBalance | AskReturnable | AskDispute | AskHabits | AskIdentity | AskForgetBiller | AskOfRequest
+AskOfList = AskPaymentRequests | AskReturnable | AskStoppable | AskConsents
+AskOfHint = AskProfile | AskPastPayees | AskIdentity  # the menu works without these if the ledger is slow
+AskOfStop = AskPaymentState | AskDroppedPayment | AskStop | AskStoppable | AskStopNumbered
+AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswerChallenge | AskOfStop
+AskOfRequest = AskPaymentRequests | AskDeclineRequest | AskForPayment
+AskOfAccount = AskBalance | AskReturnable | AskDispute | AskPastPayees | AskIdentity | AskForgetBiller | AskOfRequest
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
 AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
-AskOfMemory = AskOffer | AskTurn | AskDigest  # the edge answers these without the ledger
+AskOfMemory = AskOffer | AskInputResult | AskDigest  # the edge answers these without the ledger
 Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskProfile | AskOfMemory
 
 Result = TypeVar("Result")

@@ -11,13 +11,13 @@ from ussd_edge.menu.asks import AskApproveConsent, AskConsents, AskEndConsent, A
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.marks import Mark
 from ussd_edge.menu.paging import View
+from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import Walk, last_view
 
 JOURNEYS = (journeys.ALLOW_A_BUSINESS, journeys.END_A_CONSENT)
 
 
-def view(at: Walk) -> Asking[View]:
+def view(at: MenuState) -> Asking[View]:
     answer = yield AskConsents()
     if answer.status != "ok":
         return last_view(at.words(texts.BUSY_READING), answer.status)
@@ -35,13 +35,13 @@ def view(at: Walk) -> Asking[View]:
     return (yield from menus.barred(at)) or last_view(at.words(nothing), "ok")
 
 
-def _line(at: Walk, consent: Consent) -> str:
+def _line(at: MenuState, consent: Consent) -> str:
     name = at.words.name(consent.name, consent.business_number, LISTED_NAME_SEPTETS_MAX)
     amount = at.words.currency.plain(consent.amount_max_minor) if consent.amount_max_minor else ""
     return " ".join(filter(None, (f"{consent.number}:", name, amount, at.words(N_("(new)")) if consent.waits else "")))
 
 
-def _question(at: Walk, consent: Consent, *, is_ending: bool) -> View:
+def _question(at: MenuState, consent: Consent, *, is_ending: bool) -> View:
     """Return the confirmation screen. The prompt is on the last page only, so that the terms are read before it."""
     words, prompt = at.words, at.words(at.place.field.prompt)
     if at.tries_left is not None:
@@ -52,7 +52,7 @@ def _question(at: Walk, consent: Consent, *, is_ending: bool) -> View:
     return at.view(consent_texts.terms(words, consent), words(question), prompt)
 
 
-def approve(at: Walk, pin: str) -> Asking[Mark]:
+def approve(at: MenuState, pin: str) -> Asking[Mark]:
     answer = yield AskApproveConsent(int(at.place.given[0]), pin, at.step)
     if answer.status != "ok":
         return at.failed(answer)
@@ -61,6 +61,6 @@ def approve(at: Walk, pin: str) -> Asking[Mark]:
     return at.done(N_("Permission given. You can cancel it under My account."))
 
 
-def end(at: Walk, _: str) -> Asking[Mark]:
+def end(at: MenuState, _: str) -> Asking[Mark]:
     answer = yield AskEndConsent(int(at.place.given[0]))
     return at.end(N_("Done. The business has no such permission now.")) if answer.status == "ok" else at.failed(answer)

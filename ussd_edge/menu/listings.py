@@ -12,13 +12,22 @@ from itertools import takewhile
 
 from ussd_edge.menu import fields, journeys, menus, texts
 from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer
-from ussd_edge.menu.asks import Ask, AskHabits, Asking, AskOffer, AskProfile, AskReturnable, AskStoppable, AskWaiting
+from ussd_edge.menu.asks import (
+    Ask,
+    Asking,
+    AskOffer,
+    AskPastPayees,
+    AskPaymentRequests,
+    AskProfile,
+    AskReturnable,
+    AskStoppable,
+)
 from ussd_edge.menu.fields import Field
 from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.registering import id_kind_name
+from ussd_edge.menu.state import HOME, MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import HOME, Walk, last_view
 from ussd_edge.septets import abridged, to_gsm
 
 LISTED_NAME_SEPTETS_MAX = 14
@@ -34,26 +43,26 @@ Choices = Iterator[tuple[str, tuple[str, ...]]]  # each line, with the accepted 
 @dataclass(frozen=True, slots=True)
 class _Listing:
     ask: Ask
-    choices: Callable[[Walk, Answer], Choices] | None  # None if the list uses the ledger's numbers
+    choices: Callable[[MenuState, Answer], Choices] | None  # None if the list uses the ledger's numbers
     title: str = ""  # a list without a title is only a shortcut, and the field works without it
     prompt: str = ""  # replaces the field's prompt
     none: str = ""  # shown if the list is empty; if this is "", the customer can type a value instead
 
 
-def _payees(at: Walk, answer: Answer) -> Choices:
+def _payees(at: MenuState, answer: Answer) -> Choices:
     for one in answer.habits.tills if at.place.field is fields.TILL else answer.habits.payees:
         payee = one.order.payee
         yield at.words.name_and_number(one.name, payee, LISTED_NAME_SEPTETS_MAX), (*at.accepted, payee)
 
 
-def _billers(at: Walk, answer: Answer) -> Choices:
+def _billers(at: MenuState, answer: Answer) -> Choices:
     for one in answer.habits.billers:
         paybill, reference = one.order.payee, one.order.reference
         given = (paybill, reference) if at.place.field is fields.PAYBILL else (f"{paybill} {reference}",)
         yield f"{_name(at, one.name, paybill)} {to_gsm(reference)}", (*at.accepted, *given)
 
 
-def _last_payment(at: Walk, answer: Answer) -> Choices:
+def _last_payment(at: MenuState, answer: Answer) -> Choices:
     if (last := answer.habits.last) is not None:
         order, amount = last.order, at.words.currency.plain(last.order.amount_minor)
         journey = journeys.OF_KIND[order.kind]
@@ -62,7 +71,7 @@ def _last_payment(at: Walk, answer: Answer) -> Choices:
         yield f"{what}: {amount} {_name(at, last.name, order.payee)}", (*journeys.path_to(journey), *given)
 
 
-def _returnable(at: Walk, answer: Answer) -> Choices:
+def _returnable(at: MenuState, answer: Answer) -> Choices:
     for one in answer.waiting:
         amount, name = at.words.currency.plain(one.amount_minor), _name(at, one.name, one.other_number)
         line = f"{amount} {name} {at.words.day(one.time_ns)}" if one.time_ns else f"{amount} {name}"
@@ -73,24 +82,26 @@ def _returnable(at: Walk, answer: Answer) -> Choices:
         yield line, (*at.accepted, one.receipt or str(one.number))
 
 
-def _id_kinds(at: Walk, answer: Answer) -> Choices:
+def _id_kinds(at: MenuState, answer: Answer) -> Choices:
     for kind in answer.profile.id_kinds:
         yield id_kind_name(at.words, kind), (*at.accepted, kind)
 
 
 LISTED: Mapping[Field, _Listing] = {
-    fields.PAYEE: _Listing(AskHabits(Kind.SEND_MONEY), _payees),
-    fields.TILL: _Listing(AskHabits(Kind.PAY_TILL), _payees),
-    fields.PAYBILL: _Listing(AskHabits(Kind.PAY_BILL), _billers),
+    fields.PAYEE: _Listing(AskPastPayees(Kind.SEND_MONEY), _payees),
+    fields.TILL: _Listing(AskPastPayees(Kind.PAY_TILL), _payees),
+    fields.PAYBILL: _Listing(AskPastPayees(Kind.PAY_BILL), _billers),
     fields.SAVED_BILLER: _Listing(
-        AskHabits(Kind.PAY_BILL), _billers, journeys.FORGET_BILLER.item, none=N_("You have no saved bills.")
+        AskPastPayees(Kind.PAY_BILL), _billers, journeys.FORGET_BILLER.item, none=N_("You have no saved bills.")
     ),
     fields.LAST_PAYMENT: _Listing(
-        AskHabits(), _last_payment, journeys.PAY_AGAIN.item, none=N_("There is no payment to repeat.")
+        AskPastPayees(), _last_payment, journeys.PAY_AGAIN.item, none=N_("There is no payment to repeat.")
     ),
     fields.ID_KIND: _Listing(AskProfile(), _id_kinds, N_("Which ID?"), none=texts.BUSY_READING),
     fields.RETURN: _Listing(AskReturnable(), _returnable, N_("Choose a payment"), N_("Or enter its receipt number")),
-    fields.REQUEST: _Listing(AskWaiting(), None, N_("Payment requests"), none=N_("You have no payment requests.")),
+    fields.REQUEST: _Listing(
+        AskPaymentRequests(), None, N_("Payment requests"), none=N_("You have no payment requests.")
+    ),
     fields.STOP: _Listing(
         AskStoppable(), None, N_("Choose a payment to stop"), none=N_("There is no payment that can still be stopped.")
     ),
@@ -101,7 +112,7 @@ def is_key(field: Field, text: str) -> bool:
     return text in _KEYS and field in LISTED and LISTED[field].choices is not None
 
 
-def choose(at: Walk, key: str) -> Asking[None]:
+def choose(at: MenuState, key: str) -> Asking[None]:
     field, offer = at.place.field, (yield from at.recall(_about(at)))
     if field in _RETYPABLE and any(field.accepts(text, at.words.currency) for text in at.ahead[:1]):
         at.reject(NO_LIST)  # every edge does this, whether or not it has the stored list
@@ -114,7 +125,7 @@ def choose(at: Walk, key: str) -> Asking[None]:
         at.reject(at.place.field.complaint)
 
 
-def _choose_unseen(at: Walk, key: str) -> Asking[None]:
+def _choose_unseen(at: MenuState, key: str) -> Asking[None]:
     """Handle a list key when the list that was shown is no longer stored.
 
     The current list may have another payee under that key, so it is used only to recognise a key that is out of range.
@@ -135,7 +146,7 @@ def _choose_unseen(at: Walk, key: str) -> Asking[None]:
         at.reject(NO_LIST)
 
 
-def view(at: Walk) -> Asking[View]:
+def view(at: MenuState) -> Asking[View]:
     words, field = at.words, at.place.field
     listing = LISTED[field]
     if at.is_astray:  # an edge that has the list would read a till number as the amount
@@ -158,13 +169,13 @@ def view(at: Walk) -> Asking[View]:
     return last_view(words(texts.BUSY_READING), NOT_APPLIED) if text is None else last_view(words(listing.none), "ok")
 
 
-def request_line(at: Walk, number: int) -> Asking[str]:
+def request_line(at: MenuState, number: int) -> Asking[str]:
     """Return the line with the requester and the amount of one payment request."""
-    waiting = (yield AskWaiting()).waiting
+    waiting = (yield AskPaymentRequests()).waiting
     return _numbered(at, Answer("ok", waiting=tuple(one for one in waiting if one.number == number)))
 
 
-def _kept(at: Walk, choices: Choices) -> Asking[str | None]:
+def _kept(at: MenuState, choices: Choices) -> Asking[str | None]:
     """Store the list, and return the lines that this screen showed first.
 
     Returns None if the list cannot be stored, because its keys could then not be interpreted.
@@ -178,7 +189,7 @@ def _kept(at: Walk, choices: Choices) -> Asking[str | None]:
     return None if kept is None else kept.text
 
 
-def _numbered(at: Walk, answer: Answer) -> str:
+def _numbered(at: MenuState, answer: Answer) -> str:
     return "\n".join(
         f"{one.number}: {at.words.currency.plain(one.amount_minor)} {_name(at, one.name, one.other_number)} "
         f"{abridged(one.reference, LISTED_NAME_SEPTETS_MAX)}".rstrip()
@@ -186,9 +197,9 @@ def _numbered(at: Walk, answer: Answer) -> str:
     )
 
 
-def _name(at: Walk, name: str, number: str) -> str:
+def _name(at: MenuState, name: str, number: str) -> str:
     return at.words.name(name, number, LISTED_NAME_SEPTETS_MAX)
 
 
-def _about(at: Walk) -> str:
+def _about(at: MenuState) -> str:
     return " ".join(("list", *at.accepted))

@@ -43,7 +43,7 @@ class Stoppable:
     stop_s: int
 
 
-class Turn(Struct, frozen=True, gc=False):
+class InputResult(Struct, frozen=True, gc=False):
     """The result of an input that the ledger decided.
 
     The session moves to `accepted` with `text` above the next screen. If `outcome` is set, the session ends with
@@ -58,7 +58,7 @@ class Turn(Struct, frozen=True, gc=False):
     recap: str = ""  # says at the next dial whether money moved, because the last screen may never arrive
 
 
-Mark = WrongPin | StaleQuote | Challenged | Stoppable | Turn
+Mark = WrongPin | StaleQuote | Challenged | Stoppable | InputResult
 Input = str | Mark
 
 

@@ -11,8 +11,8 @@ from ussd_edge.menu.asks import Asking, AskProfile
 from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import Walk, last_view
 from ussd_edge.menu.words import Words
 
 BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported lost
@@ -25,7 +25,7 @@ _FOR_EVERY_ACCOUNT: Items = (
 _WELCOME = N_("Welcome to Kibubu. To register, take your ID to any agent.")
 
 
-def view(at: Walk, menu: Menu) -> Asking[View]:
+def view(at: MenuState, menu: Menu) -> Asking[View]:
     if menu is j.HOME:
         return (yield from home(at))
     lines = (f"{key} {at.words(one.item)}" for key, one in enumerate(menu.items, 1))
@@ -33,7 +33,7 @@ def view(at: Walk, menu: Menu) -> Asking[View]:
     return barring or at.view(at.words(menu.title), *lines)
 
 
-def home(at: Walk) -> Asking[View]:
+def home(at: MenuState) -> Asking[View]:
     words, profile = at.words, (yield AskProfile()).profile
     if profile.is_blocked:
         return last_view(words.say(texts.LOCKED), BLOCKED)
@@ -53,7 +53,7 @@ def home(at: Walk) -> Asking[View]:
     return View((at.notice, *lines), words.exit)
 
 
-def locked(at: Walk) -> Asking[View | None]:
+def locked(at: MenuState) -> Asking[View | None]:
     """Return the screen that replaces this one if the account is blocked, or if the journey needs a PIN that is
     locked.
     """
@@ -69,12 +69,12 @@ def locked(at: Walk) -> Asking[View | None]:
     return None
 
 
-def acts_without_pin(at: Walk) -> bool:
+def acts_without_pin(at: MenuState) -> bool:
     """Return whether the next input can change something without a PIN."""
     return at.place.is_last and (at.place.field not in _PINS or at.place.node is j.RETURN_A_PAYMENT)
 
 
-def barred(at: Walk) -> Asking[View | None]:
+def barred(at: MenuState) -> Asking[View | None]:
     """Return a refusal if this phone may not use the menu or journey, so that it is shown before any field is typed."""
     node = at.place.node
     is_for_anybody = isinstance(node, Journey) and not node.needs_account and node is not j.OPEN_ACCOUNT

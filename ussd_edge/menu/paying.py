@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ussd_edge.menu import fields, payment_texts, pins, questions, quoting, texts
+from ussd_edge.menu import challenges, fields, payment_texts, pins, quoting, texts
 from ussd_edge.menu.answers import (
     CHALLENGED,
     MAY_BE_STOPPED,
@@ -17,13 +17,22 @@ from ussd_edge.menu.answers import (
     Answer,
     Offer,
 )
-from ussd_edge.menu.asks import AskAnswer, AskDigest, AskDispute, Asking, AskMade, AskPay, AskQuote, AskStop
-from ussd_edge.menu.marks import Challenged, Mark, StaleQuote, Stoppable, Turn
+from ussd_edge.menu.asks import (
+    AskAnswerChallenge,
+    AskDigest,
+    AskDispute,
+    Asking,
+    AskPay,
+    AskPaymentState,
+    AskQuote,
+    AskStop,
+)
+from ussd_edge.menu.marks import Challenged, InputResult, Mark, StaleQuote, Stoppable
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import not_paid, refused
+from ussd_edge.menu.state import GO_ON, MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import GO_ON, Walk, last_view
 
 STOP = N_("Stop this payment")
 _STOP_KEYS = (GO_ON, "1")  # directly after the PIN, 1 is also a released key for stopping
@@ -35,14 +44,14 @@ _REQUEST_IS_OVER = ("request_was_declined", "request_expired")
 _DISPUTED = N_("You disputed the reversal. The money stays on hold. You will get an SMS by {day}.")
 
 
-def is_too_early(at: Walk, text: str, page: int) -> bool:
+def is_too_early(at: MenuState, text: str, page: int) -> bool:
     """Return whether a PIN was typed before the last page of the quote was shown. That page may contain the fee."""
     is_first_try = at.tries_left is None and at.question is None and not at.is_stoppable
     has_more = at.offer is not None and page < at.offer.pin_page
     return is_first_try and has_more and fields.PIN.accepts(text, at.words.currency)
 
 
-def take(at: Walk, order: Order, text: str) -> Asking[None]:
+def take(at: MenuState, order: Order, text: str) -> Asking[None]:
     offer = at.offer or Offer()
     if at.is_stoppable or at.question is not None:
         yield from _take_after_pin(at, order, text)
@@ -60,17 +69,17 @@ def take(at: Walk, order: Order, text: str) -> Asking[None]:
         at.reject(texts.NOT_A_CHOICE if offer.choices else texts.NOT_A_PIN)
 
 
-def view(at: Walk, order: Order) -> Asking[View]:
+def view(at: MenuState, order: Order) -> Asking[View]:
     words = at.words
     if at.is_stoppable:
-        answer = at.paid or (yield AskMade(order, at.paid_step))
+        answer = at.paid or (yield AskPaymentState(order, at.paid_step))
         if answer.status != STOPPABLE:
             at.ending = _ending(at, order, answer)
             return last_view(at.ending.text, at.ending.outcome)
         lines = (at.notice, payment_texts.waits(words, order, answer))
         return View(lines, words.back[1:], f"{GO_ON} {words(STOP)}", MAY_BE_STOPPED)
     if at.question is not None:
-        return View((at.notice, questions.shown(at.question, words)), outcome="question")
+        return View((at.notice, challenges.shown(at.question, words)), outcome="question")
     if at.tries_left is None:
         return (yield from quoting.view(at, order))
     # a request made through the API allows one PIN attempt
@@ -84,19 +93,19 @@ def view(at: Walk, order: Order) -> Asking[View]:
     return at.view(words.wrong_pin(at.tries_left), what, words(texts.PIN), outcome="pin_wrong")
 
 
-def stopped(at: Walk, answer: Answer) -> Turn:
+def stopped(at: MenuState, answer: Answer) -> InputResult:
     words = at.words
     if answer.status in (UNKNOWN, NOT_APPLIED):
         return at.end(texts.STOP_UNKNOWN, answer.status)
     if answer.status != "ok":
         text = refused(words, answer)
-        return Turn(text, outcome=answer.status, recap=text if answer.status == "too_late_to_stop" else "")
+        return InputResult(text, outcome=answer.status, recap=text if answer.status == "too_late_to_stop" else "")
     recap = payment_texts.stopped(words, answer)
     balance = words.say(texts.BALANCE_AFTER, balance=words.currency.plain(answer.balance_minor))
-    return Turn(f"{recap} {balance} {answer.receipt}", outcome="stopped", recap=recap)
+    return InputResult(f"{recap} {balance} {answer.receipt}", outcome="stopped", recap=recap)
 
 
-def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
+def _choose(at: MenuState, order: Order, accepted: tuple[str, ...]) -> None:
     """Follow a key of the offer.
 
     Whether another journey was offered depends on the ledger, but a PIN directly after the key proves that it was.
@@ -106,7 +115,7 @@ def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
     at.has_turned |= at.order() != order and not (is_signed and at.place.is_last)
 
 
-def _correct(at: Walk, index: int, text: str) -> None:
+def _correct(at: MenuState, index: int, text: str) -> None:
     """Replace the refused field with the new input, and keep the other fields."""
     expected, place = at.place.field_at(index), len(at.accepted) - len(at.place.given) + index
     if expected is fields.AMOUNT and fields.PIN.accepts(text, at.words.currency) and int(text) % _ROUND_UNITS:
@@ -117,18 +126,18 @@ def _correct(at: Walk, index: int, text: str) -> None:
         at.reject(expected.complaint)
 
 
-def _take_after_pin(at: Walk, order: Order, text: str) -> Asking[None]:
+def _take_after_pin(at: MenuState, order: Order, text: str) -> Asking[None]:
     if at.question is None and text in _STOP_KEYS:
         yield from at.settle(text, _stop(at, order))
     elif at.question is None:
         at.reject(texts.NOT_A_CHOICE)
-    elif questions.accepts(at.question, text):
+    elif challenges.accepts(at.question, text):
         yield from at.settle(text, _answer(at, order, text))
     else:
-        at.reject(questions.complaint(at.question))
+        at.reject(challenges.complaint(at.question))
 
 
-def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
+def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
     if quoting.has_cents_in_cash(at, order):
         return _ending(at, order, Answer(NO_CASH))
     answer = yield AskPay(order, pin, at.step, at.screen, at.offer)
@@ -143,38 +152,38 @@ def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
     if at.offer is None and quoting.may_go_abroad(at, answer.status):
         return at.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status == "same_payment_was_just_made":
-        return Turn(refused(at.words, answer), at.filled_in)
+        return InputResult(refused(at.words, answer), at.filled_in)
     if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):
         text = f"{at.words(texts.NOT_PAID)} {refused(at.words, answer, order)}"
-        return Turn(text, at.filled_in[:-1], digest=(yield AskDigest(pin)).digest)
+        return InputResult(text, at.filled_in[:-1], digest=(yield AskDigest(pin)).digest)
     return _made(at, order, answer)
 
 
-def _is_of_last_field(at: Walk, status: str) -> bool:
+def _is_of_last_field(at: MenuState, status: str) -> bool:
     return status == "voucher_secret_wrong" or (status in quoting.OF_AMOUNT and at.place.form[-1] is fields.AMOUNT)
 
 
-def _answer(at: Walk, order: Order, text: str) -> Asking[Mark]:
-    return _made(at, order, (yield AskAnswer(order, text, at.paid_step, at.screen, at.offer)))
+def _answer(at: MenuState, order: Order, text: str) -> Asking[Mark]:
+    return _made(at, order, (yield AskAnswerChallenge(order, text, at.paid_step, at.screen, at.offer)))
 
 
-def _made(at: Walk, order: Order, answer: Answer) -> Mark:
+def _made(at: MenuState, order: Order, answer: Answer) -> Mark:
     if answer.stop_s and (answer.status == STOPPABLE or not at.is_newest):
         at.paid = answer
         return Stoppable(answer.stop_s)
     return _ending(at, order, answer)
 
 
-def _stop(at: Walk, order: Order) -> Asking[Mark]:
+def _stop(at: MenuState, order: Order) -> Asking[Mark]:
     return stopped(at, replace((yield AskStop(order, at.paid_step)), payee_number=order.payee))
 
 
-def _dispute(at: Walk, receipt: str) -> Asking[Mark]:
+def _dispute(at: MenuState, receipt: str) -> Asking[Mark]:
     answer = yield AskDispute(receipt)
     return at.end(_DISPUTED, day=at.words.day(answer.until_ns)) if answer.status == "ok" else at.failed(answer)
 
 
-def _ending(at: Walk, order: Order, answer: Answer) -> Turn:
+def _ending(at: MenuState, order: Order, answer: Answer) -> InputResult:
     words, status = at.words, answer.status
     if status == SESSION_LOST:
         return at.lost()
@@ -189,4 +198,4 @@ def _ending(at: Walk, order: Order, answer: Answer) -> Turn:
         text = not_paid(words, answer, order)
         if at.offer is None or at.offer.hides_name:  # otherwise, payments that fail on purpose would reveal names
             answer = replace(answer, payee_name="")
-    return Turn(text, outcome=status, recap=payment_texts.recap_of(words, order, answer))
+    return InputResult(text, outcome=status, recap=payment_texts.recap_of(words, order, answer))

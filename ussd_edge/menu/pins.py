@@ -18,11 +18,11 @@ from ussd_edge.menu.asks import (
     AskProfile,
     AskSetPin,
 )
-from ussd_edge.menu.marks import Mark, Turn
+from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import Walk, last_view
 
 CANCEL = "1"
 RESET_BARRED_DAYS = 30  # how long the ledger refuses a self-service reset after one was cancelled
@@ -33,7 +33,7 @@ _OPENED = N_("Your account is open. Keep your PIN secret. Deposit cash at any ag
 _PIN_DIGITS = 4
 
 
-def change(at: Walk, typed: str) -> Asking[Mark]:
+def change(at: MenuState, typed: str) -> Asking[Mark]:
     old, new = typed[:_PIN_DIGITS], typed[_PIN_DIGITS : 2 * _PIN_DIGITS]
     notice = ""
     if new:
@@ -43,11 +43,13 @@ def change(at: Walk, typed: str) -> Asking[Mark]:
         notice = refused(at.words, answer)
     answer = yield AskCheckPin(old, at.step)
     if answer.status == NOT_APPLIED:  # a node of an earlier release issues no permits
-        return Turn(notice or at.words(N_("Enter old PIN, then new PIN twice (12 digits).")), at.accepted)
-    return Turn(notice, at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer, changes=False)
+        return InputResult(notice or at.words(N_("Enter old PIN, then new PIN twice (12 digits).")), at.accepted)
+    return (
+        InputResult(notice, at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer, changes=False)
+    )
 
 
-def change_here(at: Walk, pin: str) -> Asking[Turn | None]:
+def change_here(at: MenuState, pin: str) -> Asking[InputResult | None]:
     """Start a PIN change within a journey, for a correct PIN that must be replaced first.
 
     The journey continues afterwards. Returns None if the ledger issues no permit.
@@ -56,29 +58,29 @@ def change_here(at: Walk, pin: str) -> Asking[Turn | None]:
     if answer.status != "ok":
         return None
     unpaid = at.words(texts.NOT_PAID) if at.order() else ""
-    return Turn(f"{unpaid} {at.words(CHOOSE)}".strip(), at.accepted, answer.permit)
+    return InputResult(f"{unpaid} {at.words(CHOOSE)}".strip(), at.accepted, answer.permit)
 
 
-def by_id(at: Walk, id_number: str) -> Asking[Mark]:
+def by_id(at: MenuState, id_number: str) -> Asking[Mark]:
     answer = yield AskCheckId(id_number, at.step)
     if answer.status in ("id_number_malformed", "id_number_wrong"):
-        return Turn(refused(at.words, answer), at.accepted)
-    return Turn(at.words(CHOOSE), at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer)
+        return InputResult(refused(at.words, answer), at.accepted)
+    return InputResult(at.words(CHOOSE), at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer)
 
 
-def first_by_id(at: Walk, text: str) -> Asking[Mark]:
+def first_by_id(at: MenuState, text: str) -> Asking[Mark]:
     """Handle an ID number typed at the first screen, which only a customer registered by an agent is asked for."""
     if (yield AskProfile()).profile.is_first_pin_due:
         return (yield from by_id(at, text))
-    return Turn(at.words(texts.NOT_A_CHOICE))
+    return InputResult(at.words(texts.NOT_A_CHOICE))
 
 
-def cancel(at: Walk, _: str) -> Asking[Mark]:
+def cancel(at: MenuState, _: str) -> Asking[Mark]:
     answer = yield AskCancel(at.step)
     return at.end(N_("Cancelled. Questions? {care}")) if answer.status == "ok" else at.failed(answer)
 
 
-def view_forgotten(at: Walk) -> Asking[View]:
+def view_forgotten(at: MenuState) -> Asking[View]:
     words, profile = at.words, (yield AskProfile()).profile
     prompt, not_me = words(fields.OWN_ID_NUMBER.prompt), f"{CANCEL} {words(journeys.NOT_ME.item)}"
     if profile.is_reset_ready:
@@ -90,7 +92,7 @@ def view_forgotten(at: Walk) -> Asking[View]:
     return last_view(refused(words, Answer("reset_needs_customer_care")), "reset_needs_customer_care")
 
 
-def view_cancel(at: Walk) -> Asking[View]:
+def view_cancel(at: MenuState) -> Asking[View]:
     words, yes = at.words, at.words(fields.YES.prompt)
     if (yield AskProfile()).profile.is_first_pin_due:
         return at.view(words(N_("Cancel the registration of this number?")), yes)
@@ -98,30 +100,30 @@ def view_cancel(at: Walk) -> Asking[View]:
     return at.view(words(N_("Cancel the PIN reset?")), barred, yes)
 
 
-def view_new(at: Walk) -> View:
+def view_new(at: MenuState) -> View:
     return at.view(at.words(N_("Enter new PIN again") if at.digest else N_("Enter new PIN (4 digits)")))
 
 
-def take_new(at: Walk, text: str) -> Asking[None]:
+def take_new(at: MenuState, text: str) -> Asking[None]:
     if fields.PIN.accepts(text, at.words.currency):
         yield from at.settle(text, _set(at, text))
     else:
         at.reject(texts.NOT_A_PIN)
 
 
-def _set(at: Walk, pin: str) -> Asking[Mark]:
+def _set(at: MenuState, pin: str) -> Asking[Mark]:
     digest, is_first_entry = (yield AskDigest(pin)).digest, not at.digest
     if not is_first_entry and digest != at.digest:
-        return Turn(at.words(N_("The two PINs do not match.")), at.accepted, at.permit)
+        return InputResult(at.words(N_("The two PINs do not match.")), at.accepted, at.permit)
     answer = yield AskSetPin(at.permit, pin, at.step, validate_only=is_first_entry)
     if answer.status in _OF_NEW_PIN:
-        return Turn(refused(at.words, answer), at.accepted, at.permit)
+        return InputResult(refused(at.words, answer), at.accepted, at.permit)
     if answer.status != "ok":
         return at.failed(answer, changes=not is_first_entry)
     if is_first_entry:
-        return Turn("", at.accepted, at.permit, digest)
+        return InputResult("", at.accepted, at.permit, digest)
     if at.place.node in (journeys.HOME, journeys.OPEN_ACCOUNT):
         return at.done(_OPENED)
     if at.place.node in (journeys.CHANGE_PIN, journeys.PIN_FORGOTTEN):
         return at.done(texts.PIN_CHANGED)
-    return Turn(at.words(texts.PIN_CHANGED), at.accepted)
+    return InputResult(at.words(texts.PIN_CHANGED), at.accepted)

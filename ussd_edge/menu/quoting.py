@@ -15,8 +15,8 @@ from ussd_edge.menu.journeys import Journey, path_to, place_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import Walk, last_view
 
 INSTEAD, DISPUTE = "1", "2"
 OF_AMOUNT = frozenset({
@@ -38,7 +38,7 @@ _IS_OF_KIND = {
 _ASKED_BACK = N_("{name} says {amount} was sent by mistake. We will decide by {day}.")
 
 
-def shown_order(at: Walk) -> Asking[Order | None]:
+def shown_order(at: MenuState) -> Asking[Order | None]:
     """Return the order that the last screen showed, and load that screen's offer."""
     order = at.order()
     offer = None if order is None else (yield from at.recall(order))
@@ -48,7 +48,7 @@ def shown_order(at: Walk) -> Asking[Order | None]:
     return (yield from shown_order(at))
 
 
-def may_go_abroad(at: Walk, status: str) -> bool:
+def may_go_abroad(at: MenuState, status: str) -> bool:
     """Return whether a refused send becomes a remittance.
 
     A foreign number may have a local account, so money goes abroad only after the ledger has refused the local send.
@@ -57,12 +57,12 @@ def may_go_abroad(at: Walk, status: str) -> bool:
     return is_unknown and fields.NUMBER_ABROAD.accepts(at.place.given[0], at.words.currency)
 
 
-def has_cents_in_cash(at: Walk, order: Order) -> bool:
+def has_cents_in_cash(at: MenuState, order: Order) -> bool:
     """Return whether a cash amount has cents. An agent cannot count out cents, so one party would lose them."""
     return order.kind in (Kind.CASH_OUT, Kind.CASH_IN) and order.amount_minor % 10**at.words.currency.exponent > 0
 
 
-def view(at: Walk, order: Order) -> Asking[View]:
+def view(at: MenuState, order: Order) -> Asking[View]:
     if at.offer is not None and at.offer.refusal:
         return _correcting(at, at.offer)
     quote = Answer(NO_CASH) if has_cents_in_cash(at, order) else (yield AskQuote(order, at.screen))
@@ -74,7 +74,7 @@ def view(at: Walk, order: Order) -> Asking[View]:
     offer = yield from (to_pay(at, order, quote, question) if is_payable else to_correct(at, order, quote))
     kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
     if kept is None and offer is not None and not offer.goes_on:
-        kept = offer  # the session store is down, and recalling.py reconstructs the offer
+        kept = offer  # the session store is down, and offer_recovery.py reconstructs the offer
     if kept is not None and kept.goes_on:
         _go_on(at, kept)
         return (yield from view(at, at.order() or order))
@@ -85,15 +85,15 @@ def view(at: Walk, order: Order) -> Asking[View]:
     return at.view(kept.text) if kept is not None and kept.choices else question
 
 
-def _question(at: Walk, order: Order, quote: Answer) -> View:
+def _question(at: MenuState, order: Order, quote: Answer) -> View:
     return at.view(payment_texts.confirm(at.words, order, quote, is_agreed=at.place.is_agreed), at.words(texts.PIN))
 
 
-def _go_on(at: Walk, offer: Offer) -> None:
+def _go_on(at: MenuState, offer: Offer) -> None:
     at.accepted, at.place, at.offer = offer.goes_on, place_of(offer.goes_on), None
 
 
-def _correcting(at: Walk, offer: Offer) -> View:
+def _correcting(at: MenuState, offer: Offer) -> View:
     if offer.choices:
         return at.view(offer.text, at.words(N_("Or enter another number")), outcome=offer.refusal)
     is_rejected = at.screen < len(at.path) and at.notice
@@ -102,7 +102,7 @@ def _correcting(at: Walk, offer: Offer) -> View:
     return at.asking(at.place.field_at(offer.field_index), above, offer.refusal)
 
 
-def to_pay(at: Walk, order: Order, quote: Answer, question: View | None = None) -> Asking[Offer | None]:
+def to_pay(at: MenuState, order: Order, quote: Answer, question: View | None = None) -> Asking[Offer | None]:
     words, pin_page = at.words, len(at.pages(question or _question(at, order, quote))) - 1
     offer = Offer(
         fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page, payee_account=quote.payee_account,
@@ -124,7 +124,7 @@ def to_pay(at: Walk, order: Order, quote: Answer, question: View | None = None) 
     return offer
 
 
-def to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
+def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | None]:
     """Return the offer that lets the customer correct a refused order, or None if no input would help."""
     status, form = quote.status, at.place.form
     if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
@@ -147,7 +147,7 @@ def to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
     return offer
 
 
-def _or_voucher(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
+def _or_voucher(at: MenuState, offer: Offer, order: Order) -> Asking[Offer]:
     quote = yield AskQuote(replace(order, kind=Kind.SEND_TO_UNREGISTERED), at.screen)
     if quote.status != "ok":
         return offer
@@ -155,7 +155,7 @@ def _or_voucher(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
     return _or_instead(at, offer, journeys.SEND_VOUCHER, order.payee, line)
 
 
-def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
+def _or_other_kind(at: MenuState, offer: Offer, order: Order) -> Asking[Offer]:
     """Offer the right journey if the number is of another kind.
 
     People often confuse till, bill, agent and phone numbers.
@@ -174,7 +174,7 @@ def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
     return offer
 
 
-def _or_instead(at: Walk, offer: Offer, journey: Journey, payee: str, line: str = "") -> Offer:
+def _or_instead(at: MenuState, offer: Offer, journey: Journey, payee: str, line: str = "") -> Offer:
     """Return the offer with a key that leads to another journey, and carries over the inputs that fit it."""
     given = at.place.given[: len(at.place.form)]
     amount = () if journey is journeys.PAY_BILL else given[-1:]

@@ -131,7 +131,7 @@ LIMITS = {  # used if the ledger reports the limit's value
 }
 _REFUSED_OTHERWISE = N_("The request failed. Nothing was paid.")
 _TOO_LITTLE = N_("Insufficient balance. You need {cost} with the fee and have {has}.")
-_TELL_OF_THE_MONEY = frozenset({
+_SAY_IF_MONEY_MOVED = frozenset({
     SESSION_LOST, "held_for_review", "reversal_is_reserved", "refused_by_fraud_check", "request_already_paid",
     "voucher_already_redeemed", "same_payment_was_just_made",
 })  # fmt: skip
@@ -151,7 +151,7 @@ def refused(words: Words, answer: Answer, order: Order | None = None) -> str:
 
 def not_paid(words: Words, answer: Answer, order: Order) -> str:
     """Return the refusal of a payment after its PIN. It always says whether money moved."""
-    says_so = answer.status in _TELL_OF_THE_MONEY or texts.NOT_PAID in _sentence(answer, order)
+    says_so = answer.status in _SAY_IF_MONEY_MOVED or texts.NOT_PAID in _sentence(answer, order)
     return refused(words, answer, order) + ("" if says_so else f" {words(texts.NOT_PAID)}")
 
 

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from ussd_edge.menu import fields, journeys, pins
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import AskDigest, Asking, AskProfile, AskRegister
-from ussd_edge.menu.marks import Mark, Turn
+from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.state import MenuState
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import Walk
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
 
@@ -39,15 +39,15 @@ def id_kind_name(words: Words, kind: str) -> str:
     return words(_ID_KINDS[kind]) if kind in _ID_KINDS else to_gsm(kind)
 
 
-def check(at: Walk, text: str) -> Asking[Mark]:
+def check(at: MenuState, text: str) -> Asking[Mark]:
     answer = yield _ask(at, (*at.place.given, text), validate_only=True)
     if answer.status != "ok":
         return _back_to_field(at, answer) or at.failed(answer, changes=False)
     kinds = (yield AskProfile()).profile.id_kinds if at.place.field is fields.NAMES else ()
-    return Turn(accepted=(*at.accepted, text, *(kinds if len(kinds) == 1 else ())))
+    return InputResult(accepted=(*at.accepted, text, *(kinds if len(kinds) == 1 else ())))
 
 
-def question(at: Walk) -> str:
+def question(at: MenuState) -> str:
     words = at.words
     number, names, kind, id_number, birth_date = _with_number(at, at.place.given)
     return words.say(
@@ -56,7 +56,7 @@ def question(at: Walk) -> str:
     )  # fmt: skip
 
 
-def register(at: Walk, typed: str) -> Asking[Mark]:
+def register(at: MenuState, typed: str) -> Asking[Mark]:
     by_agent = at.place.node is journeys.REGISTER
     answer = yield _ask(at, at.place.given, typed if by_agent else "")
     if answer.status != "ok":
@@ -64,21 +64,21 @@ def register(at: Walk, typed: str) -> Asking[Mark]:
         return replace(back, digest=(yield AskDigest(typed)).digest) if back else at.failed(answer)
     if by_agent:
         return at.done(_REGISTERED, number=at.words.number(at.place.given[0]))
-    return Turn(at.words(pins.CHOOSE), at.accepted, answer.permit)
+    return InputResult(at.words(pins.CHOOSE), at.accepted, answer.permit)
 
 
-def _back_to_field(at: Walk, answer: Answer) -> Turn | None:
+def _back_to_field(at: MenuState, answer: Answer) -> InputResult | None:
     wrong = _FIELD_OF.get(answer.status)
     if wrong not in at.place.form:
         return None
     kept = len(at.accepted) - len(at.place.given) + at.place.form.index(wrong)
-    return Turn(refused(at.words, answer), at.accepted[:kept])
+    return InputResult(refused(at.words, answer), at.accepted[:kept])
 
 
-def _ask(at: Walk, given: tuple[str, ...], pin: str = "", *, validate_only: bool = False) -> AskRegister:
+def _ask(at: MenuState, given: tuple[str, ...], pin: str = "", *, validate_only: bool = False) -> AskRegister:
     by_agent = at.place.node is journeys.REGISTER
     return AskRegister(_with_number(at, given), by_agent, at.language, pin, at.step, validate_only)
 
 
-def _with_number(at: Walk, given: tuple[str, ...]) -> tuple[str, ...]:
+def _with_number(at: MenuState, given: tuple[str, ...]) -> tuple[str, ...]:
     return given if at.place.node is journeys.REGISTER else (at.phone.number, *given)

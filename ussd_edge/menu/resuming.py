@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from ussd_edge.limits import INPUTS_MAX, RESUME_S_MAX, UNSURE_S_MAX
 from ussd_edge.menu import journeys, menus, paying, payment_texts, quoting, texts
 from ussd_edge.menu.answers import CHALLENGED, NOT_APPLIED, NOT_MADE, STOPPABLE, UNKNOWN, Answer
-from ussd_edge.menu.asks import Asking, AskLeft, AskProfile, AskQuote, AskReturnable
+from ussd_edge.menu.asks import AskDroppedPayment, Asking, AskProfile, AskQuote, AskReturnable
 from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin, text_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import NEXT, Screen
-from ussd_edge.menu.session import converse, fold, screen_of
+from ussd_edge.menu.session import read_inputs, run_menu, screen_of
+from ussd_edge.menu.state import GO_ON, MenuState, Phone, initial_state
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import GO_ON, Phone, Walk, first_walk
 from ussd_edge.menu.words import Words
 
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
@@ -36,7 +36,7 @@ _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the resumed session contin
 
 
 @dataclass(frozen=True, slots=True)
-class Left:
+class DroppedState:
     """The state of a dropped session according to the ledger.
 
     `recap` is shown above the menu. If `looks` is true, GO_ON looks the payment up again instead of continuing after
@@ -50,47 +50,47 @@ class Left:
 
 def look_up(
     inputs: tuple[Input, ...], tried_s: float | None, phone: Phone, *, only_looks: bool = False
-) -> Asking[Left]:
+) -> Asking[DroppedState]:
     """Return the state of a dropped session.
 
     `tried_s` is the number of seconds since a last input with an unknown outcome, or None if there was no such input.
     `only_looks` means that GO_ON was already offered as "Check again", and must keep that meaning.
     """
-    at, words = (yield from fold(inputs, phone)), phone.words_of[phone.language]
+    at, words = (yield from read_inputs(inputs, phone)), phone.words_of[phone.language]
     if at.ending is not None:
-        return Left(inputs, at.ending.recap or words(texts.LOST), looks=True)
+        return DroppedState(inputs, at.ending.recap or words(texts.LOST), looks=True)
     order = yield from quoting.shown_order(at)
     if order is None or at.permit:
         recap = yield from _unfinished(at, words, was_tried=tried_s is not None)
-        return Left(inputs, _with_key(words, recap, _GO_ON))
-    answer = yield AskLeft(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
+        return DroppedState(inputs, _with_key(words, recap, _GO_ON))
+    answer = yield AskDroppedPayment(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
     may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
     if answer.status in (UNKNOWN, NOT_APPLIED) or (may_still_come and (answer.status == NOT_MADE or at.question)):
         recap = _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order, (yield from _quote(order)))
-        return Left(inputs, _with_key(words, recap, _LOOK_AGAIN), looks=True)
+        return DroppedState(inputs, _with_key(words, recap, _LOOK_AGAIN), looks=True)
     if answer.status in _MARKS:
         inputs = (*inputs, _MARKS[answer.status](answer))
     elif answer.status != NOT_MADE:
-        return Left(inputs, payment_texts.recap_of(words, order, answer), looks=True)
+        return DroppedState(inputs, payment_texts.recap_of(words, order, answer), looks=True)
     if answer.status == STOPPABLE:
         recap, key = payment_texts.waits(words, order, answer), paying.STOP
     else:
         sentence = payment_texts.NOT_PAID_TO if only_looks else payment_texts.NOT_PAID_YET
         recap, key = yield from _unpaid(words, sentence, order)
-    return Left(inputs, recap if only_looks else _with_key(words, recap, key), only_looks)
+    return DroppedState(inputs, recap if only_looks else _with_key(words, recap, key), only_looks)
 
 
 def first_screen(recap: str, inputs: Sequence[Input], phone: Phone) -> Asking[Screen]:
     """Return the main menu below the recap. `inputs` holds only keys that turned its pages or checked again."""
     if len(inputs) > INPUTS_MAX:
-        return (yield from converse(inputs, phone))
+        return (yield from run_menu(inputs, phone))
     page = len(list(takewhile(lambda one: text_of(one) == NEXT, reversed(inputs))))
-    at = replace(first_walk(phone), path=list(inputs), page=page, notice=recap)
+    at = replace(initial_state(phone), path=list(inputs), page=page, notice=recap)
     outcome = "resume_offered" if offers_key(recap) else "continue"
     return screen_of(at, replace((yield from menus.home(at)), outcome=outcome))
 
 
-def lately(lost_ms: int, words: Words) -> Asking[str]:
+def recap_after_store_loss(lost_ms: int, words: Words) -> Asking[str]:
     """Return the recap of this phone's last send in the minutes before the session store lost its data, or ""."""
     from_ns, until_ns = (lost_ms - RESUME_S_MAX * 1_000) * 1_000_000, lost_ms * 1_000_000
     for one in (yield AskReturnable()).waiting:
@@ -109,7 +109,7 @@ def _with_key(words: Words, recap: str, key: str) -> str:
     return f"{recap}\n{GO_ON} {words(key)}"
 
 
-def _unfinished(at: Walk, words: Words, *, was_tried: bool) -> Asking[str]:
+def _unfinished(at: MenuState, words: Words, *, was_tried: bool) -> Asking[str]:
     node = at.place.node
     item = (journeys.AIRTIME if node in journeys.AIRTIME.items else node).item or journeys.OPEN_ACCOUNT.item
     sentence = N_("Not confirmed yet: {what}.") if was_tried else N_("Not finished: {what}.")

@@ -12,24 +12,24 @@ from ussd_edge.menu.asks import (
     Ask,
     AskBalance,
     AskBlock,
+    AskDeclineRequest,
     AskForgetBiller,
     AskForPayment,
     Asking,
     AskProfile,
-    AskRefuse,
     AskStopNumbered,
 )
 from ussd_edge.menu.fields import payee_of
-from ussd_edge.menu.marks import Mark, Turn, WrongPin
+from ussd_edge.menu.marks import InputResult, Mark, WrongPin
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.state import MenuState
 from ussd_edge.menu.texts import LANGUAGES, LOCKED, N_
-from ussd_edge.menu.walk import Walk
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
 
 STATEMENT_LINES = 5
-Service = Callable[[Walk, str], Asking[Mark]]
+Service = Callable[[MenuState, str], Asking[Mark]]
 _QUESTIONS: Mapping[j.Journey | j.Menu, str] = {
     j.REFUSE_A_REQUEST: N_("Decline request {number}?"),
     j.LOCK: N_("Block {number}? Only customer care can unblock it."),
@@ -40,7 +40,7 @@ _HELP = N_("Sent to a wrong number or forgot your PIN? See My account. We never 
 _HELP_TO_JOIN = N_("Look for a shop with the Kibubu sign, and take your ID.")
 
 
-def view(at: Walk) -> Asking[View]:
+def view(at: MenuState) -> Asking[View]:
     words, place = at.words, at.place
     if place.node is j.LANGUAGE:
         names = (f"{key} {to_gsm(name)}" for key, name in enumerate(LANGUAGES.values(), 1))
@@ -65,26 +65,30 @@ def view(at: Walk) -> Asking[View]:
     return at.view(question, which, prompt)
 
 
-def do(at: Walk, typed: str) -> Asking[Mark]:
+def do(at: MenuState, typed: str) -> Asking[Mark]:
     mark = yield from _SERVICES[at.place.node](at, typed)
-    if isinstance(mark, Turn) and mark.outcome in pins.MUST_CHANGE and at.place.node is not j.LOCK:
+    if isinstance(mark, InputResult) and mark.outcome in pins.MUST_CHANGE and at.place.node is not j.LOCK:
         return (yield from pins.change_here(at, typed)) or mark
     return mark
 
 
 def _reading(tell: Callable[[Words, Answer], str], recent: int = 0, *, with_vouchers: bool = False) -> Service:
-    def read(at: Walk, pin: str) -> Asking[Mark]:
+    def read(at: MenuState, pin: str) -> Asking[Mark]:
         answer = yield AskBalance(pin, at.step, recent, with_vouchers)
-        return Turn(tell(at.words, answer), outcome="ok") if answer.status == "ok" else at.failed(answer, changes=False)
+        return (
+            InputResult(tell(at.words, answer), outcome="ok")
+            if answer.status == "ok"
+            else at.failed(answer, changes=False)
+        )
 
     return read
 
 
-def _done(at: Walk, ask: Ask, sentence: str) -> Asking[Mark]:
+def _done(at: MenuState, ask: Ask, sentence: str) -> Asking[Mark]:
     answer = yield ask
     # refers to the typed number, not to the caller's
     if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):
-        return Turn(refused(at.words, answer), at.accepted[: -len(at.place.given)])
+        return InputResult(refused(at.words, answer), at.accepted[: -len(at.place.given)])
     if answer.status == NOT_APPLIED and isinstance(ask, AskBlock):
         return at.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
     if answer.status != "ok":
@@ -93,16 +97,16 @@ def _done(at: Walk, ask: Ask, sentence: str) -> Asking[Mark]:
     return at.done(sentence) if isinstance(ask, AskForPayment) else at.end(sentence)
 
 
-def _refuse(at: Walk, _: str) -> Asking[Mark]:
-    return _done(at, AskRefuse(int(at.place.given[0])), N_("Request declined. Nothing was paid."))
+def _refuse(at: MenuState, _: str) -> Asking[Mark]:
+    return _done(at, AskDeclineRequest(int(at.place.given[0])), N_("Request declined. Nothing was paid."))
 
 
-def _lock(at: Walk, pin: str) -> Asking[Mark]:
+def _lock(at: MenuState, pin: str) -> Asking[Mark]:
     ask = AskBlock(payee_of(at.place.given[0], at.words.currency), pin, at.step)
     return _done(at, ask, LOCKED)
 
 
-def _ask_for_payment(at: Walk, pin: str) -> Asking[Mark]:
+def _ask_for_payment(at: MenuState, pin: str) -> Asking[Mark]:
     (number, amount), currency = at.place.given, at.words.currency
     # Only a wrong PIN changes the request's ID. After an unknown outcome, an invalid input may precede the right PIN.
     step = at.screen + sum(isinstance(one, WrongPin) for one in at.path[at.screen :])
@@ -110,12 +114,12 @@ def _ask_for_payment(at: Walk, pin: str) -> Asking[Mark]:
     return _done(at, ask, N_("Payment request sent to the customer."))
 
 
-def _forget_biller(at: Walk, _: str) -> Asking[Mark]:
+def _forget_biller(at: MenuState, _: str) -> Asking[Mark]:
     paybill, _, reference = at.place.given[0].partition(" ")
     return _done(at, AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
 
 
-def _stop(at: Walk, number: str) -> Asking[Mark]:
+def _stop(at: MenuState, number: str) -> Asking[Mark]:
     return paying.stopped(at, (yield AskStopNumbered(int(number))))
 
 

@@ -26,22 +26,22 @@ from ussd_edge.menu import (
     journeys,
     listings,
     menus,
+    offer_recovery,
     paying,
     pins,
     quoting,
-    recalling,
     registering,
     services,
     texts,
 )
 from ussd_edge.menu.answers import Offer
-from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskProfile, AskWaiting
+from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskPaymentRequests, AskProfile
 from ussd_edge.menu.journeys import Menu, place_of
-from ussd_edge.menu.marks import Input, Turn, WrongPin, text_of
+from ussd_edge.menu.marks import Input, InputResult, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
+from ussd_edge.menu.state import BACK, GO_ON, HOME, MenuState, Phone, initial_state, last_view
 from ussd_edge.menu.texts import LANGUAGES, N_
-from ussd_edge.menu.walk import BACK, GO_ON, HOME, Phone, Walk, first_walk, last_view
 
 _NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_not_found"))
 
@@ -80,40 +80,40 @@ class Progress:
     __slots__ = ("_hash", "_walk")
 
     def __init__(self) -> None:
-        self._walk: Walk | None = None
+        self._walk: MenuState | None = None
         self._hash = 0
 
-    def save(self, at: Walk) -> None:
+    def save(self, at: MenuState) -> None:
         self._walk = replace(at, inputs=(), path=at.path.copy())
         self._hash = hash((at.may_be_resumed, *at.inputs[: len(at.path)]))
 
-    def resume(self, inputs: Sequence[Input], phone: Phone, is_resumed: bool) -> Walk:
+    def resume(self, inputs: Sequence[Input], phone: Phone, is_resumed: bool) -> MenuState:
         """Return the saved state if the inputs continue it, and otherwise the state before the first input."""
         saved = self._walk
         if saved is not None and saved.phone is phone:
             count = len(saved.path)
             if count < len(inputs) and self._hash == hash((is_resumed, *inputs[:count])):
                 return replace(saved, inputs=inputs, path=saved.path.copy())
-        return first_walk(phone, inputs, is_resumed=is_resumed)
+        return initial_state(phone, inputs, is_resumed=is_resumed)
 
 
-def converse(
+def run_menu(
     inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[Screen]:
     """Return the screen for these inputs. The generator yields the queries that must be answered first."""
-    at = yield from fold(inputs, phone, is_resumed, progress)
+    at = yield from read_inputs(inputs, phone, is_resumed, progress)
     return screen_of(at, (yield from _view(at)))
 
 
-def fold(
+def read_inputs(
     inputs: Sequence[Input], phone: Phone, is_resumed: bool = False, progress: Progress | None = None
-) -> Asking[Walk]:
+) -> Asking[MenuState]:
     progress = progress or Progress()
     at = progress.resume(inputs, phone, is_resumed)
     unread = inputs[len(at.path) :]
     for raw in unread:
         if len(inputs) > INPUTS_MAX or (type(raw) is str and len(raw) > INPUT_CHARACTERS_MAX):
-            at, unread = first_walk(phone, inputs), inputs
+            at, unread = initial_state(phone, inputs), inputs
             at.ending = at.end(texts.TOO_LONG, "too_long")
             break
     for raw in unread:
@@ -132,7 +132,7 @@ def fold(
     return at
 
 
-def screen_of(at: Walk, view: View) -> Screen:
+def screen_of(at: MenuState, view: View) -> Screen:
     pages, page = at.pages(view), at.page
     if view.ends:
         page = min(page, len(pages) - 1)
@@ -146,13 +146,13 @@ def screen_of(at: Walk, view: View) -> Screen:
     return Screen(pages[page], False, view.outcome, tuple(at.path), at.language, _depth(at), _recap(at))
 
 
-def _recap(at: Walk) -> str:
+def _recap(at: MenuState) -> str:
     if at.ending is not None:
         return at.ending.recap
     return at.words(texts.NOT_PAID) if at.permit and at.order() else ""
 
 
-def _depth(at: Walk) -> int:
+def _depth(at: MenuState) -> int:
     """Return how many inputs would be lost if the session dropped here, or 0 if it is not to be resumed.
 
     Choosing a new PIN is never resumed, because somebody else may dial next.
@@ -161,11 +161,11 @@ def _depth(at: Walk) -> int:
     return len(at.accepted) if is_under_way and not at.permit else 0
 
 
-def _read(at: Walk, raw: Input) -> Asking[None]:
+def _read(at: MenuState, raw: Input) -> Asking[None]:
     text, page, at.page, at.paid = text_of(raw), at.page, 0, None
     order = None if at.permit or not at.place.is_last else (yield from quoting.shown_order(at))
     if not isinstance(raw, str):
-        if isinstance(raw, Turn) or at.place.field.is_secret:
+        if isinstance(raw, InputResult) or at.place.field.is_secret:
             at.follow(raw)
     elif menus.acts_without_pin(at) and (yield AskProfile()).profile.is_blocked:
         at.follow(at.end(texts.LOCKED, menus.BLOCKED))
@@ -176,7 +176,7 @@ def _read(at: Walk, raw: Input) -> Asking[None]:
         at.reject(listings.NO_LIST)
     elif text == BACK:
         _back(at)
-    elif order is not None and not (yield from recalling.is_readable(at, order, text)):
+    elif order is not None and not (yield from offer_recovery.is_readable(at, order, text)):
         at.follow(at.lost())
     elif text == NEXT and (yield from _turns_page(at)):
         at.page = page + 1
@@ -190,7 +190,7 @@ def _read(at: Walk, raw: Input) -> Asking[None]:
         yield from _take(at, text)
 
 
-def _back(at: Walk) -> None:
+def _back(at: MenuState) -> None:
     if at.permit:
         at.go(at.accepted)
     elif at.question is not None:
@@ -201,15 +201,15 @@ def _back(at: Walk) -> None:
         at.go(at.accepted[:-1])
 
 
-def _turns_page(at: Walk) -> Asking[bool]:
+def _turns_page(at: MenuState) -> Asking[bool]:
     """Return whether `98` turns the page here. It may instead be an amount, an account number or a request's number."""
     expected = at.place.form[at.offer.field_index] if at.offer and at.offer.refusal else at.place.field
     if expected is fields.REQUEST:
-        return all(one.number != int(NEXT) for one in (yield AskWaiting()).waiting)
+        return all(one.number != int(NEXT) for one in (yield AskPaymentRequests()).waiting)
     return not expected.accepts(NEXT, at.words.currency)
 
 
-def _take(at: Walk, text: str) -> Asking[None]:
+def _take(at: MenuState, text: str) -> Asking[None]:
     """Handle an input anywhere but at a payment's confirmation screen."""
     place = at.place
     read = place.read(text, at.words.currency, at.words.numbering)
@@ -223,14 +223,14 @@ def _take(at: Walk, text: str) -> Asking[None]:
         yield from at.settle(read, services.do(at, read))
     elif at.digest and (yield AskDigest(read)).digest == at.digest:
         warning = texts.MAY_BE_THE_PIN if place.field is fields.AMOUNT else N_("Do not enter your PIN here.")
-        at.follow(Turn(at.words(warning), at.accepted, digest=at.digest))
+        at.follow(InputResult(at.words(warning), at.accepted, digest=at.digest))
     elif place.node in registering.JOURNEYS:
         yield from at.settle(read, registering.check(at, read))
     else:
         at.go((*at.accepted, read))
 
 
-def _take_other(at: Walk, text: str) -> Asking[None]:
+def _take_other(at: MenuState, text: str) -> Asking[None]:
     """Handle an input that the field rejects, but that its screen may have offered as a key."""
     place = at.place
     if listings.is_key(place.field, text):
@@ -245,7 +245,7 @@ def _take_other(at: Walk, text: str) -> Asking[None]:
         at.reject(place.field.complaint)
 
 
-def _refuse_go_on(at: Walk) -> Asking[None]:
+def _refuse_go_on(at: MenuState) -> Asking[None]:
     """Handle GO_ON at the main menu when no offer to resume is known.
 
     The offer may have been accepted and then lost from the store, and the following inputs would then be an amount or a
@@ -259,7 +259,7 @@ def _refuse_go_on(at: Walk) -> Asking[None]:
         at.follow(at.lost())
 
 
-def _view(at: Walk) -> Asking[View]:
+def _view(at: MenuState) -> Asking[View]:
     place = at.place
     if at.ending is not None:
         return last_view(at.ending.text, at.ending.outcome)
@@ -281,7 +281,7 @@ def _view(at: Walk) -> Asking[View]:
     return barred or ((yield from services.view(at)) if place.is_last else at.asking(place.field, at.notice))
 
 
-def _payment_view(at: Walk, order: Order) -> Asking[View]:
+def _payment_view(at: MenuState, order: Order) -> Asking[View]:
     view = yield from paying.view(at, order)
     if view.ends or (at.place.form[0], view.outcome) not in _NOT_LISTED:
         return view

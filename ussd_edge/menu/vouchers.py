@@ -6,8 +6,8 @@ from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import Asking, AskPay
 from ussd_edge.menu.marks import Mark
 from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.state import MenuState
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import Walk
 
 _COLLECTED = N_("The voucher of {amount} is now in your account. {receipt}")
 # the ledger treated it as a cash pay-out
@@ -19,7 +19,7 @@ _REFUSED = {
 _OF_OWN_ACCOUNT = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
 
 
-def collect(at: Walk, secret: str) -> Asking[Mark]:
+def collect(at: MenuState, secret: str) -> Asking[Mark]:
     """Redeem the voucher. No PIN is needed, because the money can only go to this phone's own account."""
     order = Order(Kind.REDEEM_VOUCHER, "", 0, original=at.place.given[0].upper(), secret=secret)
     answer = yield AskPay(order, "", at.step, at.screen, None)

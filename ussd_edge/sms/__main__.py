@@ -22,10 +22,10 @@ from ussd_edge.sms.config import SmsConfig, load_config
 from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox
+from ussd_edge.sms.outcome_log import SmsOutcomeLog
 from ussd_edge.sms.shards import run_shards
 from ussd_edge.sms.standby import Standby
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
-from ussd_edge.sms.text_log import TextLog
 
 _OBJECTS_BETWEEN_COLLECTIONS = 100_000
 
@@ -40,7 +40,7 @@ async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None
             await gateway.close()
 
 
-async def serve_in_turn(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
+async def serve_with_leases(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
     make_gateway = partial(config.make_gateway, metrics.count_report)
     async with Client(config.nodes, config.tls) as client:
         standby = partial(
@@ -50,7 +50,7 @@ async def serve_in_turn(config: SmsConfig, store: OutboxStore, metrics: Metrics)
         await until_stopped(run_shards(config.shards, config.book_file, store, partial(Lease, client), standby))
 
 
-def _make_room() -> None:
+def _prepare_for_load() -> None:
     """Raise the open-file limit and make garbage collection rarer, for thousands of messages in flight.
 
     Each may have its own connection, and creates short-lived objects.
@@ -63,7 +63,7 @@ def _make_room() -> None:
 
 
 def main() -> int:
-    text_log = TextLog()
+    text_log = SmsOutcomeLog()
     config, registry = begin(
         "sms", "python -m ussd_edge.sms", __doc__, load_config, lambda config: source_of(config.tls),
         options={"start": ("--from", "where in the feed a new outbox starts; overrides `start` in the configuration")},
@@ -75,10 +75,10 @@ def main() -> int:
         refuse("sms", error)
     text_log.open(config.book_file.with_suffix(".texts"))
     failed: BaseException | None = None
-    _make_room()
+    _prepare_for_load()
     try:
         metrics = Metrics(registry, text_log, config.shards)
-        uvloop.run((serve_in_turn if config.standby else serve)(config, store, metrics))
+        uvloop.run((serve_with_leases if config.standby else serve)(config, store, metrics))
     except* (InvalidRequestError, OutboxStoreError, sqlite3.Error, OSError) as errors:
         failed = errors
         while isinstance(failed, BaseExceptionGroup):

@@ -6,9 +6,9 @@ import enum
 import logging
 from collections.abc import Callable
 
-from ussd_edge.sms.pace import Pace
+from ussd_edge.sms.interface import OnPart, SmsFailedError, SmsGateway, SmsOutageError, SmsRefusedError, SmsTooFastError
 from ussd_edge.sms.queue import QueuedSms
-from ussd_edge.sms.seam import OnPart, SmsFailedError, SmsGateway, SmsOutageError, SmsRefusedError, SmsTooFastError
+from ussd_edge.sms.send_rate import SendRate
 
 _log = logging.getLogger("kibubu.sms")
 
@@ -29,7 +29,7 @@ class Outcome(enum.Enum):
 
 
 async def attempt(
-    gateway: SmsGateway, one: QueuedSms, on_part: OnPart, pace: Pace, monotonic: Callable[[], float]
+    gateway: SmsGateway, one: QueuedSms, on_part: OnPart, pace: SendRate, monotonic: Callable[[], float]
 ) -> Outcome:
     began_s = monotonic()
     try:

@@ -34,9 +34,11 @@ from kibubu_process.settings import (
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.smpp.link import Login
 from ussd_edge.smpp.link_config import SEPARATE, LinkTable, tls_context
+from ussd_edge.sms.formatting import GRAMMARS, SHORT, Style
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
+from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.limits import (
     AGE_S_DEFAULT,
     BINDS_MAX,
@@ -47,9 +49,7 @@ from ussd_edge.sms.limits import (
     WINDOW_DEFAULT,
     WINDOW_MAX,
 )
-from ussd_edge.sms.seam import SmsGateway
 from ussd_edge.sms.settings import OutboxSettings
-from ussd_edge.sms.writing import GRAMMARS, SHORT, Style
 
 _MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # its argument counts delivery reports
 _START_RULE = "now, beginning or a time such as 2026-12-19T14:05"

@@ -11,11 +11,11 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from ussd_edge.sms.attempts import Outcome
 from ussd_edge.sms.limits import WAITING_MAX
-from ussd_edge.sms.text_log import TextLog
+from ussd_edge.sms.outcome_log import SmsOutcomeLog
 
 
 @dataclass(frozen=True, slots=True)
-class Followed:
+class ShardGauges:
     """Functions that return one shard's gauges. They are called from the scraper's thread."""
 
     waiting: Callable[[], int]
@@ -30,20 +30,20 @@ class Metrics:
     A gauge that events set would go stale when events stop, so each gauge is a timestamp or is computed at scrape time.
     """
 
-    def __init__(self, registry: CollectorRegistry, text_log: TextLog | None = None, shards: int = 1) -> None:
-        self._text_log = text_log or TextLog()
+    def __init__(self, registry: CollectorRegistry, text_log: SmsOutcomeLog | None = None, shards: int = 1) -> None:
+        self._text_log = text_log or SmsOutcomeLog()
         self._texts = Counter("kibubu_sms_texts", "Attempts to send an SMS, by outcome", ["outcome"], registry=registry)
         self._reports = Counter(
             "kibubu_sms_delivery_reports", "SMS parts, by the state in their delivery report", ["state"],
             registry=registry,
         )  # fmt: skip
-        self._shards: dict[int, Followed] = {}  # the shards that this outbox holds, by index
+        self._shards: dict[int, ShardGauges] = {}  # the shards that this outbox holds, by index
         self._last_contact = Gauge(
             "kibubu_sms_feed_heard_timestamp_seconds", "Time of the last change feed update, or of start-up",
             registry=registry,
         )  # fmt: skip
 
-        def gauge(name: str, meaning: str, of_shards: Callable[[Collection[Followed]], float]) -> None:
+        def gauge(name: str, meaning: str, of_shards: Callable[[Collection[ShardGauges]], float]) -> None:
             Gauge(name, meaning, registry=registry).set_function(lambda: of_shards(self._shards.values()))
 
         gauge(
@@ -81,7 +81,7 @@ class Metrics:
     def count_report(self, state: str) -> None:
         self._reports.labels(state).inc()
 
-    def follow(self, shard: int, followed: Followed) -> None:
+    def follow(self, shard: int, followed: ShardGauges) -> None:
         self._shards = self._shards | {shard: followed}  # never changed in place, for scrapes run in other threads
 
     def stand_by(self, shard: int) -> None:

@@ -11,8 +11,8 @@ from kibubu.feed.v1 import feed_pb2
 
 from kibubu_client.currencies import currency_of
 from ussd_edge.sms import sentences
-from ussd_edge.sms.sides import Side
-from ussd_edge.sms.writing import Writer, joined
+from ussd_edge.sms.formatting import SmsFormatter, joined
+from ussd_edge.sms.parties import Party
 
 _BALANCE = "New {brand} balance is {balance}."
 _SENT = "{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}. " + _BALANCE
@@ -48,11 +48,11 @@ _REMARKS = {
 }
 
 
-def has_words_for(side: Side) -> bool:
+def has_words_for(side: Party) -> bool:
     return side.sentence in _RECEIPTS
 
 
-def receipt(details: feed_pb2.PaymentEvent, side: Side, fields: Mapping[str, str], writer: Writer) -> str:
+def receipt(details: feed_pb2.PaymentEvent, side: Party, fields: Mapping[str, str], writer: SmsFormatter) -> str:
     balance = writer.money(side.available_minor or 0)
     parts = [writer.say(_RECEIPTS[side.sentence], balance=balance, **fields)]
     if side.is_payer or side.fee_minor:

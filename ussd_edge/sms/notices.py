@@ -9,7 +9,7 @@ from kibubu.payments.v1 import payments_pb2
 from ussd_edge.menu.journeys import ALLOW_A_BUSINESS, END_A_CONSENT, PAY_A_REQUEST, PIN_FORGOTTEN, path_to
 from ussd_edge.menu.texts import N_
 from ussd_edge.references import shown_reference
-from ussd_edge.sms.writing import Writer, joined, readable
+from ussd_edge.sms.formatting import SmsFormatter, joined, readable
 
 _ASKS = N_("{name} asks you to pay {amount}. Pay only what you have ordered.")
 _ASKS_FOR = N_("{name} asks you to pay {amount} for {reference}. Not yours? Do not pay.")
@@ -60,7 +60,7 @@ _CHANGES = {
 }
 
 
-def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
+def requested(request: payments_pb2.PayRequest, writer: SmsFormatter) -> str:
     """Return the SMS to a customer who has received a payment request."""
     name = readable(request.merchant_name) or request.merchant
     reference = shown_reference(request)
@@ -71,7 +71,7 @@ def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
     )
 
 
-def of_consent(consent: consents_pb2.PhoneConsent, writer: Writer) -> str:
+def of_consent(consent: consents_pb2.PhoneConsent, writer: SmsFormatter) -> str:
     """Return the SMS about a consent. The terms would not fit, so it gives the code of the screen that shows them."""
     name, number = readable(consent.business_name) or consent.business_number, str(consent.number)
     if consent.state == consents_pb2.CONSENT_STATE_WAITING:
@@ -83,7 +83,7 @@ def of_consent(consent: consents_pb2.PhoneConsent, writer: Writer) -> str:
     return joined(writer.say(_ALLOWED, name=name, number=number), to_cancel)
 
 
-def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: Writer) -> str:
+def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: SmsFormatter) -> str:
     """Return the SMS about an account change, which warns the owner if a thief made it.
 
     It is empty for a change that only a newer node knows.

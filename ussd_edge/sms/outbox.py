@@ -13,6 +13,8 @@ from dataclasses import replace
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.sms.attempts import Outcome, attempt
+from ussd_edge.sms.cluster_clock import ClusterClock
+from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.limits import (
     IDLE_S_MAX,
     IN_ORDER_ATTEMPTS,
@@ -22,17 +24,15 @@ from ussd_edge.sms.limits import (
     TOO_OLD_KEPT_S,
     WAITING_MAX,
 )
-from ussd_edge.sms.metrics import Followed, Metrics
-from ussd_edge.sms.nodes_time import NodesTime
-from ussd_edge.sms.pace import Pace
-from ussd_edge.sms.places import first_position
+from ussd_edge.sms.messages import position_of
+from ussd_edge.sms.metrics import Metrics, ShardGauges
 from ussd_edge.sms.queue import Queue, QueuedSms
-from ussd_edge.sms.seam import SmsGateway
+from ussd_edge.sms.send_rate import SendRate
 from ussd_edge.sms.settings import OutboxSettings
-from ussd_edge.sms.share import EVERYTHING, Share
+from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
 from ussd_edge.sms.source import Source
+from ussd_edge.sms.start_position import first_position
 from ussd_edge.sms.store import OutboxStore
-from ussd_edge.sms.texts import position_of
 
 _log = logging.getLogger("kibubu.sms")
 _SECOND_NS = 1_000_000_000
@@ -51,27 +51,27 @@ class Outbox:
         clock_ns: Callable[[], int] = time.time_ns,
         monotonic: Callable[[], float] = time.monotonic,
         may_send: Callable[[], bool] = lambda: True,
-        share: Share = EVERYTHING,
+        share: ShardAssignment = EVERYTHING,
     ) -> None:
         """`clock_ns` is the local clock, which never expires a message. `may_send` is checked before each message."""
         self._may_send = may_send
         self._client, self._store, self._gateway = client, store, gateway
         self._source = Source(client, words_of, settings.style, share)
         self._settings, self._metrics = settings, metrics
-        self._clock_ns, self._monotonic, self._nodes = clock_ns, monotonic, NodesTime(monotonic)
+        self._clock_ns, self._monotonic, self._nodes = clock_ns, monotonic, ClusterClock(monotonic)
         self._age_ns_max = settings.age_s_max * _SECOND_NS
         self._changed, self._settled = asyncio.Event(), asyncio.Event()
         self._is_in_place = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
         self._gone: list[range] = []  # log positions that a restore removed
-        self._queue, self._pace = Queue(), Pace(settings.texts_per_second_max / share.count)
-        self._on_their_way = self._lag = 0
+        self._queue, self._pace = Queue(), SendRate(settings.texts_per_second_max / share.count)
+        self._in_flight = self._lag = 0
         self._attempts: dict[str, asyncio.Task[None]] = {}  # by SMS ID; none raises, so they need no task group
         self._ended: list[tuple[QueuedSms, Outcome]] = []  # finished attempts that are not stored yet
         self._parts_taken: dict[str, int] = {}  # accepted parts by SMS ID, not stored yet
         self._oldest_ns = 0
-        self._brings_back = True  # true while expired messages may be within a raised age limit
+        self._requeues_expired = True  # true while expired messages may be within a raised age limit
         self._load()
-        metrics.follow(share.index, Followed(lambda: len(self._queue), self._oldest_s, lambda: self._lag, may_send))
+        metrics.follow(share.index, ShardGauges(lambda: len(self._queue), self._oldest_s, lambda: self._lag, may_send))
 
     def _load(self) -> None:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
@@ -97,8 +97,8 @@ class Outbox:
                 task.cancel()
             self._settle()  # store the last results
 
-    async def until_none_is_on_its_way(self) -> None:
-        while self._on_their_way:
+    async def drain(self) -> None:
+        while self._in_flight:
             await asyncio.sleep(SETTLE_S)
 
     # --- reading the feed -----------------------------------------------------------------------------------------
@@ -112,7 +112,7 @@ class Outbox:
                     raise
                 read_up_to, _ = self._store.cursor or (error.next_position, 0)
                 self._gone.append(range(error.next_position, read_up_to + 1))
-                dropped = self._store.go_back(error.next_position)
+                dropped = self._store.rewind(error.next_position)
                 _log.warning("%s. %d SMS messages about the removed entries will not be sent", error, dropped)
                 self._is_in_place.set()
 
@@ -124,13 +124,13 @@ class Outbox:
                 self._is_in_place.set()
                 self._metrics.note_contact()
                 self._nodes.advance_to(page.applied_timestamp_ns)
-                self._bring_back()
-                texts = self._source.texts_of(page)
+                self._requeue_expired()
+                texts = self._source.messages_of(page)
                 while len(self._queue) >= WAITING_MAX:  # backpressure: the feed waits until there is room
                     self._settled.clear()
                     await self._settled.wait()
                 place = self._source.share.next_place((page.next_position, page.next_offset))
-                self._store.take_in(*place, texts)
+                self._store.append(*place, texts)
                 self._lag = max(page.applied_position + 1 - place[0], 0)
                 self._add([QueuedSms(sms) for sms in texts])
                 if place != (page.next_position, page.next_offset):
@@ -138,14 +138,14 @@ class Outbox:
 
     async def _first_place(self) -> tuple[int, int]:
         place = await first_position(self._client, self._settings)
-        self._store.take_in(place, 0, [])
+        self._store.append(place, 0, [])
         return place, 0
 
-    def _bring_back(self) -> None:
+    def _requeue_expired(self) -> None:
         """Queue expired messages again, in case `age_s_max` was raised."""
-        if self._brings_back and self._nodes.now_ns and len(self._queue) < WAITING_MAX // 2:
-            found = self._store.bring_back(self._nodes.now_ns - self._age_ns_max, WAITING_MAX // 2)
-            self._brings_back = bool(found)
+        if self._requeues_expired and self._nodes.now_ns and len(self._queue) < WAITING_MAX // 2:
+            found = self._store.requeue_expired(self._nodes.now_ns - self._age_ns_max, WAITING_MAX // 2)
+            self._requeues_expired = bool(found)
             self._add(found)
 
     def _add(self, texts: list[QueuedSms]) -> None:
@@ -166,7 +166,7 @@ class Outbox:
         while True:
             self._changed.clear()
             if self._ended or self._parts_taken:
-                if len(self._ended) < self._on_their_way:
+                if len(self._ended) < self._in_flight:
                     await asyncio.sleep(SETTLE_S)  # let more attempts finish, to store them together
                 self._settle()
             next_due_s = self._begin_what_is_due()
@@ -179,12 +179,12 @@ class Outbox:
         """Start the attempts that are due, and return the seconds until more may be due."""
         oldest_sent_ns, can_judge = self._nodes.now_ns - self._age_ns_max, self._can_judge()
         begin = asyncio.get_running_loop().create_task
-        while can_judge and self._on_their_way < self._settings.senders and self._may_send():
+        while can_judge and self._in_flight < self._settings.senders and self._may_send():
             now_s = self._monotonic()
             one = self._queue.take(now_s) if now_s >= self._pace.next_s else None
             if one is None:
                 return max(self._queue.next_due_s, self._pace.next_s) - now_s
-            self._on_their_way += 1
+            self._in_flight += 1
             if self._gone and any(position_of(one.sms) in gone for gone in self._gone):
                 self._end(one, Outcome.GONE)
             elif one.sms.made_ns < oldest_sent_ns:
@@ -243,7 +243,7 @@ class Outbox:
         self._metrics.note({outcome: own for outcome, own in ids.items() if own})
         if ids[Outcome.TOO_OLD]:
             self._store.forget_too_old(self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS)
-        self._on_their_way -= len(ended)
+        self._in_flight -= len(ended)
         self._settled.set()
         self._oldest_ns = self._queue.oldest_ns
 

@@ -10,8 +10,8 @@ import itertools
 from collections import deque
 from dataclasses import dataclass
 
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
-from ussd_edge.sms.seam import Sms
 
 _Place = tuple[float, int, str]  # due time, sequence number, SMS ID
 

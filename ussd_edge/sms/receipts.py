@@ -1,7 +1,7 @@
 """This module is the fast path for receipts of plain successful payments, in the short grammar.
 
-It reads the feed's columns, and produces the same messages as texts.py for a third of the work. A test compares the two
-for every kind and language.
+It reads the feed's columns, and produces the same messages as messages.py for a third of the work. A test compares the
+two for every kind and language.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from kibubu.feed.v1.feed_pb2 import PlainPayments
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_IN
 
 from ussd_edge.septets import length, to_gsm
+from ussd_edge.sms.formatting import SmsFormatter, SmsFormatters, is_within, money, readable
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
-from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, cut
+from ussd_edge.sms.parties import AGENT_IS_PAYEE, AGENT_IS_PAYER, when_done
 from ussd_edge.sms.sentences import FULL_ENDING, SHORT_ENDING, Ending
-from ussd_edge.sms.share import Share
-from ussd_edge.sms.sides import AGENT_IS_PAYEE, AGENT_IS_PAYER, when_done
-from ussd_edge.sms.texts import AS_TYPED, FOR_A_NUMBER, cut
-from ussd_edge.sms.writing import Writer, Writers, is_within, money, readable
+from ussd_edge.sms.shard_assignment import ShardAssignment
 
 _COLUMNS = (
     "position", "offset", "timestamp_ns", "kind", "currency", "receipt", "amount_minor", "payee", "reference",
@@ -28,7 +28,7 @@ _COLUMNS = (
 )  # fmt: skip
 
 
-def receipts_of(plain: PlainPayments, writers: Writers, share: Share) -> list[Sms]:
+def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssignment) -> list[Sms]:
     texts: list[Sms] = []
     businesses = plain.payer[:] or [""] * len(plain.position)  # an older node does not send this column
     for (
@@ -63,7 +63,7 @@ def receipts_of(plain: PlainPayments, writers: Writers, share: Share) -> list[Sm
 
 
 def _text(
-    writer: Writer, news: str, fields: dict[str, str], made_ns: int, available_minor: int, fee_minor: int,
+    writer: SmsFormatter, news: str, fields: dict[str, str], made_ns: int, available_minor: int, fee_minor: int,
     commission_minor: int, *, is_low: bool,
 ) -> str:  # fmt: skip
     currency, wanted = writer.currency, (True, fee_minor != 0, commission_minor != 0, is_low)

@@ -34,13 +34,13 @@ VOUCHER_FOR_YOU = N_(
     "withdrawal code."
 )
 COLLECTED = N_("{receipt} Confirmed. {amount} sent to {number} was collected on {date} at {time}.")
-WANTED_BACK = N_("{receipt} {name} says {amount} was sent by mistake. It is on hold.")
-SOON_BACK = N_("{receipt} Reversal request received. {amount} sent to {name} is on hold.")
+REVERSAL_ASKED_OF_YOU = N_("{receipt} {name} says {amount} was sent by mistake. It is on hold.")
+REVERSAL_REQUESTED = N_("{receipt} Reversal request received. {amount} sent to {name} is on hold.")
 YOU_DISPUTE = N_("{receipt} You disputed the reversal of {amount} from {name}. It stays on hold.")
 DISPUTED = N_("{receipt} {name} disputes the reversal of {amount}. It stays on hold.")
-KEPT = N_("{receipt} You keep {amount} from {name}. It is no longer on hold.")
+REVERSAL_ENDED = N_("{receipt} You keep {amount} from {name}. It is no longer on hold.")
 NOT_RETURNED = N_("{receipt} {amount} that you sent to {name} was not reversed. {help}")
-FREED = N_("{receipt} Your payment of {amount} to {name} was not completed. The money is back in your account.")
+NOT_COMPLETED = N_("{receipt} Your payment of {amount} to {name} was not completed. The money is back in your account.")
 CHALLENGE = N_(
     "{amount} to {name} is not paid yet. To continue, dial {menu} and answer. If a stranger told you to pay, do not."
 )
@@ -59,7 +59,7 @@ OVER_BALANCE = N_("Your payment of {amount} to {name} failed: it would exceed th
 # Sentences that may follow one of the above.
 TO_ANSWER = N_("To accept or dispute, dial {code}.")
 TO_SEE_THE_SECRET = N_("For the withdrawal code, dial {code}.")
-DECIDED_BY, WE_WILL_TELL = N_("We will decide by {day}."), N_("You will get an SMS.")
+DECIDED_BY, SMS_WILL_FOLLOW = N_("We will decide by {day}."), N_("You will get an SMS.")
 
 
 class Ending(NamedTuple):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.limits import AGE_S_DEFAULT, SENDERS_DEFAULT
-from ussd_edge.sms.writing import Style
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,7 @@ async def run_shards(
             files.enter_context(contextlib.closing(OutboxStore(file_of(book_file, index, count))))
             for index in range(count)
         ]
-        await whole.hand_on()
+        await whole.publish_progress()
         async with asyncio.TaskGroup() as tasks:
             for index, own in enumerate(stores):
                 tasks.create_task(standby(lease(shard=Shard(index=index, count=count), holder_id=holder_id), own).run())

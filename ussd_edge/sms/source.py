@@ -9,16 +9,16 @@ from kibubu.feed.v1.feed_pb2 import FollowResponse, Shard
 
 from kibubu_client import Client
 from ussd_edge.menu.texts import Sentences
+from ussd_edge.sms.formatting import SHORT, SmsFormatters, Style
+from ussd_edge.sms.interface import Sms
+from ussd_edge.sms.messages import messages_of
 from ussd_edge.sms.receipts import receipts_of
-from ussd_edge.sms.seam import Sms
-from ussd_edge.sms.share import Place, Share, place_of
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import SHORT, Style, Writers
+from ussd_edge.sms.shard_assignment import Place, ShardAssignment, place_of
 
 
 class Source:
-    def __init__(self, client: Client, words_of: Mapping[str, Sentences], style: Style, share: Share) -> None:
-        self._client, self._writers, self.share = client, Writers(words_of, style), share
+    def __init__(self, client: Client, words_of: Mapping[str, Sentences], style: Style, share: ShardAssignment) -> None:
+        self._client, self._writers, self.share = client, SmsFormatters(words_of, style), share
         # the M-PESA grammar needs the remaining daily limit, which the columns lack
         self._in_columns = style.grammar == SHORT
 
@@ -30,10 +30,10 @@ class Source:
         )  # fmt: skip
         return contextlib.aclosing(aiter(feed))  # type: ignore[type-var]
 
-    def texts_of(self, page: FollowResponse) -> list[Sms]:
+    def messages_of(self, page: FollowResponse) -> list[Sms]:
         """Return a page's messages in feed order."""
         receipts = receipts_of(page.plain, self._writers, self.share)
-        others = [sms for event in page.events for sms in texts_of(event, self._writers, self.share)]
+        others = [sms for event in page.events for sms in messages_of(event, self._writers, self.share)]
         if receipts and others:
             return sorted(receipts + others, key=lambda sms: place_of(sms.id))
         return receipts or others

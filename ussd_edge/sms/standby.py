@@ -11,15 +11,15 @@ from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxP
 
 from kibubu_client import Client
 from ussd_edge.menu.texts import Sentences
+from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.limits import DRAIN_S_MAX, RENEW_EVERY_S, UNREPORTED_ENTRIES_MAX
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox
-from ussd_edge.sms.places import first_position
-from ussd_edge.sms.seam import SmsGateway
 from ussd_edge.sms.settings import OutboxSettings
-from ussd_edge.sms.share import Share
+from ussd_edge.sms.shard_assignment import ShardAssignment
 from ussd_edge.sms.source import Source
+from ussd_edge.sms.start_position import first_position
 from ussd_edge.sms.store import OutboxStore
 from ussd_edge.sms.takeover import share_of, take_over
 
@@ -53,7 +53,7 @@ class Standby:
                 self._enter(_NO_LEASES)
             await asyncio.sleep(RENEW_EVERY_S)
 
-    async def hand_on(self) -> None:
+    async def publish_progress(self) -> None:
         """Report the progress of a state file that has only run alone to the leader, where the shards find it."""
         while self._store.cursor is not None and not self._store.is_one_of_several:
             response = await self._lease.ask(HoldLeaseRequest(takes=True, has_begun=True))
@@ -154,17 +154,17 @@ class Standby:
         finally:
             await gateway.close()
 
-    async def _catch_up(self, taken: HoldLeaseResponse) -> Share:
+    async def _catch_up(self, taken: HoldLeaseResponse) -> ShardAssignment:
         share = await share_of(self._client, self._lease.shard, taken.of_other_counts)
         if self._store.cursor is None and not taken.HasField("progress"):
-            self._store.take_in(*share.first_place((self._start, 0)), [])
+            self._store.append(*share.first_place((self._start, 0)), [])
         await take_over(Source(self._client, self._words_of, self._settings.style, share), self._store, taken.progress)
         return share
 
     async def _drain(self) -> None:
         if self._outbox is not None:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._outbox.until_none_is_on_its_way(), DRAIN_S_MAX)
+                await asyncio.wait_for(self._outbox.drain(), DRAIN_S_MAX)
 
     def _enter(self, state: str) -> None:
         if state != self._state:

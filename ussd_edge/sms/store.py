@@ -9,9 +9,9 @@ import sqlite3
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import TOO_OLD_KEPT_MAX
 from ussd_edge.sms.queue import QueuedSms
-from ussd_edge.sms.seam import Sms
 
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS cursor (only_row INTEGER PRIMARY KEY CHECK (only_row = 1), position INTEGER, offset INTEGER);
@@ -78,7 +78,7 @@ class OutboxStore:
         row = self._db.execute("SELECT position, offset FROM cursor").fetchone()
         return (row[0], row[1]) if row else None
 
-    def take_in(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
+    def append(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
         """Store new messages together with the cursor up to which the feed was read."""
         rows = [(sms.id, sms.msisdn, sms.text, sms.made_ns) for sms in texts]
         self.changes += len(rows)
@@ -105,7 +105,7 @@ class OutboxStore:
     def become_one_of_several(self) -> None:
         self._db.execute("INSERT OR IGNORE INTO one_of_several VALUES (1)")
 
-    def go_back(self, position: int) -> int:
+    def rewind(self, position: int) -> int:
         """After a restore, delete the messages from this position on, and return how many of them were queued."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
@@ -138,7 +138,7 @@ class OutboxStore:
                 "UPDATE waiting SET parts_taken = ? WHERE id = ?", [(count, one) for one, count in parts_taken]
             )
 
-    def bring_back(self, since_ns: int, limit: int) -> list[QueuedSms]:
+    def requeue_expired(self, since_ns: int, limit: int) -> list[QueuedSms]:
         """Queue and return the expired messages that are within a raised age limit."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")

@@ -13,18 +13,18 @@ from collections.abc import Sequence
 from kibubu.feed.v1.feed_pb2 import OutboxProgress, Shard
 
 from kibubu_client import AheadOfLogError, Client, NotAppliedError, UnknownOutcomeError
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import RENEW_EVERY_S
-from ussd_edge.sms.seam import Sms
-from ussd_edge.sms.share import Earlier, Place, Share, place_of
+from ussd_edge.sms.shard_assignment import EarlierShard, Place, ShardAssignment, place_of
 from ussd_edge.sms.source import Source
 from ussd_edge.sms.store import OutboxStore
 
 
-async def share_of(client: Client, shard: Shard, of_other_counts: Sequence[Shard]) -> Share:
-    return Share(shard.index, shard.count, [await _earlier(client, other) for other in of_other_counts])
+async def share_of(client: Client, shard: Shard, of_other_counts: Sequence[Shard]) -> ShardAssignment:
+    return ShardAssignment(shard.index, shard.count, [await _earlier(client, other) for other in of_other_counts])
 
 
-async def _earlier(client: Client, shard: Shard) -> Earlier:
+async def _earlier(client: Client, shard: Shard) -> EarlierShard:
     while True:
         try:
             progress = await client.outbox_progress(shard)
@@ -32,7 +32,7 @@ async def _earlier(client: Client, shard: Shard) -> Earlier:
             await asyncio.sleep(RENEW_EVERY_S)  # without a leader no message is sent anyway
         else:
             place = (progress.next_position, progress.next_offset)
-            return Earlier(shard.index, shard.count, place, frozenset(progress.waiting_ids))
+            return EarlierShard(shard.index, shard.count, place, frozenset(progress.waiting_ids))
 
 
 async def take_over(source: Source, store: OutboxStore, progress: OutboxProgress) -> None:
@@ -44,7 +44,7 @@ async def take_over(source: Source, store: OutboxStore, progress: OutboxProgress
     store.settle(list(doubtful - {sms.id for sms in await _written_again(source, doubtful)}), [])
     if own_place < their_place:
         missing = {one for one in waiting if place_of(one) >= own_place}
-        store.take_in(*their_place, await _written_again(source, missing))
+        store.append(*their_place, await _written_again(source, missing))
 
 
 async def _written_again(source: Source, ids: set[str]) -> list[Sms]:
@@ -66,4 +66,4 @@ async def _page_at(source: Source, place: Place) -> tuple[list[Sms], Place]:
                 page = await anext(pages)
     except AheadOfLogError:
         return [], (place[0] + 1, 0)  # a restore removed this entry
-    return source.texts_of(page), (page.next_position, page.next_offset)
+    return source.messages_of(page), (page.next_position, page.next_offset)

@@ -11,7 +11,7 @@ from cluster.bench.sms_gateway import HTTP, SMPP, mock_gateway
 from ussd_edge.smpp.link import Login
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
-from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.interface import Sms
 
 OWED = {(b"1", b"A"): 5, (b"1", b"B"): 6, (b"2", b"A"): 5}
 

@@ -58,14 +58,14 @@ def test_damage_that_only_a_reader_meets_has_it_begun_anew(path):
     with closing(IndexFile(path.parent)) as index:
         with pytest.raises(sqlite3.DatabaseError), index.reading() as db:
             db.execute("SELECT * FROM takings")
-        assert index.is_to_begin_anew
+        assert index.needs_rebuild
 
 
 def test_a_reader_sees_one_moment_whatever_the_writer_does(path):
     with closing(IndexFile(path.parent)) as index, index.reading() as db:
         with index.writing() as written:
             written.execute("UPDATE cursor SET as_of_ns = 8")
-        index.begin_anew()
+        index.rebuild()
         assert (db.execute("SELECT as_of_ns FROM cursor").fetchone()[0], index.as_of_ns) == (7, 0)
 
 

@@ -17,8 +17,8 @@ from tests.service.one_node import PIN
 from tests.service.operations.shop import Context, Shop, named
 from tests.service.town import CURRENCY, Party
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Style, Writers
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 
 MANDATE, LINK, CODE = pb.CONSENT_KIND_MANDATE, pb.CONSENT_KIND_LINK, pb.CONSENT_KIND_CODE
 DAY_S = 86_400
@@ -84,4 +84,4 @@ def notices(shop: Shop, language: str = "en") -> list[str]:
         1, 0, shop.store.applied_position, payments=False, transfers=False, notices=True
     )
     style, words_of = Style(default_language=language, service_code="*384*100#"), load_sentences()
-    return [sms.text for event in page.events for sms in texts_of(event, Writers(words_of, style))]
+    return [sms.text for event in page.events for sms in messages_of(event, SmsFormatters(words_of, style))]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from ussd_edge.gateways import africastalking
 from ussd_edge.gateways.africastalking import render
-from ussd_edge.gateways.seam import BadRequestError, HttpCall, Phase, Showing, Step
+from ussd_edge.gateways.interface import BadRequestError, HttpCall, OutgoingScreen, Phase, Step
 from ussd_edge.limits import FIELDS_MAX, INPUT_CHARACTERS_MAX, TEXT_CHARACTERS_MAX
 
 GOOD = {
@@ -109,5 +109,5 @@ def test_any_text_comes_through_whole(text: str) -> None:
 
 def test_the_answer() -> None:
     step = Step(Phase.PATH, "s1")
-    assert render(step, Showing("Enter PIN\n0 Back", ends=False)).body == b"CON Enter PIN\n0 Back"
-    assert render(step, Showing("Ngugi: 5 £", ends=True)).body == "END Ngugi: 5 £".encode()
+    assert render(step, OutgoingScreen("Enter PIN\n0 Back", ends=False)).body == b"CON Enter PIN\n0 Back"
+    assert render(step, OutgoingScreen("Ngugi: 5 £", ends=True)).body == "END Ngugi: 5 £".encode()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sized
 import pytest
 
 from ussd_edge.gateways.fields import form_fields, input_of, json_fields, query_fields, session_of, split_path
-from ussd_edge.gateways.seam import BadRequestError
+from ussd_edge.gateways.interface import BadRequestError
 from ussd_edge.limits import FIELDS_MAX, QUERY_BYTES_MAX, SESSION_ID_CHARACTERS_MAX, TEXT_CHARACTERS_MAX
 
 

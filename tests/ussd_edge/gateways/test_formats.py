@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.gateways.fields import tail_of
-from ussd_edge.gateways.seam import BadRequestError, HttpCall, NoSuchPathError, Phase, Showing
+from ussd_edge.gateways.interface import BadRequestError, HttpCall, NoSuchPathError, OutgoingScreen, Phase
 from ussd_edge.limits import (
     FIELDS_MAX,
     INPUT_CHARACTERS_MAX,
@@ -52,7 +52,9 @@ def test_a_recorded_call_is_understood_and_answered(name: str, number: int) -> N
     assert (None if step.tail is None else list(step.tail)) == understood.get("tail")
     assert (step.token, step.ending) == (understood.get("token", ""), understood.get("ending", ""))
     answer = recorded["answer"]
-    reply = gateway.render(step, Showing(answer.get("text", ""), answer.get("ends", True), answer.get("token", "")))
+    reply = gateway.render(
+        step, OutgoingScreen(answer.get("text", ""), answer.get("ends", True), answer.get("token", ""))
+    )
     body: Any = json.loads(reply.body) if b"json" in reply.content_type else reply.body.decode()
     assert body == answer["body"]
     assert {k.decode(): v.decode() for k, v in reply.headers} == answer.get("headers", {})

@@ -27,8 +27,8 @@ from ussd_edge.catalogues import load_sentences
 from ussd_edge.limits import SCREEN_SEPTETS_MIN
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import length
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Style, Writers
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 from ussd_edge.store import EmbeddedStore
 
 ALLOW, CANCEL = ("9", "11", "1"), ("9", "11", "2")
@@ -143,8 +143,8 @@ async def test_the_account_is_shown_in_sms_list_question_and_receipt(
     page = FeedReader(store, api.leader.view).read(
         1, 0, store.applied_position, payments=True, transfers=False, notices=True
     )
-    writers = Writers(load_sentences(), Style())
-    request, receipt, billers = (sms.text for event in page.events for sms in texts_of(event, writers))
+    writers = SmsFormatters(load_sentences(), Style())
+    request, receipt, billers = (sms.text for event in page.events for sms in messages_of(event, writers))
     assert (f"for {shown}." in request, f"account {shown} " in receipt, f"for {shown} " in billers) == (
         True,
         True,

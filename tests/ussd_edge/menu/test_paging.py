@@ -11,7 +11,7 @@ from tests.ussd_edge.phone import CUSTOMER, KES, PIN, RECEIPT, Memory, screen
 from ussd_edge.catalogues import load_words
 from ussd_edge.limits import SCREEN_SEPTETS_MIN
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, Recent, Voucher, Waiting
+from ussd_edge.menu.answers import Answer, ListItem, StatementLine, Voucher
 from ussd_edge.menu.asks import Ask, AskBalance, AskPay
 from ussd_edge.menu.marks import Input
 from ussd_edge.menu.paging import View, pages
@@ -25,8 +25,8 @@ WORD = st.text(alphabet="abcé€^.", min_size=1, max_size=24)
 LINES = st.lists(st.lists(WORD, min_size=1, max_size=12).map(" ".join), max_size=12)
 MOST, MOST_TYPED, NAME, NUMBER = 99_999_999_999, "999999999.99", "Wolfeschlegelsteinhausenbergerdorff", "+2348031234567"
 FULLEST = Answer(
-    "ok", NAME, 9_999_999_999, MOST, MOST // 2, 2, "8Q4ZK1N0WT", (Recent(0, -MOST, NAME, waits=True),) * 5, MOST,
-    "012345", (Waiting(999, NAME, MOST, True, receipt=RECEIPT, until_ns=1),) * 10, gets_minor=MOST,
+    "ok", NAME, 9_999_999_999, MOST, MOST // 2, 2, "8Q4ZK1N0WT", (StatementLine(0, -MOST, NAME, waits=True),) * 5, MOST,
+    "012345", (ListItem(999, NAME, MOST, True, receipt=RECEIPT, until_ns=1),) * 10, gets_minor=MOST,
     rate="0.000123456789", earlier_ns=1, commission_minor=MOST, vouchers=(Voucher(NUMBER, MOST, "012345"),) * 10,
 )  # fmt: skip
 TO_THE_PIN = [

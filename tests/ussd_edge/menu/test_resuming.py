@@ -8,7 +8,7 @@ from tests.ussd_edge.phone import ENGLISH, OWN_NUMBER, answered
 from ussd_edge.limits import UNSURE_S_MAX
 from ussd_edge.menu.answers import NOT_MADE, Answer
 from ussd_edge.menu.resuming import look_up
-from ussd_edge.menu.walk import Phone
+from ussd_edge.menu.state import Phone
 
 
 @pytest.mark.parametrize(("tried_s", "looks"), [(UNSURE_S_MAX - 0.001, True), (UNSURE_S_MAX, False)])

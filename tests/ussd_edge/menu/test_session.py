@@ -12,17 +12,17 @@ from ussd_edge import septets
 from ussd_edge.catalogues import load_words
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
 from ussd_edge.menu import fields, texts
-from ussd_edge.menu.answers import NEW_QUOTE, NOT_APPLIED, UNKNOWN, Answer, Recent, Waiting
+from ussd_edge.menu.answers import NEW_QUOTE, NOT_APPLIED, UNKNOWN, Answer, ListItem, StatementLine
 from ussd_edge.menu.asks import (
     Ask,
     AskBalance,
     AskBlock,
     AskChangePin,
+    AskDeclineRequest,
     AskForPayment,
     AskPay,
+    AskPaymentRequests,
     AskQuote,
-    AskRefuse,
-    AskWaiting,
 )
 from ussd_edge.menu.marks import Input, WrongPin
 from ussd_edge.menu.orders import Kind, Order
@@ -114,7 +114,7 @@ def test_only_the_pin_pays_and_it_pays_what_was_shown(name: str) -> None:
     assert screen(inputs, recorder).ends
     step = len(inputs) - 1
     expected = AskPay(ORDERS[name], PIN, step, screen=step) if name in ORDERS else AskBalance(PIN, step, READS[name])
-    assert [ask for ask in recorder.asks if not isinstance(ask, AskWaiting)] == [expected]
+    assert [ask for ask in recorder.asks if not isinstance(ask, AskPaymentRequests)] == [expected]
 
 
 def test_what_waits_is_listed_and_refused_without_a_pin() -> None:
@@ -126,10 +126,10 @@ def test_what_waits_is_listed_and_refused_without_a_pin() -> None:
     assert screen(["9", "4", "7"], recorder).text.startswith("Decline request 7?\n7: 400.00 Mama Mboga\n1 Yes\n0 Back")
     assert screen(["9", "4", "7", "0"], recorder) == listed
     assert screen(["9", "4", "7", "2"], recorder).text.startswith(texts.NOT_A_CHOICE)
-    assert not any(isinstance(ask, AskRefuse) for ask in recorder.asks)
+    assert not any(isinstance(ask, AskDeclineRequest) for ask in recorder.asks)
     done = screen(["9", "4", "7", "1"], recorder)
     assert (done.text, done.ends) == ("Request declined. Nothing was paid.", True)
-    assert [ask for ask in recorder.asks if isinstance(ask, AskRefuse)] == [AskRefuse(7)]
+    assert [ask for ask in recorder.asks if isinstance(ask, AskDeclineRequest)] == [AskDeclineRequest(7)]
     assert screen(["9", "4", "8", "1"], recorder).text == "There is no such request."
     assert screen(["9", "4", "98"], recorder).text == f"{fields.REQUEST.complaint}\n{listed.text}"
     nothing = screen(["9", "3"], lambda _: Answer("ok"))
@@ -139,7 +139,7 @@ def test_what_waits_is_listed_and_refused_without_a_pin() -> None:
 @pytest.mark.parametrize("newest", [110, 100, 1_207])
 def test_many_that_wait_are_paged_and_each_can_be_chosen(newest: int) -> None:
     """Also the one whose number is that of the next page."""
-    waiting = tuple(Waiting(number, "Kibubu Power and Light", 99_999_900) for number in range(newest, newest - 10, -1))
+    waiting = tuple(ListItem(number, "Kibubu Power and Light", 99_999_900) for number in range(newest, newest - 10, -1))
     asked: list[Ask] = []
 
     def answers(ask: Ask) -> Answer:
@@ -403,10 +403,10 @@ STATUSES = st.sampled_from([*(status.name.lower() for status in PaymentStatus), 
 MONEY = st.one_of(st.just((1 << 63) - 1), st.integers(0, (1 << 63) - 1))
 MOST_MINOR = 9_999_999_999  # of one payment
 WAITING = st.lists(
-    st.builds(Waiting, st.integers(1, 99_999), NASTY_NAMES, st.integers(1, MOST_MINOR)), max_size=10
+    st.builds(ListItem, st.integers(1, 99_999), NASTY_NAMES, st.integers(1, MOST_MINOR)), max_size=10
 ).map(tuple)
 RECENT = st.lists(
-    st.builds(Recent, st.integers(0, 4 * 10**18), st.integers(-MOST_MINOR, MOST_MINOR), NASTY_NAMES), max_size=5
+    st.builds(StatementLine, st.integers(0, 4 * 10**18), st.integers(-MOST_MINOR, MOST_MINOR), NASTY_NAMES), max_size=5
 ).map(tuple)
 ANSWERS = st.builds(
     Answer,

@@ -8,13 +8,13 @@ from tests.ussd_edge.phone import KES, PIN, STOPPABLE_ONE, SmallLedger, screen
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu import paying
 from ussd_edge.menu.answers import Answer
-from ussd_edge.menu.asks import Ask, AskMade, AskPay, AskStop
+from ussd_edge.menu.asks import Ask, AskPay, AskPaymentState, AskStop
 from ussd_edge.menu.marks import Stoppable, stoppable_s
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.payment_texts import waits
 from ussd_edge.menu.session import dialled_inputs
+from ussd_edge.menu.state import Phone, initial_state
 from ussd_edge.menu.texts import LANGUAGES
-from ussd_edge.menu.walk import Phone, first_walk
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 
 SENT = ("1", STOPPABLE_ONE, "500", PIN)
@@ -61,7 +61,7 @@ def test_it_is_shown_again_with_the_time_that_is_left_and_then_as_sent() -> None
     path = screen(SENT, ledger).path
     ledger.left_s = 9
     assert screen(path, ledger).text.startswith("KES 500.00 goes to JANE W. in 9 s. Fee 7.00.")
-    assert isinstance(ledger.asked[-1], AskMade)
+    assert isinstance(ledger.asked[-1], AskPaymentState)
     assert screen(SENT, ledger).text.startswith("KES 500.00 goes to JANE W. in 9 s.")  # the last step sent again
     ledger.left_s = 0
     for inputs in (path, SENT):
@@ -122,7 +122,7 @@ def test_a_number_that_is_dialled_stops_nothing_by_itself() -> None:
 
 @pytest.mark.parametrize("language", list(LANGUAGES))
 def test_it_fits_in_every_language(language: str) -> None:
-    words, at = WORDS_OF[language], first_walk(Phone("", WORDS_OF, language))
+    words, at = WORDS_OF[language], initial_state(Phone("", WORDS_OF, language))
     long = Answer("ok", "W" * 60, 30_900, 99_999_999_99, amount_minor=24_999_999, receipt="8Q4ZK1N0WT", left_s=120)
     order = Order(Kind.SEND_MONEY, STOPPABLE_ONE, 24_999_999)
     room = SCREEN_SEPTETS_MAX - length(words.complaint("Choose a number from the list."))

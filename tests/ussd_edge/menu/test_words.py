@@ -11,7 +11,7 @@ from kibubu_client.currencies import CURRENCIES
 from tests.ussd_edge.phone import ENGLISH, screen
 from ussd_edge.menu import texts
 from ussd_edge.menu.account_texts import RECENT_NAME_SEPTETS_MAX, statement
-from ussd_edge.menu.answers import Answer, Recent, Waiting
+from ussd_edge.menu.answers import Answer, ListItem, StatementLine
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import Screen
@@ -31,9 +31,9 @@ ABROAD = Order(Kind.REMITTANCE, "256772000001", 100, to_currency="UGX")
         (RATE_SEPTETS_MAX, lambda rate: confirm(ENGLISH, ABROAD, Answer("ok", rate=rate))),
         (
             LISTED_NAME_SEPTETS_MAX,
-            lambda name: screen(["9", "3"], lambda _: Answer("ok", waiting=(Waiting(1, name, 100),))).text,
+            lambda name: screen(["9", "3"], lambda _: Answer("ok", waiting=(ListItem(1, name, 100),))).text,
         ),
-        (RECENT_NAME_SEPTETS_MAX, lambda name: statement(ENGLISH, Answer("ok", recent=(Recent(0, 1, name),)))),
+        (RECENT_NAME_SEPTETS_MAX, lambda name: statement(ENGLISH, Answer("ok", recent=(StatementLine(0, 1, name),)))),
         (SCREEN_SEPTETS_MAX, lambda text: Screen(text, ends=True, outcome="ok").fitted),
     ],
     ids=["name", "name abroad", "rate", "waiting", "recent", "screen"],

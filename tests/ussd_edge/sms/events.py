@@ -5,8 +5,8 @@ from __future__ import annotations
 from kibubu.feed.v1 import feed_pb2
 
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Style, Writers
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 
 WORDS_OF = load_sentences()
 STYLE = Style()
@@ -34,7 +34,7 @@ def event(
 
 
 def both(made: feed_pb2.Event, style: Style = STYLE) -> list[str]:
-    return [sms.text for sms in texts_of(made, Writers(WORDS_OF, style))]
+    return [sms.text for sms in messages_of(made, SmsFormatters(WORDS_OF, style))]
 
 
 def disputed(made: feed_pb2.Event) -> feed_pb2.Event:

@@ -6,8 +6,8 @@ import pytest
 from kibubu.feed.v1 import feed_pb2
 
 from tests.ussd_edge.sms.events import DAY_NS, MADE_NS, STYLE, WORDS_OF, both, event
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Writers
+from ussd_edge.sms.formatting import SmsFormatters
+from ussd_edge.sms.messages import messages_of
 
 
 def copy_of(original: feed_pb2.Event, party: str) -> feed_pb2.Event:
@@ -16,8 +16,8 @@ def copy_of(original: feed_pb2.Event, party: str) -> feed_pb2.Event:
 
 @pytest.mark.parametrize("party", ["payer", "payee"])
 def test_it_has_the_words_of_then_and_an_id_and_age_of_its_own(party: str) -> None:
-    (first,) = [one for one in texts_of(event(), Writers(WORDS_OF, STYLE)) if one.id == f"7.2.{party}"]
-    (copy,) = texts_of(copy_of(event(), party), Writers(WORDS_OF, STYLE))
+    (first,) = [one for one in messages_of(event(), SmsFormatters(WORDS_OF, STYLE)) if one.id == f"7.2.{party}"]
+    (copy,) = messages_of(copy_of(event(), party), SmsFormatters(WORDS_OF, STYLE))
     assert (copy.text, copy.msisdn) == (f"Copy: {first.text}", first.msisdn)
     assert (copy.id, copy.made_ns) == (f"9.0.{party}", MADE_NS + 2 * DAY_NS)
 

@@ -13,8 +13,8 @@ from tests.service.one_node import raw
 from tests.service.products.customers.counter import DAY_S, OWN_PIN, PHONE, Counter
 from tests.service.street import Street
 from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import MPESA, Style, Writers
+from ussd_edge.sms.formatting import MPESA, SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 
@@ -28,7 +28,10 @@ async def street(tmp_path: Path) -> AsyncIterator[Street]:
 
 def inbox(street: Street, phone: str, style: Style = WITH_NUMBERS) -> list[str]:
     return [
-        sms.text for made in street.events(1) for sms in texts_of(made, Writers(WORDS_OF, style)) if sms.msisdn == phone
+        sms.text
+        for made in street.events(1)
+        for sms in messages_of(made, SmsFormatters(WORDS_OF, style))
+        if sms.msisdn == phone
     ]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.ussd_edge.sms.events import both, event
-from ussd_edge.sms.writing import MPESA, Style
+from ussd_edge.sms.formatting import MPESA, Style
 
 STYLE = Style(brand="M-PESA", grammar=MPESA)
 PAYERS_END = (

@@ -16,11 +16,11 @@ from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF, both, change, dis
 from ussd_edge.catalogues import SMS_DOMAIN
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.septets import length
+from ussd_edge.sms.formatting import MPESA, SmsFormatters, Style
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
+from ussd_edge.sms.messages import messages_of
+from ussd_edge.sms.parties import SENTENCES
 from ussd_edge.sms.sentences import COPY
-from ussd_edge.sms.sides import SENTENCES
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import MPESA, Style, Writers
 
 NAME = "Peter Otieno Ouma"  # 17 letters
 WIDEST_NS = 1_795_550_580 * 10**9  # 24/11/26 at 11:03 PM
@@ -92,7 +92,9 @@ def test_every_text_is_one_sms(language: str) -> None:
     words_of, texts = {language: Sentences(translate)}, set()
     for made, style in itertools.product(every_event(), STYLES):
         made.timestamp_ns = WIDEST_NS
-        texts |= {sms.text for sms in texts_of(made, Writers(words_of, replace(style, default_language=language)))}
+        texts |= {
+            sms.text for sms in messages_of(made, SmsFormatters(words_of, replace(style, default_language=language)))
+        }
     assert {text: length(text) for text in texts if length(text) > ONE_SMS_SEPTETS_MAX} == {}
     # A copy is the whole text behind one more word, so it may have two parts.
     assert used | {COPY} == {message.id for message in stored("sw", SMS_DOMAIN) if message.id}

@@ -20,11 +20,8 @@ from tests.service.one_node import START_NS
 from tests.ussd_edge.message_centre import HANGS_UP, OK, SILENT
 from tests.ussd_edge.sms.smsc import SYSTEM_ERROR, THROTTLED, Smsc, esme
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
-from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outbox import Outbox, pause_s
-from ussd_edge.sms.places import place_at
-from ussd_edge.sms.seam import (
+from ussd_edge.sms.formatting import Style
+from ussd_edge.sms.interface import (
     OnPart,
     Sms,
     SmsFailedError,
@@ -34,11 +31,14 @@ from ussd_edge.sms.seam import (
     SmsTooFastError,
     ignore,
 )
+from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
+from ussd_edge.sms.metrics import Metrics
+from ussd_edge.sms.outbox import Outbox, pause_s
+from ussd_edge.sms.outcome_log import SmsOutcomeLog
 from ussd_edge.sms.settings import OutboxSettings
-from ussd_edge.sms.share import Share
+from ussd_edge.sms.shard_assignment import ShardAssignment
+from ussd_edge.sms.start_position import place_at
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
-from ussd_edge.sms.text_log import TextLog
-from ussd_edge.sms.writing import Style
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 
@@ -90,13 +90,13 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ussd_edge.sms.outbox.RETRY_S_MIN", 0.001)
     monkeypatch.setattr("ussd_edge.sms.outbox.RETRY_S_MAX", 0.004)
     monkeypatch.setattr("ussd_edge.sms.outbox.IDLE_S_MAX", 0.02)
-    monkeypatch.setattr("ussd_edge.sms.pace.ACCOUNT_PAUSE_S_MIN", 0.001)
-    monkeypatch.setattr("ussd_edge.sms.pace.TEXTS_PER_SECOND_MIN", 1_000)
+    monkeypatch.setattr("ussd_edge.sms.send_rate.ACCOUNT_PAUSE_S_MIN", 0.001)
+    monkeypatch.setattr("ussd_edge.sms.send_rate.TEXTS_PER_SECOND_MIN", 1_000)
 
 
 @contextlib.asynccontextmanager
 async def running(
-    books: Books, book: OutboxStore, gateway: SmsGateway, ahead_ns: int = 0, text_log: TextLog | None = None,
+    books: Books, book: OutboxStore, gateway: SmsGateway, ahead_ns: int = 0, text_log: SmsOutcomeLog | None = None,
     **settings: object,
 ) -> AsyncIterator[CollectorRegistry]:  # fmt: skip
     registry = CollectorRegistry()
@@ -133,7 +133,7 @@ async def test_both_parties_get_a_text_with_names_and_balances(books: Books, tmp
 
 
 async def test_the_log_of_texts_hears_what_became_of_each(books: Books, tmp_path: Path) -> None:
-    gateway, book, log = Gateway(), OutboxStore(tmp_path / "outbox.sqlite"), TextLog()
+    gateway, book, log = Gateway(), OutboxStore(tmp_path / "outbox.sqlite"), SmsOutcomeLog()
     gateway.failures = [SmsRefusedError("no such number")]
     log.open(tmp_path / "outbox.texts")
     async with running(books, book, gateway, text_log=log):
@@ -230,7 +230,7 @@ async def test_a_wrong_clock_throws_nothing_away(books: Books, tmp_path: Path, m
     await books.pay(1)
     gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     waits = Sms("1.0.payer", "254712000003", "hello", books.now_ns)
-    book.take_in(1, 0, [waits])
+    book.append(1, 0, [waits])
     async with running(books, book, gateway, ahead_ns=25 * 3_600 * 10**9) as registry:
         assert waits in await gateway.until(3)
         assert value(registry, "kibubu_sms_texts_total", outcome="too_old") == 0
@@ -246,7 +246,7 @@ async def test_a_slow_answer_holds_one_sender_only(books: Books, tmp_path: Path)
 
     gateway, book = Slow(), OutboxStore(tmp_path / "outbox.sqlite")
     texts = [Sms(str(number), f"25471200000{number % 9}", "x", books.now_ns) for number in range(90)]
-    book.take_in(books.node.store.applied_position + 1, 0, texts)
+    book.append(books.node.store.applied_position + 1, 0, texts)
     async with running(books, book, gateway, senders=2):
         assert len(await gateway.until(80)) == 80  # all but those to the phone whose answer does not come
     assert book.waiting == 10
@@ -305,7 +305,7 @@ def test_a_text_is_taken_in_once_and_a_file_has_one_owner(tmp_path: Path) -> Non
     book = OutboxStore(path)
     assert book.cursor is None
     for _ in range(2):
-        book.take_in(8, 1, [Sms("7.0.payer", "254712000001", "hello", 5)])
+        book.append(8, 1, [Sms("7.0.payer", "254712000001", "hello", 5)])
     assert (book.cursor, book.waiting) == ((8, 1), 1)
     with pytest.raises(OutboxStoreError, match="locked"):
         OutboxStore(path)
@@ -324,7 +324,7 @@ def test_no_other_user_reads_what_people_are_told(tmp_path: Path) -> None:
     try:
         for _ in range(2):
             book = OutboxStore(path)
-            book.take_in(8, 1, [Sms("7.0.payer", "254712000001", "Balance 9,493.00", 5)])
+            book.append(8, 1, [Sms("7.0.payer", "254712000001", "Balance 9,493.00", 5)])
             files = list(tmp_path.iterdir())
             assert any(b"9,493.00" in file.read_bytes() for file in files if file.name.endswith("-wal"))
             assert {stat.S_IMODE(file.stat().st_mode) for file in files} == {0o600}
@@ -361,7 +361,7 @@ async def test_after_a_restore_it_goes_on_by_itself(books: Books, tmp_path: Path
     first = await books.pay(1)
     gone = Sms(f"{first.position + 7}.0.payee", "254712000002", "You have received", books.now_ns)
     kept = Sms(f"{first.position}.9.payee", "254712000002", "of the backup, and not sent yet", books.now_ns)
-    book.take_in(first.position + 40, 0, [gone, kept])
+    book.append(first.position + 40, 0, [gone, kept])
     books.restored()
     second = await books.pay(2)
     async with running(books, book, gateway):
@@ -374,7 +374,7 @@ async def test_after_a_restore_it_goes_on_by_itself(books: Books, tmp_path: Path
 async def test_where_only_people_know_how_to_go_on_it_says_so(books: Books, tmp_path: Path) -> None:
     """An older release has restored the ledger: its positions are given again."""
     book = OutboxStore(tmp_path / "outbox.sqlite")
-    book.take_in(books.node.store.applied_position + 40, 0, [])
+    book.append(books.node.store.applied_position + 40, 0, [])
     async with books.client("outbox") as client:
         settings = OutboxSettings(Style())
         with pytest.raises(ExceptionGroup) as ended:
@@ -388,7 +388,7 @@ async def test_a_full_book_is_sent_after_a_start(books: Books, tmp_path: Path, m
     monkeypatch.setattr("ussd_edge.sms.outbox.WAITING_MAX", 1)
     gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     place = books.node.store.applied_position + 1
-    book.take_in(place, 0, [Sms(f"{place - 1}.0.payee", "254712000002", "You have received", books.now_ns)])
+    book.append(place, 0, [Sms(f"{place - 1}.0.payee", "254712000002", "You have received", books.now_ns)])
     async with running(books, book, gateway):
         assert len(await gateway.until(1)) == 1
     book.close()
@@ -398,7 +398,7 @@ def book_with(books: Books, folder: Path, *texts: str) -> OutboxStore:
     """All to one phone, of one entry of the log."""
     book = OutboxStore(folder / "outbox.sqlite")
     waiting = [Sms(f"1.{offset}.payee", "254712000002", text, books.now_ns) for offset, text in enumerate(texts)]
-    book.take_in(books.node.store.applied_position + 1, 0, waiting)
+    book.append(books.node.store.applied_position + 1, 0, waiting)
     return book
 
 
@@ -479,15 +479,15 @@ async def test_a_shard_has_its_part_of_the_account_s_limit(books: Books, tmp_pat
     """The clock stands still, so only what a late timer may catch up with is sent: a twentieth of a second's."""
     gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     texts = [Sms(f"1.{number}.payer", str(number), "x", books.now_ns) for number in range(20)]
-    book.take_in(books.node.store.applied_position + 1, 0, texts)
+    book.append(books.node.store.applied_position + 1, 0, texts)
     settings, metrics = OutboxSettings(Style(), texts_per_second_max=200), Metrics(CollectorRegistry())
     async with books.client("outbox") as client:
         outbox = Outbox(
-            client, book, gateway, WORDS_OF, settings, metrics, monotonic=lambda: 0.0, share=Share(0, count)
+            client, book, gateway, WORDS_OF, settings, metrics, monotonic=lambda: 0.0, share=ShardAssignment(0, count)
         )
         task = asyncio.create_task(outbox.run())
         await gateway.until(1)
-        await outbox.until_none_is_on_its_way()
+        await outbox.drain()
         task.cancel()
         await asyncio.wait([task])
     assert len(gateway.sent) == sent

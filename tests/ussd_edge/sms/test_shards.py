@@ -16,14 +16,14 @@ from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S
 from tests.service.books import Books
 from tests.ussd_edge.sms.events import WORDS_OF
 from tests.ussd_edge.sms.test_standby import Machine, books, pay, until  # noqa: F401
+from ussd_edge.sms.formatting import Style
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.outcome_log import SmsOutcomeLog
 from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.shards import run_shards
 from ussd_edge.sms.standby import Standby
-from ussd_edge.sms.text_log import TextLog
-from ussd_edge.sms.writing import Style
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.timeout(300)
 class Host(Machine):
     def __init__(self, books: Books, file: Path) -> None:  # noqa: F811
         super().__init__(books, file)
-        self.file, self.log = file, TextLog()
+        self.file, self.log = file, SmsOutcomeLog()
         self.log.open(file.with_suffix(".texts"))
 
     async def run(self, count: int) -> None:
@@ -58,7 +58,7 @@ class Host(Machine):
 async def hosts(books: Books, tmp_path: Path) -> AsyncIterator[tuple[Host, Host]]:  # noqa: F811
     """The first has run alone before, the second is new."""
     made = Host(books, tmp_path / "a.sqlite"), Host(books, tmp_path / "b.sqlite")
-    made[0].store.take_in(1, 0, [])
+    made[0].store.append(1, 0, [])
     yield made
     for host in made:
         await host.stop()
@@ -123,7 +123,7 @@ async def test_no_text_is_lost_or_repeated_when_the_number_of_shards_changes(
 async def test_what_waits_in_the_file_of_one_that_ran_alone_is_sent_by_the_shards(books: Books, hosts) -> None:  # noqa: F811
     a, b = hosts
     _, waiting = await pay(books, 1)
-    a.store.take_in(books.node.store.applied_position + 1, 0, [Sms(waiting, "254712000002", "x", books.now_ns)])
+    a.store.append(books.node.store.applied_position + 1, 0, [Sms(waiting, "254712000002", "x", books.now_ns)])
     unread = await pay(books, 2)
     await b.run(2)
     await a.run(2)

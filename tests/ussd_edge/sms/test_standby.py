@@ -16,13 +16,13 @@ from kibubu_client import Client, NotAppliedError, TlsFiles
 from node.service.limits import OUTBOX_LEASE_S
 from tests.service.books import Books, open_books
 from tests.ussd_edge.sms.events import WORDS_OF
+from ussd_edge.sms.formatting import Style
+from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, ignore
 from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, ignore
 from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.standby import Standby
 from ussd_edge.sms.store import OutboxStore
-from ussd_edge.sms.writing import Style
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -110,7 +110,7 @@ async def books(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 async def machines(books: Books, tmp_path: Path) -> AsyncIterator[Pair]:
     """The first has run alone before, the second is new."""
     made = Machine(books, tmp_path / "a.sqlite"), Machine(books, tmp_path / "b.sqlite")
-    made[0].store.take_in(1, 0, [])
+    made[0].store.append(1, 0, [])
     yield made
     for machine in reversed(made):
         await machine.stop()
@@ -216,7 +216,7 @@ async def test_after_a_restore_none_tells_of_what_is_gone(books: Books, pair: Pa
         await machine.stop()
     lost = books.node.store.applied_position + 7
     for machine in pair:
-        machine.store.take_in(lost + 9, 0, [Sms(f"{lost}.0.payee", "254712000002", "You have received", books.now_ns)])
+        machine.store.append(lost + 9, 0, [Sms(f"{lost}.0.payee", "254712000002", "You have received", books.now_ns)])
     books.restored()
     await b.start()
     await b.has_sent(await pay(books, 2))

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.queue import QueuedSms
-from ussd_edge.sms.seam import Sms
 from ussd_edge.sms.store import OutboxStore
 
 RELEASED = """
@@ -43,7 +43,7 @@ def test_of_texts_that_were_too_old_the_newest_are_kept(tmp_path: Path, monkeypa
     monkeypatch.setattr("ussd_edge.sms.store.TOO_OLD_KEPT_MAX", 3)
     texts = [Sms(f"{number}.0.payer", "254712000001", "hello", number) for number in range(count)]
     with closing(OutboxStore(tmp_path / "outbox.sqlite")) as store:
-        store.take_in(count, 0, texts)
+        store.append(count, 0, texts)
         store.settle([], [], too_old=[sms.id for sms in texts])
         store.forget_too_old(0)
-        assert [one.sms.made_ns for one in store.bring_back(0, 10)] == kept
+        assert [one.sms.made_ns for one in store.requeue_expired(0, 10)] == kept

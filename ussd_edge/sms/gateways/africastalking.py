@@ -16,8 +16,16 @@ import aiohttp
 from yarl import URL
 
 from ussd_edge.http_client import open_session
+from ussd_edge.sms.interface import (
+    OnPart,
+    Sms,
+    SmsFailedError,
+    SmsOutageError,
+    SmsRefusedError,
+    SmsTooFastError,
+    ignore,
+)
 from ussd_edge.sms.limits import GATEWAY_TIMEOUT_S, REFUSED_IN_A_ROW_MAX, SENDERS_DEFAULT
-from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError, ignore
 
 _TAKEN = frozenset({100, 101, 102})
 _NEVER = frozenset({403, 404, 406, 409})  # invalid number, unsupported number, blacklisted, do not disturb

@@ -13,8 +13,8 @@ from collections import OrderedDict
 from pathlib import Path
 from typing import Any
 
+from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, ignore
 from ussd_edge.sms.limits import FILE_BYTES_MAX, FILE_IDS_REMEMBERED_MAX, FILE_TAIL_BYTES, SHOWN_MAX
-from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, ignore
 
 
 class FileSink:

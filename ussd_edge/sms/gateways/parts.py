@@ -7,7 +7,7 @@ import zlib
 from smpplib import consts, gsm
 
 from ussd_edge.smpp import alphabets
-from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.interface import Sms
 
 _CONCATENATED = b"\x05\x00\x03"  # reference, count and number of the part follow
 # 0xFF stands for a character that takes two septets, or that the alphabet lacks.

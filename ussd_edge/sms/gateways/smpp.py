@@ -17,8 +17,16 @@ from ussd_edge.smpp.link import Login, NotBoundError, SmppLink
 from ussd_edge.sms.gateways.parts import parts_of
 from ussd_edge.sms.gateways.reports import Reports
 from ussd_edge.sms.gateways.submit_sm import SubmitSm
+from ussd_edge.sms.interface import (
+    OnPart,
+    Sms,
+    SmsFailedError,
+    SmsOutageError,
+    SmsRefusedError,
+    SmsTooFastError,
+    ignore,
+)
 from ussd_edge.sms.limits import WINDOW_DEFAULT
-from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError, ignore
 
 _NEVER = (
     consts.SMPP_ESME_RINVDSTADR, consts.SMPP_ESME_RINVDSTTON, consts.SMPP_ESME_RINVDSTNPI, consts.SMPP_ESME_RINVMSGLEN,

@@ -19,13 +19,13 @@ from node.service.rpc.codec import pack_transfers
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Style, Writers
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 
 
 def sent(bank: Bank, position: int) -> list[Any]:
-    writers = Writers(load_sentences(), Style(customer_care="234"))
-    return [sms for event in bank.events(position) for sms in texts_of(event, writers)]
+    writers = SmsFormatters(load_sentences(), Style(customer_care="234"))
+    return [sms for event in bank.events(position) for sms in messages_of(event, writers)]
 
 
 def texts(bank: Bank, position: int) -> dict[str, str]:

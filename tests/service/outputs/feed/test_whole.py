@@ -21,12 +21,12 @@ from tests.service.every_kind.test_every_kind import CELLS, _scene, town  # noqa
 from tests.service.every_kind.ways import AGENT, CUSTOMER, signed_by
 from tests.service.town import Town
 from tests.ussd_edge.sms.events import STYLE, WORDS_OF
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import SHARDS_MAX
-from ussd_edge.sms.seam import Sms
-from ussd_edge.sms.share import Share
+from ussd_edge.sms.messages import messages_of
+from ussd_edge.sms.shard_assignment import ShardAssignment
 from ussd_edge.sms.source import Source
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import Style, Writers
 
 pytestmark = pytest.mark.timeout(400)
 PAGE = 25
@@ -80,7 +80,7 @@ async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, m
 
 def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # noqa: F811
     """As the outbox of this shard reads the feed."""
-    source, texts = Source(None, WORDS_OF, style, Share(index, count)), []
+    source, texts = Source(None, WORDS_OF, style, ShardAssignment(index, count)), []
     for page in pages_of(town, shard=Shard(index, count), in_columns=True):
         assert len(page.events) + len(page.rows) <= PAGE
         assert not any(event.payment.HasField("payer_can_send_today_minor") for event in page.events)
@@ -96,7 +96,9 @@ async def test_texts_from_columns_are_those_from_events(town: Town, language: st
     assert any(event.payment.HasField("payer_can_send_today_minor") for event in events)
     for brand in ("K", "So long a brand that the full ending makes a second part of most texts"):
         style = Style(brand=brand, default_language=language)
-        assert sent_by(town, 0, 1, style) == [sms for one in events for sms in texts_of(one, Writers(WORDS_OF, style))]
+        assert sent_by(town, 0, 1, style) == [
+            sms for one in events for sms in messages_of(one, SmsFormatters(WORDS_OF, style))
+        ]
 
 
 @pytest.mark.parametrize("count", [3, 7])

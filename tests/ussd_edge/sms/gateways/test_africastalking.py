@@ -13,8 +13,8 @@ import pytest
 
 from tests.ussd_edge.sms.gateways.sample import SMS, TEXT
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
+from ussd_edge.sms.interface import SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError
 from ussd_edge.sms.limits import REFUSED_IN_A_ROW_MAX
-from ussd_edge.sms.seam import SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError
 
 
 class Provider:

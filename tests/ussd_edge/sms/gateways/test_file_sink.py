@@ -9,8 +9,8 @@ import pytest
 
 from tests.ussd_edge.sms.gateways.sample import SMS, TEXT
 from ussd_edge.sms.gateways.file_sink import FileSink, newest_for
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import SHOWN_MAX
-from ussd_edge.sms.seam import Sms
 
 
 async def test_a_file_has_each_text_once_whatever_is_sent_again(tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ from tests.ussd_edge.smpp.by_hand import by_hand, deliver_sm
 from tests.ussd_edge.sms.gateways.sample import SMS, TEXT
 from tests.ussd_edge.sms.smsc import BAD_NUMBER, NOT_BOUND, THROTTLED, Smsc, esme
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
+from ussd_edge.sms.interface import Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError
 from ussd_edge.sms.limits import WINDOW_DEFAULT
-from ussd_edge.sms.seam import Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError
 
 
 async def test_a_text_over_smpp(smsc: Smsc) -> None:

@@ -13,9 +13,9 @@ import pytest
 from tests.ussd_edge.edge import PIN, Clock, Node, SharedStore, running_edge, running_node
 from tests.ussd_edge.wires import WHOLE_PATH, WIRES, AfricasTalking, Hubtel, Wire, replay
 from ussd_edge.menu import texts
-from ussd_edge.promises import Promise, Promises
 from ussd_edge.records import records_in
 from ussd_edge.sessions import Origin, Sealer
+from ussd_edge.shown_screens import ShownQuote, ShownScreens
 from ussd_edge.store import EmbeddedStore, StoreDownError
 
 NAKATO = "+256772000001"
@@ -203,17 +203,17 @@ async def test_without_a_store_nothing_is_promised(edge: Edge) -> None:
     assert edge.paid() == []
 
 
-def promises(store: EmbeddedStore, key: bytes = b"k" * 32, **changes: str) -> Promises:
+def promises(store: EmbeddedStore, key: bytes = b"k" * 32, **changes: str) -> ShownScreens:
     names = {"session": "s1", "msisdn": "254712000001"} | changes
-    return Promises(records_in(store, Sealer(key), lambda: 1_000), Origin("x", names["session"]), names["msisdn"])
+    return ShownScreens(records_in(store, Sealer(key), lambda: 1_000), Origin("x", names["session"]), names["msisdn"])
 
 
-PROMISE = Promise("14", "cXVvdGU=", "Nakato", 700, 28_450, "UGX", "28.45", 9)
+PROMISE = ShownQuote("14", "cXVvdGU=", "Nakato", 700, 28_450, "UGX", "28.45", 9)
 
 
 async def test_of_two_that_ask_at_once_the_first_is_promised_to_both() -> None:
     store = EmbeddedStore()
-    second = Promise("14", "YW5vdGhlcg==", "Nakato", 700, 29_000, "UGX", "29", 9)
+    second = ShownQuote("14", "YW5vdGhlcg==", "Nakato", 700, 29_000, "UGX", "29", 9)
     assert await promises(store).keep(3, PROMISE) == PROMISE
     assert await promises(store).keep(3, second) == PROMISE
     assert await promises(store).keep(4, second) == second

@@ -23,7 +23,7 @@ def place_of(text_id: str) -> Place:
 
 
 @dataclass(frozen=True, slots=True)
-class Earlier:
+class EarlierShard:
     """A shard from an earlier shard count. Its messages before `place` are finished, except for `waiting_ids`."""
 
     index: int
@@ -36,8 +36,8 @@ class Earlier:
         return is_its_own and place < self.place and f"{place[0]}.{place[1]}.{party}" not in self.waiting_ids
 
 
-class Share:
-    def __init__(self, index: int, count: int, earlier: Sequence[Earlier] = ()) -> None:
+class ShardAssignment:
+    def __init__(self, index: int, count: int, earlier: Sequence[EarlierShard] = ()) -> None:
         self.index, self.count, self._earlier = index, count, earlier
         self.earlier_end = max((one.place for one in earlier), default=(0, 0))  # no earlier shard has read past this
         self._stops = _stops_of(earlier)
@@ -69,7 +69,7 @@ class Share:
         return min([start, *(min([one.place, *map(place_of, one.waiting_ids)]) for one in self._earlier)])
 
 
-def _stops_of(earlier: Sequence[Earlier]) -> list[Place]:
+def _stops_of(earlier: Sequence[EarlierShard]) -> list[Place]:
     """Return the places of the earlier shards' unsent messages, followed by the furthest place that all shards of one
     count have reached.
     """
@@ -83,4 +83,4 @@ def _stops_of(earlier: Sequence[Earlier]) -> list[Place]:
     return [*sorted(place for place in waiting if place < reached), reached]
 
 
-EVERYTHING = Share(0, 1)
+EVERYTHING = ShardAssignment(0, 1)

@@ -29,7 +29,7 @@ _FORGET = "DELETE FROM texts WHERE position < (SELECT position FROM texts WHERE 
 _log = logging.getLogger("kibubu.sms")
 
 
-class TextLog:
+class SmsOutcomeLog:
     """The log of SMS outcomes. It is thread-safe."""
 
     def __init__(self, time_ns: Callable[[], int] = time.time_ns) -> None:

@@ -64,7 +64,7 @@ class Reply(Struct, frozen=True, gc=False):
     headers: tuple[tuple[bytes, bytes], ...] = ()
 
 
-class Showing(Struct, frozen=True, gc=False):
+class OutgoingScreen(Struct, frozen=True, gc=False):
     """A screen to be rendered. The text is empty in the response to an end-of-session request."""
 
     text: str
@@ -88,7 +88,7 @@ class Gateway:
     name: str
     methods: frozenset[str]
     parse: Callable[[HttpCall, str], Step]
-    render: Callable[[Step, Showing], Reply]
+    render: Callable[[Step, OutgoingScreen], Reply]
     presented: Callable[[HttpCall], bytes] = _in_header
     carries_token: bool = False
     is_unique: Callable[[str], bool] = lambda session_id: False

@@ -13,10 +13,10 @@ from tests.ussd_edge.sms.events import DAY_NS, MADE_NS, STYLE, WITH_NUMBERS, WOR
 from ussd_edge.menu.session import dialled_inputs
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import length
+from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, Style, money
 from ussd_edge.sms.limits import NAME_SEPTETS_MAX, TEXT_SEPTETS_MAX
-from ussd_edge.sms.sides import SENTENCES
-from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import MPESA, Style, Writer, Writers, money
+from ussd_edge.sms.messages import messages_of
+from ussd_edge.sms.parties import SENTENCES
 
 OTHER_ENDS = ("HELD", "CANCELLED", "EXPIRED", "REFUSED")
 
@@ -28,7 +28,7 @@ def test_money_that_was_sent() -> None:
         "SG632NMUAB Confirmed. You have received Ksh500.00 from WANJIKU 0712000001 on 6/7/24 at 5:03 PM. New Kibubu"
         " balance is Ksh400.00.",
     ]
-    first, second = texts_of(event(), Writers(WORDS_OF, STYLE))
+    first, second = messages_of(event(), SmsFormatters(WORDS_OF, STYLE))
     assert (first.id, first.msisdn, first.made_ns) == ("7.2.payer", "254712000001", MADE_NS)
     assert (second.id, second.msisdn) == ("7.2.payee", "254712345678")
 
@@ -84,8 +84,9 @@ def test_each_end_of_a_held_payment() -> None:
 
 
 def test_money_for_somebody_without_an_account() -> None:
-    sender, other = texts_of(
-        event(6, state="HELD", status="voucher_waits", payee="254799000001", payee_msisdn=""), Writers(WORDS_OF, STYLE)
+    sender, other = messages_of(
+        event(6, state="HELD", status="voucher_waits", payee="254799000001", payee_msisdn=""),
+        SmsFormatters(WORDS_OF, STYLE),
     )
     assert "Voucher of Ksh500.00 sent to 0799000001. Refunded if not collected." in sender.text
     assert (other.msisdn, other.text) == (
@@ -165,7 +166,7 @@ def test_each_reads_the_own_language() -> None:
     assert "Salio jipya la Kibubu ni Ksh400.00." in payee
     assert "sent to" in both(event(payer_language="xx"))[0]
     swahili = Style(default_language="sw")
-    assert "imetumwa kwa" in texts_of(event(), Writers(WORDS_OF, swahili))[0].text
+    assert "imetumwa kwa" in messages_of(event(), SmsFormatters(WORDS_OF, swahili))[0].text
 
 
 LONGEST = {
@@ -252,12 +253,16 @@ def test_who_is_asked_for_money_reads_what_to_dial() -> None:
     request.amount_minor, request.number = 30_000, 4
     back = event(12, state="HELD", status="reversal_is_reserved", return_number=417)
     with_code = Style(service_code="*384*100#")
-    (told,) = texts_of(asked, Writers(WORDS_OF, with_code))
+    (told,) = messages_of(asked, SmsFormatters(WORDS_OF, with_code))
     assert told.text == (
         "Mama Mboga asks you to pay Ksh300.00. Pay only what you have ordered. To pay, dial *384*100*9*3*4#."
     )
-    assert "To accept or dispute, dial *384*100*9*2*417#." in texts_of(back, Writers(WORDS_OF, with_code))[0].text
-    assert "dial" not in "".join(sms.text for made in (asked, back) for sms in texts_of(made, Writers(WORDS_OF, STYLE)))
+    assert (
+        "To accept or dispute, dial *384*100*9*2*417#." in messages_of(back, SmsFormatters(WORDS_OF, with_code))[0].text
+    )
+    assert "dial" not in "".join(
+        sms.text for made in (asked, back) for sms in messages_of(made, SmsFormatters(WORDS_OF, STYLE))
+    )
     for code in ("9*3*4", "9*2*417"):
         tail = code.split("*")
         assert dialled_inputs(tail, KES) == tuple(tail)
@@ -269,9 +274,9 @@ def test_the_owner_hears_that_the_account_was_changed(change: int) -> None:
     for language in LANGUAGES:
         made = feed_pb2.Event(position=7, offset=2, timestamp_ns=MADE_NS)
         made.account.change, made.account.language = change, language  # type: ignore[assignment]
-        assert texts_of(made, Writers(WORDS_OF, STYLE)) == []  # without a phone
+        assert messages_of(made, SmsFormatters(WORDS_OF, STYLE)) == []  # without a phone
         made.account.msisdn = "254712000001"
-        (told,) = texts_of(made, Writers(WORDS_OF, STYLE))
+        (told,) = messages_of(made, SmsFormatters(WORDS_OF, STYLE))
         assert "Kibubu" in told.text
         assert "{" not in told.text
         assert length(told.text) < TEXT_SEPTETS_MAX
@@ -287,7 +292,7 @@ def test_an_agent_whose_float_runs_out_hears_of_it_in_time() -> None:
 
 
 def test_numbers_and_money_as_at_home() -> None:
-    writer = Writer(WORDS_OF, STYLE, "en", "KES")
+    writer = SmsFormatter(WORDS_OF, STYLE, "en", "KES")
     assert [writer.number(n) for n in ("254712000001", "255712000001", "123456", "", "99999999999999")] == [
         "0712000001", "+255712000001", "123456", "", "99999999999999",
     ]  # fmt: skip
@@ -304,7 +309,7 @@ def test_the_longest_name_and_one_letter_more() -> None:
 
 def test_the_longest_text_and_one_letter_more() -> None:
     def text(brand_letters: int) -> str:
-        return texts_of(event(), Writers(WORDS_OF, Style(brand="Z" * brand_letters, grammar=MPESA)))[0].text
+        return messages_of(event(), SmsFormatters(WORDS_OF, Style(brand="Z" * brand_letters, grammar=MPESA)))[0].text
 
     room = TEXT_SEPTETS_MAX - length(text(1)) + 1
     assert length(text(room)) == length(text(room + 1)) == TEXT_SEPTETS_MAX

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
-from ussd_edge.menu.asks import Asking, AskOffer, AskTurn
+from ussd_edge.menu.asks import Asking, AskInputResult, AskOffer
 from ussd_edge.menu.fields import Field
 from ussd_edge.menu.journeys import Caller, Place, place_of
-from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, Turn, WrongPin, text_of
+from ussd_edge.menu.marks import Challenged, Input, InputResult, Mark, StaleQuote, Stoppable, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, View, pages
 from ussd_edge.menu.refusals import refused
@@ -36,7 +36,7 @@ class Phone(Struct, frozen=True, gc=False):
     septets_max: int = SCREEN_SEPTETS_MAX
 
 
-class Walk(Struct, gc=False):
+class MenuState(Struct, gc=False):
     phone: Phone
     language: str
     words: Words  # the texts of `language`
@@ -58,9 +58,9 @@ class Walk(Struct, gc=False):
     is_stoppable: bool = False  # the next input stops the payment or leaves its screen
     paid_step: int = 0  # with `question` or `is_stoppable`, the index of the payment's PIN
     paid: Answer | None = None  # the outcome of a stoppable payment, until the next input
-    permit: str = ""  # see Turn
+    permit: str = ""  # see InputResult
     digest: str = ""
-    ending: Turn | None = None
+    ending: InputResult | None = None
     is_provisional: bool = False  # the reading of an input depended on later inputs, so a longer path may change it
     _order: tuple[Place, Order | None] | None = None  # caches the order of a place
 
@@ -122,10 +122,10 @@ class Walk(Struct, gc=False):
                 is_abroad = (order := self.order()) is not None and order.to_currency
                 changed = texts.PAYEE_CHANGED if is_of_payee else texts.PRICE_CHANGED
                 self.go(self.accepted, self.words(texts.RATE_CHANGED if is_abroad else changed))
-            case Turn() if mark.outcome:
+            case InputResult() if mark.outcome:
                 self.ending = mark
                 self.path[-1] = mark if self.goes_on_after(mark) else ""
-            case Turn():
+            case InputResult():
                 self.go(mark.accepted, mark.text)
                 self.permit, self.digest = mark.permit, mark.digest
 
@@ -136,11 +136,11 @@ class Walk(Struct, gc=False):
         then. So the first result is stored and reused.
         """
         typed = (*self.accepted, text)
-        mark: Mark | None = None if self.is_newest else (yield AskTurn(self.step, typed)).turn
+        mark: Mark | None = None if self.is_newest else (yield AskInputResult(self.step, typed)).turn
         if mark is None:
             mark = yield from deciding
-            if isinstance(mark, Turn) and self.goes_on_after(mark):
-                yield AskTurn(self.step, typed, mark)
+            if isinstance(mark, InputResult) and self.goes_on_after(mark):
+                yield AskInputResult(self.step, typed, mark)
         self.follow(mark)
 
     def recall(self, about: Order | str) -> Asking[Offer | None]:
@@ -148,20 +148,20 @@ class Walk(Struct, gc=False):
             self.offer = (yield AskOffer(self.screen, about)).offer
         return self.offer
 
-    def goes_on_after(self, turn: Turn) -> bool:
+    def goes_on_after(self, turn: InputResult) -> bool:
         return not turn.outcome or len(self.pages(last_view(turn.text, turn.outcome))) > 1
 
     # --- endings ----------------------------------------------------------------------------------------------------
 
-    def end(self, sentence: str, outcome: str = "ok", **values: object) -> Turn:
-        return Turn(self.words.say(sentence, **values), outcome=outcome)
+    def end(self, sentence: str, outcome: str = "ok", **values: object) -> InputResult:
+        return InputResult(self.words.say(sentence, **values), outcome=outcome)
 
-    def done(self, sentence: str, **values: object) -> Turn:
+    def done(self, sentence: str, **values: object) -> InputResult:
         """Return an ending that the next dial repeats, because a customer who missed it would do the same again."""
         text = self.words.say(sentence, **values)
-        return Turn(text, outcome="ok", recap=text)
+        return InputResult(text, outcome="ok", recap=text)
 
-    def lost(self) -> Turn:
+    def lost(self) -> InputResult:
         """Return the ending for an input that answers a screen whose offer is lost."""
         return self.end(texts.LOST, SESSION_LOST)
 
@@ -175,7 +175,7 @@ class Walk(Struct, gc=False):
         if answer.status in (UNKNOWN, NOT_APPLIED):
             is_open = changes and answer.status == UNKNOWN
             return self.end(texts.NOT_KNOWN_YET if is_open else texts.BUSY_READING, answer.status)
-        return Turn(refused(self.words, answer), outcome=answer.status)
+        return InputResult(refused(self.words, answer), outcome=answer.status)
 
     # --- showing ----------------------------------------------------------------------------------------------------
 
@@ -190,9 +190,9 @@ class Walk(Struct, gc=False):
         return pages(view, self.words.more, self.phone.septets_max)
 
 
-def first_walk(phone: Phone, inputs: Sequence[Input] = (), *, is_resumed: bool = False) -> Walk:
+def initial_state(phone: Phone, inputs: Sequence[Input] = (), *, is_resumed: bool = False) -> MenuState:
     """Return the state before the first input."""
-    return Walk(phone, phone.language, phone.words_of[phone.language], inputs, may_be_resumed=is_resumed)
+    return MenuState(phone, phone.language, phone.words_of[phone.language], inputs, may_be_resumed=is_resumed)
 
 
 def last_view(text: str, outcome: str) -> View:

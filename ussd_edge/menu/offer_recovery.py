@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from ussd_edge.menu import fields, quoting
 from ussd_edge.menu.answers import NOT_APPLIED, NOT_MADE, UNKNOWN, Answer, Offer
-from ussd_edge.menu.asks import AskFirstQuote, Asking, AskLeft, AskQuote
+from ussd_edge.menu.asks import AskDroppedPayment, AskFirstQuote, Asking, AskQuote
 from ussd_edge.menu.orders import Order
-from ussd_edge.menu.walk import Walk
+from ussd_edge.menu.state import MenuState
 
 _UNANSWERED = (NOT_APPLIED, UNKNOWN)
 
 
-def is_readable(at: Walk, order: Order, text: str) -> Asking[bool]:
+def is_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
     """Return whether the input can be interpreted safely. Sets `at.offer`, unless the screen only asked for a PIN."""
     if at.is_stoppable or at.question is not None:
         return True
@@ -36,26 +36,26 @@ def is_readable(at: Walk, order: Order, text: str) -> Asking[bool]:
     if is_pin and not at.is_newest:
         return (yield from _earlier_pin(at, order, quote))
     if at.offer is None and text in (quoting.INSTEAD, quoting.DISPUTE):
-        at.offer = yield from _anew(at, order, quote)
+        at.offer = yield from _rebuilt_offer(at, order, quote)
     return True
 
 
-def _earlier_pin(at: Walk, order: Order, first: Answer) -> Asking[bool]:
+def _earlier_pin(at: MenuState, order: Order, first: Answer) -> Asking[bool]:
     """Interpret a replayed PIN as the first edge did, and return whether that could be determined.
 
     An edge that has the offer skips a PIN that comes too early, and an edge without the offer pays.
     """
     if at.offer is not None and (at.offer.refusal or not _defers_pin(at.offer)):
         return True
-    tried = yield AskLeft(order, at.step)
+    tried = yield AskDroppedPayment(order, at.step)
     if tried.status == NOT_MADE:
-        at.offer = at.offer or (yield from _anew(at, order, first))
+        at.offer = at.offer or (yield from _rebuilt_offer(at, order, first))
     elif at.offer is not None:
         at.offer = replace(at.offer, choices={}, pin_page=0)
     return tried.status not in _UNANSWERED
 
 
-def _anew(at: Walk, order: Order, first: Answer) -> Asking[Offer | None]:
+def _rebuilt_offer(at: MenuState, order: Order, first: Answer) -> Asking[Offer | None]:
     """Rebuild an offer that defers the PIN. Its keys stay within this payment, so a current quote can replace a missing
     first one.
     """

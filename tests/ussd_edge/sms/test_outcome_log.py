@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ussd_edge.sms.limits import TEXT_LOG_KEPT_S, TEXT_LOG_PLACES_MAX
-from ussd_edge.sms.text_log import TextLog
+from ussd_edge.sms.outcome_log import SmsOutcomeLog
 
 
 @pytest.fixture
@@ -21,14 +21,14 @@ def times_ns() -> list[int]:
 
 
 @pytest.fixture
-def log(tmp_path: Path, times_ns: list[int]) -> Iterator[TextLog]:
-    with closing(TextLog(lambda: times_ns[-1])) as made:
+def log(tmp_path: Path, times_ns: list[int]) -> Iterator[SmsOutcomeLog]:
+    with closing(SmsOutcomeLog(lambda: times_ns[-1])) as made:
         made.open(tmp_path / "texts")
         yield made
 
 
 def test_the_last_outcome_of_each_text_of_the_events_also_after_a_restart(
-    log: TextLog, times_ns: list[int], tmp_path: Path
+    log: SmsOutcomeLog, times_ns: list[int], tmp_path: Path
 ) -> None:
     log.note([("7.2.payer", "failed"), ("7.2.payee", "sent"), ("7.3.payer", "sent"), ("9.0.owner", "refused")])
     times_ns.append(2)
@@ -41,14 +41,14 @@ def test_the_last_outcome_of_each_text_of_the_events_also_after_a_restart(
 
 
 @pytest.mark.parametrize("above", [0, 1])
-def test_it_is_kept_so_long(log: TextLog, times_ns: list[int], above: int) -> None:
+def test_it_is_kept_so_long(log: SmsOutcomeLog, times_ns: list[int], above: int) -> None:
     log.note([("7.2.payer", "sent")])
     times_ns.append(1 + TEXT_LOG_KEPT_S * 10**9 + above)
     log.note([("8.0.payer", "sent")])
     assert len(json.loads(log.page("event=7.2&event=8.0"))) == 2 - above
 
 
-def test_so_many_events_in_one_query_and_only_events(log: TextLog) -> None:
+def test_so_many_events_in_one_query_and_only_events(log: SmsOutcomeLog) -> None:
     most = "&".join(["event=7.2"] * TEXT_LOG_PLACES_MAX)
     assert log.page(most) == log.page("") == log.page(f"event={'9' * 30}.{'9' * 30}") == b"[]"
     for query in (f"{most}&event=7.2", "event=7", "event=7.2.payer", "event=a.b", "event=7.2 OR 1"):
@@ -58,7 +58,7 @@ def test_so_many_events_in_one_query_and_only_events(log: TextLog) -> None:
 
 @pytest.mark.parametrize("while_open", [False, True])
 def test_a_damaged_file_is_told_once_and_raises_nothing_at_the_outbox(
-    log: TextLog, tmp_path: Path, caplog: pytest.LogCaptureFixture, while_open: bool
+    log: SmsOutcomeLog, tmp_path: Path, caplog: pytest.LogCaptureFixture, while_open: bool
 ) -> None:
     if while_open:
         with closing(sqlite3.connect(tmp_path / "texts")) as other:

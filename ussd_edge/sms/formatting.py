@@ -33,7 +33,7 @@ class Style:
     grammar: str = SHORT
 
 
-class Writer:
+class SmsFormatter:
     """Formats messages in one language, with the currency, phone numbers and time zone of one country."""
 
     def __init__(self, words_of: Mapping[str, Sentences], style: Style, language: str, currency: str) -> None:
@@ -83,15 +83,15 @@ class Writer:
         return self.say(sentence, code="*".join((code.rstrip("#"), *keys)) + "#") if code else ""
 
 
-class Writers(dict[tuple[str, str], Writer]):
+class SmsFormatters(dict[tuple[str, str], SmsFormatter]):
     """A cache of writers by language and currency."""
 
     def __init__(self, words_of: Mapping[str, Sentences], style: Style) -> None:
         super().__init__()
         self.words_of, self._style = words_of, style
 
-    def __missing__(self, key: tuple[str, str]) -> Writer:
-        writer = self[key] = Writer(self.words_of, self._style, *key)
+    def __missing__(self, key: tuple[str, str]) -> SmsFormatter:
+        writer = self[key] = SmsFormatter(self.words_of, self._style, *key)
         return writer
 
 

@@ -11,10 +11,10 @@ import base64
 import contextlib
 from dataclasses import dataclass
 
-from ussd_edge.limits import DAY_S, PROMISE_S_MAX, SESSION_S_MAX
+from ussd_edge.limits import DAY_S, SESSION_S_MAX, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu.answers import Answer, Offer
-from ussd_edge.menu.asks import AskDigest, AskOffer, AskOfMemory, AskTurn
-from ussd_edge.menu.marks import Turn
+from ussd_edge.menu.asks import AskDigest, AskInputResult, AskOffer, AskOfMemory
+from ussd_edge.menu.marks import InputResult
 from ussd_edge.records import Context, Records
 from ussd_edge.sessions import EVER_MS, Origin
 from ussd_edge.step_ids import what_of
@@ -22,7 +22,7 @@ from ussd_edge.store import StoreDownError
 
 
 @dataclass(frozen=True, slots=True)
-class Promise:
+class ShownQuote:
     """A remittance quote as a screen showed it. `what` identifies its order."""
 
     what: str
@@ -40,7 +40,7 @@ class Promise:
         return base64.b64decode(self.quote)
 
 
-class Promises:
+class ShownScreens:
     """Stores and loads what the screens of one session showed."""
 
     __slots__ = ("_begun_ms", "_context", "_number", "_records")
@@ -65,9 +65,9 @@ class Promises:
         """Store or load a screen's offer. If the store is down, the answer has no offer."""
         context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else what_of(ask.about))
         try:
-            if ask.keep is not None and await self._records.add(context, ask.keep, PROMISE_S_MAX):
+            if ask.keep is not None and await self._records.add(context, ask.keep, SHOWN_SCREEN_S_MAX):
                 return Answer("ok", offer=ask.keep)
-            return Answer("ok", offer=await self._records.get(context, Offer, PROMISE_S_MAX))
+            return Answer("ok", offer=await self._records.get(context, Offer, SHOWN_SCREEN_S_MAX))
         except StoreDownError:
             return Answer("ok")
 
@@ -80,24 +80,24 @@ class Promises:
             return Answer("ok", turn=await self._turn(ask))
         return Answer("ok")
 
-    async def shown(self, screen: int, what: str) -> Promise | None:
+    async def quote(self, screen: int, what: str) -> ShownQuote | None:
         """Return the quote that this screen showed for the order, or None if it showed none or the store is down."""
         with contextlib.suppress(StoreDownError):
             for context in self._places(screen, what):
-                promise = await self._records.get(context, Promise, PROMISE_S_MAX)
-                if promise is not None and promise.what == what:
-                    return promise
+                shown_quote = await self._records.get(context, ShownQuote, SHOWN_SCREEN_S_MAX)
+                if shown_quote is not None and shown_quote.what == what:
+                    return shown_quote
         return None
 
-    async def keep(self, screen: int, promise: Promise) -> Promise:
+    async def keep(self, screen: int, shown_quote: ShownQuote) -> ShownQuote:
         """Store the quote, and return the one to show, which a concurrent call may have stored first.
 
         Raises StoreDownError, because a quote that is not stored must not be shown.
         """
-        for context in self._places(screen, promise.what):
-            if await self._records.add(context, promise, PROMISE_S_MAX):
-                return promise
-            if (first := await self.shown(screen, promise.what)) is not None:
+        for context in self._places(screen, shown_quote.what):
+            if await self._records.add(context, shown_quote, SHOWN_SCREEN_S_MAX):
+                return shown_quote
+            if (first := await self.quote(screen, shown_quote.what)) is not None:
                 return first
         raise StoreDownError("the stored quote cannot be read")
 
@@ -108,10 +108,10 @@ class Promises:
         """
         return (*self._context, str(screen)), (*self._context, str(screen), "rate", what)
 
-    async def _turn(self, ask: AskTurn) -> Turn | None:
+    async def _turn(self, ask: AskInputResult) -> InputResult | None:
         # The input may be a PIN, so the store key must not reveal it to somebody without the edge's key.
         context = (*self._context, "turn", self._records.sealer.digest(*self._context, str(ask.step), *ask.typed))
         if ask.keep is None:
-            return await self._records.get(context, Turn, PROMISE_S_MAX)
+            return await self._records.get(context, InputResult, SHOWN_SCREEN_S_MAX)
         await self._records.put(context, ask.keep, SESSION_S_MAX)
         return ask.keep

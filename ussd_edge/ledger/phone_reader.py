@@ -16,7 +16,7 @@ from ussd_edge.limits import HINT_DEADLINE_S, LANGUAGE_DEADLINE_S, RESUME_S_MAX
 from ussd_edge.menu.answers import Profile
 
 
-class Holder:
+class PhoneReader:
     """Reads and caches the ledger's data about one phone. Its methods raise KibubuError."""
 
     __slots__ = ("_asks_leader", "_error", "_found", "client", "currency", "msisdn", "payees", "profile")

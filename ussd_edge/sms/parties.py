@@ -47,7 +47,7 @@ _NOTIFIED_REFUSALS = {
 _DONE, _RELEASED = feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_RELEASED
 
 
-class Side(Struct, frozen=True, gc=False):
+class Party(Struct, frozen=True, gc=False):
     name: str
     msisdn: str
     language: str
@@ -61,10 +61,10 @@ class Side(Struct, frozen=True, gc=False):
         return self.name == "payer"
 
 
-def sides_of_a_dispute(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
+def parties_of_dispute(details: feed_pb2.PaymentEvent) -> Iterator[Party]:
     """Yield the parties of a disputed reversal. Its payer is the original recipient, who disputes it."""
-    yield Side("payer", details.payment.payer_msisdn, details.payer_language, sentences.YOU_DISPUTE, None)
-    yield Side("payee", details.payee_msisdn, details.payee_language, sentences.DISPUTED, None)
+    yield Party("payer", details.payment.payer_msisdn, details.payer_language, sentences.YOU_DISPUTE, None)
+    yield Party("payee", details.payee_msisdn, details.payee_language, sentences.DISPUTED, None)
 
 
 def when_done(kind: int, payee: str, payer_msisdn: str) -> tuple[str, str]:
@@ -77,25 +77,25 @@ def when_done(kind: int, payee: str, payer_msisdn: str) -> tuple[str, str]:
     return payers, payees
 
 
-def sides_of(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
+def parties_of(details: feed_pb2.PaymentEvent) -> Iterator[Party]:
     outcome, payment = details.outcome, details.payment
     payers, payees = when_done(payment.kind, payment.payee, payment.payer_msisdn)
     if payment.kind == _REQUEST_KIND and payment.reference:
         payers, payees = sentences.BILL, sentences.BILL_RECEIVED
     if details.state in (_DONE, _RELEASED):
-        yield Side(
+        yield Party(
             "payer", payment.payer_msisdn, details.payer_language, payers, details.payer_available_minor,
             outcome.fee_minor, outcome.commission_minor if payment.kind in AGENT_IS_PAYER else 0,
         )  # fmt: skip
-        yield Side(
+        yield Party(
             "payee", details.payee_msisdn, details.payee_language, payees, details.payee_available_minor,
             outcome.payee_fee_minor, outcome.commission_minor if payment.kind in AGENT_IS_PAYEE else 0,
         )  # fmt: skip
         return
     payers, payees, balance = _of_another_end(details)
-    yield Side("payer", payment.payer_msisdn, details.payer_language, payers, balance)
+    yield Party("payer", payment.payer_msisdn, details.payer_language, payers, balance)
     number = payment.payee if payment.kind == _VOUCHER_KIND else details.payee_msisdn
-    yield Side("payee", number, details.payee_language, payees, None)
+    yield Party("payee", number, details.payee_language, payees, None)
 
 
 def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
@@ -119,7 +119,7 @@ def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
     if details.outcome.status_name == "held_for_review":
         return sentences.HELD, "", details.payer_available_minor
     if details.payment.kind == _REVERSAL_KIND:  # the deadline and the dial code leave no room for a balance
-        return sentences.WANTED_BACK, sentences.SOON_BACK, None
+        return sentences.REVERSAL_ASKED_OF_YOU, sentences.REVERSAL_REQUESTED, None
     if details.payment.kind == _VOUCHER_KIND:
         return sentences.VOUCHER, sentences.VOUCHER_FOR_YOU, details.payer_available_minor
     return sentences.UNDER_WAY, "", details.payer_available_minor
@@ -129,5 +129,9 @@ def _when_freed(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
     is_cancelled = details.state == feed_pb2.PAYMENT_STATE_CANCELLED
     available_minor = details.payer_available_minor if is_cancelled else None  # an expiry event has no balance
     if details.payment.kind == _REVERSAL_KIND:
-        return sentences.KEPT, sentences.NOT_RETURNED, available_minor
-    return sentences.STOPPED if is_cancelled and details.outcome.stop_until_ns else sentences.FREED, "", available_minor
+        return sentences.REVERSAL_ENDED, sentences.NOT_RETURNED, available_minor
+    return (
+        sentences.STOPPED if is_cancelled and details.outcome.stop_until_ns else sentences.NOT_COMPLETED,
+        "",
+        available_minor,
+    )

@@ -11,7 +11,7 @@ from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN
 from ussd_edge.menu.marks import stoppable_s
 from ussd_edge.menu.paging import Screen
 from ussd_edge.records import Records
-from ussd_edge.sessions import Dropped, Kept, Origin
+from ussd_edge.sessions import DroppedSession, Origin, StoredSession
 from ussd_edge.store import StoreDownError
 
 # After these outcomes the stored session stays, so that the next dial can report the real result. That includes a
@@ -34,23 +34,23 @@ class DroppedSessions:
         except StoreDownError:
             pass
 
-    async def before(self, msisdn: str, origin: Origin) -> Dropped | None:
+    async def before(self, msisdn: str, origin: Origin) -> DroppedSession | None:
         """Return the phone's session before the one with this origin, or None."""
         try:
-            kept = await self._records.get(("dropped", msisdn), Kept, RESUME_S_MAX)
+            kept = await self._records.get(("dropped", msisdn), StoredSession, RESUME_S_MAX)
         except StoreDownError:
             return None
         if kept is None or kept.origin.has_id_of(origin):
             return None
-        return Dropped(
+        return DroppedSession(
             kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.recap), kept.recap, kept.at_ms
         )
 
-    def _kept(self, origin: Origin, screen: Screen) -> Kept | None:
+    def _kept(self, origin: Origin, screen: Screen) -> StoredSession | None:
         if screen.recap:  # an edge of an earlier release ignores `recap` and uses the path
-            return Kept(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), recap=screen.recap)
+            return StoredSession(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), recap=screen.recap)
         if screen.depth:
-            return Kept(origin, screen.path, self._clock_ms())
+            return StoredSession(origin, screen.path, self._clock_ms())
         if screen.outcome == UNKNOWN and not stoppable_s(screen.path[:-1]):
-            return Kept(origin, screen.path[:-1], self._clock_ms(), tried=True)
+            return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)
         return None

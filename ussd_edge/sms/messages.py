@@ -13,11 +13,11 @@ from ussd_edge.menu.abroad import language_of
 from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
 from ussd_edge.septets import abridged, length, shortened, to_gsm
 from ussd_edge.sms import mpesa, notices, sentences
+from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, is_within, joined, money, readable
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
-from ussd_edge.sms.seam import Sms
-from ussd_edge.sms.share import EVERYTHING, Share
-from ussd_edge.sms.sides import Side, sides_of, sides_of_a_dispute
-from ussd_edge.sms.writing import MPESA, Writer, Writers, is_within, joined, money, readable
+from ussd_edge.sms.parties import Party, parties_of, parties_of_dispute
+from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
 
 _Owes = Callable[[str, int | None], bool]  # takes the party and the account
 _ABROAD = payments_pb2.PAYMENT_KIND_REMITTANCE
@@ -26,7 +26,7 @@ AS_TYPED = (  # these kinds show the payee's number as it was typed
     payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL, payments_pb2.PAYMENT_KIND_CASH_OUT,
     payments_pb2.PAYMENT_KIND_AGENT_FLOAT, *FOR_A_NUMBER,
 )  # fmt: skip
-_UNDECIDED = (sentences.WANTED_BACK, sentences.SOON_BACK, sentences.YOU_DISPUTE, sentences.DISPUTED)
+_UNDECIDED = (sentences.REVERSAL_ASKED_OF_YOU, sentences.REVERSAL_REQUESTED, sentences.YOU_DISPUTE, sentences.DISPUTED)
 _REFUSED = frozenset({
     sentences.FAILED, sentences.INSUFFICIENT, sentences.OVER_DAY, sentences.OVER_WEEK, sentences.OVER_MONTH,
     sentences.OVER_BALANCE,
@@ -42,7 +42,7 @@ def position_of(sms: Sms) -> int:
     return int(sms.id.partition(".")[0])
 
 
-def texts_of(event: feed_pb2.Event, writers: Writers, share: Share = EVERYTHING) -> list[Sms]:
+def messages_of(event: feed_pb2.Event, writers: SmsFormatters, share: ShardAssignment = EVERYTHING) -> list[Sms]:
     """Return the messages to an event's parties, the payer's first. A party without a phone gets none."""
     place, made_ns = (event.position, event.offset), event.timestamp_ns
     return [
@@ -56,17 +56,17 @@ def cut(text: str) -> str:
     return text if is_within(text, TEXT_SEPTETS_MAX) else shortened(text, TEXT_SEPTETS_MAX)
 
 
-def _addressed(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator[tuple[str, str, str]]:
+def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> Iterator[tuple[str, str, str]]:
     """Yield the party, the phone number and the text of each message."""
     what = event.WhichOneof("what")
     if what == "dispute" or (what == "payment" and not event.payment.outcome.duplicate):
-        details, sides = (event.dispute, sides_of_a_dispute) if what == "dispute" else (event.payment, sides_of)
+        details, sides = (event.dispute, parties_of_dispute) if what == "dispute" else (event.payment, parties_of)
         for side in sides(details):
             if side.sentence and side.msisdn and owes(side.name, _account_of(details, side)):
                 yield side.name, side.msisdn, _text(details, event.timestamp_ns, side, _writer(details, side, writers))
     elif what == "copy":
         details = event.copy.original.payment
-        for side in sides_of(details):
+        for side in parties_of(details):
             if side.name == event.copy.party and side.sentence and owes(side.name, _account_of(details, side)):
                 writer = _writer(details, side, writers)
                 text = _text(details, event.copy.original.timestamp_ns, side, writer)
@@ -89,7 +89,7 @@ def _addressed(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator
             yield "owner", account.msisdn, notices.changed(account, event.timestamp_ns, writer)
 
 
-def _of_manual_debit(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator[tuple[str, str, str]]:
+def _of_manual_debit(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> Iterator[tuple[str, str, str]]:
     details, payment = event.manual_debit, event.manual_debit.payment
     for party, account, msisdn, language, sentence, available_minor in (
         ("payer", details.payer_account, payment.payer_msisdn, details.payer_language, sentences.DEBITED,
@@ -105,7 +105,7 @@ def _of_manual_debit(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> It
             yield party, msisdn, joined(news, balance, writer.where_to_get_help)
 
 
-def _account_of(details: feed_pb2.PaymentEvent, side: Side) -> int:
+def _account_of(details: feed_pb2.PaymentEvent, side: Party) -> int:
     return details.payer_account if side.is_payer else details.payee_account
 
 
@@ -114,7 +114,7 @@ def _crosses_border(details: feed_pb2.PaymentEvent) -> bool:
     return details.payment.kind == _ABROAD or details.payee_currency not in ("", details.payment.currency)
 
 
-def _writer(details: feed_pb2.PaymentEvent, side: Side, writers: Writers) -> Writer:
+def _writer(details: feed_pb2.PaymentEvent, side: Party, writers: SmsFormatters) -> SmsFormatter:
     """Return the writer for a party. A recipient abroad who has chosen no language gets that country's default."""
     payment = details.payment
     if side.is_payer or not _crosses_border(details):
@@ -123,7 +123,7 @@ def _writer(details: feed_pb2.PaymentEvent, side: Side, writers: Writers) -> Wri
     return writers[language, details.payee_currency]
 
 
-def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Side, writer: Writer) -> str:
+def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer: SmsFormatter) -> str:
     fields = _fields(details, side, writer)
     fields.update(writer.moment(timestamp_ns))
     is_for_programs = writer.style.grammar == MPESA and writer.language == "en"
@@ -136,7 +136,7 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Side, writer:
     return joined(news, *_ending(sentences.SHORT_ENDING, details, side, writer))  # a second part doubles the price
 
 
-def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[str, str]:
+def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> dict[str, str]:
     payment = details.payment
     name = readable(details.outcome.payee_name if side.is_payer else details.payer_name)
     if side.sentence in _REFUSED and payment.kind in _TO_A_PERSON:
@@ -159,7 +159,7 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
     }
 
 
-def _amount_minor(details: feed_pb2.PaymentEvent, side: Side) -> int:
+def _amount_minor(details: feed_pb2.PaymentEvent, side: Party) -> int:
     """Return the amount that a party's message shows.
 
     Within a country both parties see the same amount, without fee or commission, except that a refunded fee is
@@ -176,19 +176,21 @@ def _payee_number(details: feed_pb2.PaymentEvent) -> str:
     return details.payment.payee if as_typed or not details.payee_msisdn else details.payee_msisdn
 
 
-def _what_next(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> Iterator[str]:
+def _what_next(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> Iterator[str]:
     if side.sentence in _UNDECIDED:
         decide_by_ns = details.decide_by_time_ns  # 0 from an older node
-        sentence = sentences.DECIDED_BY if decide_by_ns else sentences.WE_WILL_TELL
+        sentence = sentences.DECIDED_BY if decide_by_ns else sentences.SMS_WILL_FOLLOW
         yield writer.say(sentence, **writer.moment(decide_by_ns))
-    if side.sentence == sentences.WANTED_BACK:
+    if side.sentence == sentences.REVERSAL_ASKED_OF_YOU:
         yield writer.dial(sentences.TO_ANSWER, (*path_to(RETURN_A_PAYMENT), str(details.return_number)))
     # never the withdrawal code itself: with the receipt, the SMS would be worth cash
     if side.sentence == sentences.VOUCHER:
         yield writer.dial(sentences.TO_SEE_THE_SECRET, path_to(VOUCHER_SECRET))
 
 
-def _ending(ending: sentences.Ending, details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> Iterator[str]:
+def _ending(
+    ending: sentences.Ending, details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter
+) -> Iterator[str]:
     if side.available_minor is not None:
         yield writer.say(ending.balance, balance=writer.money(side.available_minor))
     if side.fee_minor:
@@ -200,6 +202,6 @@ def _ending(ending: sentences.Ending, details: feed_pb2.PaymentEvent, side: Side
         yield writer.say(ending.low_float)
 
 
-def _is_short(details: feed_pb2.PaymentEvent, side: Side) -> bool:
+def _is_short(details: feed_pb2.PaymentEvent, side: Party) -> bool:
     has_less = side.available_minor is not None and side.available_minor < _amount_minor(details, side)
     return has_less or details.outcome.status_name == "insufficient_funds"

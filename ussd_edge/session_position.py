@@ -6,8 +6,8 @@ from msgspec import Struct
 
 from ussd_edge.menu.marks import Input, stoppable_s, text_of
 from ussd_edge.menu.paging import NEXT
-from ussd_edge.menu.walk import GO_ON
-from ussd_edge.sessions import Dropped, Origin
+from ussd_edge.menu.state import GO_ON
+from ussd_edge.sessions import DroppedSession, Origin
 
 
 class SessionPosition(Struct, frozen=True, gc=False):
@@ -18,14 +18,14 @@ class SessionPosition(Struct, frozen=True, gc=False):
 
     origin: Origin
     inputs: tuple[Input, ...]
-    offered: Dropped | None = None
+    offered: DroppedSession | None = None
     pin_dialled: bool = False  # the dialled code contained a PIN, so none of it is used
     is_unknown: bool = False  # nothing is stored for this session: it is new, or its record was lost
     is_repeated: bool = False  # the store failed over, so the newest input is ignored
     is_resumed: bool = False  # the customer resumed this session with GO_ON
 
 
-def chosen(place: SessionPosition) -> SessionPosition:
+def after_resume_choice(place: SessionPosition) -> SessionPosition:
     """Return the session after the first screen that recaps a dropped session.
 
     GO_ON resumes the dropped session, and every other key begins a new one. Nothing changes while the customer turns

@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from kibubu_process.rates import RateLimit
-from ussd_edge.limits import LATELY_PER_SECOND_MAX, RESUME_S_MAX
+from ussd_edge.limits import RESUME_S_MAX, STORE_LOSS_RECAPS_PER_S_MAX
 from ussd_edge.store import SessionStore
 
 _SINCE, _SINCE_S_MAX = "kibubu:ussd:since", 400 * 24 * 3_600
 _FOLLOWER_LAG_MS = 2_000  # after this time, every follower that answers has the payments from before the loss
 
 
-class Lately:
+class StoreLossDetector:
     def __init__(self, store: SessionStore, clock_ms: Callable[[], int]) -> None:
         self._store, self._clock_ms = store, clock_ms
-        self._rate = RateLimit(LATELY_PER_SECOND_MAX, 1.0, keys_max=1)  # protects the ledger after a crash
+        self._rate = RateLimit(STORE_LOSS_RECAPS_PER_S_MAX, 1.0, keys_max=1)  # protects the ledger after a crash
         self._started_ms = 0 if store.is_remote else clock_ms()  # an embedded store is as old as its edge
 
     async def lost_ms(self, paid_ns: Sequence[int] | None = None) -> int:

@@ -16,7 +16,7 @@ _FASTER_BY_TEXT = 0.05  # in messages per second, which adds about 5 % each seco
 _CATCH_UP_S = 0.05  # a timer that wakes late must not cost speed
 
 
-class Pace:
+class SendRate:
     def __init__(self, per_second_max: float = math.inf) -> None:
         """`per_second_max` holds for any one second, including one that catches up after a late timer."""
         self._per_second_max = per_second_max / (1 + _CATCH_UP_S)
