@@ -222,9 +222,9 @@ async def test_of_two_that_ask_at_once_the_first_is_promised_to_both() -> None:
 async def test_a_promise_is_good_for_its_session_phone_screen_and_order_alone() -> None:
     store = SharedStore()
     await promises(store).keep(3, PROMISE)
-    assert await promises(store).shown(3, "14") == PROMISE
+    assert await promises(store).quote(3, "14") == PROMISE
     assert PROMISE.sealed_quote == b"quote"
     for other in (promises(store, session="s2"), promises(store, msisdn="254712000002"), promises(store, b"x" * 32)):
-        assert await other.shown(3, "14") is None
+        assert await other.quote(3, "14") is None
     assert await promises(store).shown(4, "14") is None
-    assert await promises(store).shown(3, "15") is None
+    assert await promises(store).quote(3, "15") is None
