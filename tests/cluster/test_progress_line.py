@@ -14,9 +14,10 @@ ERASE = "\r\x1b[K"
 # Each step of this `down` lasts until the test has seen its bar and presses Enter.
 PROGRAM = """
 import sys
-from cluster import confirmation, output, progress, progress_line
+from cluster import confirmation, output, progress_line
 from cluster.cli import main
 from cluster.commands import local
+from kibubu_admin import progress
 
 def down():
     sys.stdin.readline()

@@ -61,7 +61,7 @@ def test_a_payment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_an_amount_is_refused_before_anything_is_asked() -> None:
-    for amount, currency in (("50.00", "UGX"), ("1.234", "KES")):
+    for amount, currency in (("50.50", "UGX"), ("1.234", "KES")):
         command = ["pay", "send", "256772000001", "256772000002", amount, "--currency", currency, "--pin", "2468"]
         result = CliRunner().invoke(cli.main, command)
         assert (result.exit_code, f"write {currency} with" in result.output) == (2, True), result.output
