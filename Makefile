@@ -76,7 +76,7 @@ chaos: setup  ## kill -9 the leader under load, then prove that nothing was lost
 	$(KIBUBU) chaos $(CHAOS)
 
 docs: setup  ## the manual as a searchable site, in build/manual
-	$(PY) -m mkdocs build
+	NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build
 
 pictures: setup packages kernels  ## every page of the console at two widths, in build/pictures
 	KIBUBU_PICTURES=$(CURDIR)/build/pictures $(PY) -m pytest -q tests/console/days
