@@ -1,0 +1,1 @@
+"""An example product: customers donate to paybills that two persons have registered as charities."""
