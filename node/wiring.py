@@ -63,9 +63,9 @@ from node.service.outputs.audit.servicer import AuditServicer
 from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.outbox_lease import OutboxServicer
 from node.service.outputs.feed.servicer import FeedServicer
-from node.service.payments.health import PaymentsLook
+from node.service.payments.health import PaymentsHealth
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stop_window_job import StopRunner
+from node.service.payments.stop_window_job import StopWindowJob
 from node.service.payments.view import LedgerView
 from node.service.products.fraud_review.labels import Labels
 from node.service.products.fraud_review.queue import ReviewQueue
@@ -283,7 +283,7 @@ class Node:
         outbox = OutboxServicer(self._store, admission, barrier, guard)
         feed_pb2_grpc.add_OutboxServiceServicer_to_server(outbox, services)
         self._collect(admission, transfers, pipeline)
-        look = PaymentsLook(guard.is_ready, self._room, pipeline, self._tariffs, fraud, time_ns)
+        look = PaymentsHealth(guard.is_ready, self._room, pipeline, self._tariffs, fraud, time_ns)
         self._add_operations(services, guard, admission, look)
         self._listen(server)
         return server, fraud
@@ -294,9 +294,14 @@ class Node:
         engine, store = self._engine, self._store
         return [
             RulesRunner(engine, store, admission, engine.rules_known, lambda: view.pin_key).run(),
-            StopRunner(engine, store, admission, engine.time_ns).run(),
+            StopWindowJob(engine, store, admission, engine.time_ns).run(),
             PinKeyRunner(
-                engine, store, admission, self._key_watch, self._all_have_the_key, lambda: pipeline.rounds.pin_was_right
+                engine,
+                store,
+                admission,
+                self._key_watch,
+                self._all_have_the_key,
+                lambda: pipeline.processor.pin_was_right,
             ).run(),
         ]
 

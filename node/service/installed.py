@@ -37,6 +37,7 @@ def _install(product: Product) -> Product:
     for setting in product.settings:
         _install_setting(setting)
     roles.grant(product.permissions)
+    extensions.PRODUCT_RULES.extend(product.payment_rules)
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)
     REFERENCE_FINDERS.extend(product.reference_finders)
     DELEGATIONS.extend(product.delegations)

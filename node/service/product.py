@@ -20,6 +20,7 @@ from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
 from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
@@ -87,6 +88,7 @@ class Product:
     """Everything that a product adds to the node. docs/internals/adding-a-product.md explains the fields."""
 
     payment_types: Sequence[PaymentType] = ()
+    payment_rules: Sequence[PaymentRule] = ()
     settings: Sequence[Setting] = ()
     notifications: Sequence[Notification] = ()
     approval_policies: Sequence[Policy] = ()

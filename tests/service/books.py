@@ -22,7 +22,7 @@ from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.outbox_lease import OutboxServicer
 from node.service.outputs.feed.servicer import FeedServicer
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import Batches
 from node.service.products.bulk.servicer import BulkServicer

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.service.payments import pace
+from node.service.payments import scheduling
 from tests.service.one_node import OneNode
 from tests.service.staff.desk import Desk
 from tests.service.street import Street
@@ -16,7 +16,7 @@ from tests.service.street import Street
 @pytest.fixture(autouse=True)
 def rounds_overlap(monkeypatch: pytest.MonkeyPatch) -> None:
     """As under a heavy load, also with a handful of payments: tests of races need several rounds under way."""
-    monkeypatch.setattr(pace, "WORTH_A_ROUND", 0)
+    monkeypatch.setattr(scheduling, "WORTH_A_BATCH", 0)
 
 
 @pytest.fixture

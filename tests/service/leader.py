@@ -15,8 +15,8 @@ from node.payments.tariffs import DatedTariffs, Tariffs, tariff_of
 from node.service.fraud.client import Scores
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import quote_of
+from node.service.payments.stages.intake import order_of
 from node.service.payments.stages.outcome import refusal
-from node.service.payments.stages.who import order_of
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.metrics import NodeMetrics

@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.service.approvals.maker_checker import approvers_missing
 from node.service.fraud.rules import rules_of
-from node.service.payments.stages.who import order_to_quote
+from node.service.payments.stages.intake import order_to_quote
 from tests.service.books import open_books
 
 

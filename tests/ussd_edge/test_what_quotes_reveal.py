@@ -103,10 +103,10 @@ async def test_the_payees_balance_cap_is_reported_only_after_pin_and_funds(stree
     assert "balance limit" in await dial(streets, "1", "0712000002", "1001", PIN)
 
 
-@pytest.mark.parametrize("by_column_from", [1, 100], ids=["vectorised", "staged"])
-async def test_a_payer_cannot_measure_a_balance_with_refused_payments(streets, by_column_from):
+@pytest.mark.parametrize("fast_path_from", [1, 100], ids=["vectorised", "staged"])
+async def test_a_payer_cannot_measure_a_balance_with_refused_payments(streets, fast_path_from):
     cap_otieno(streets, 11_000)
-    streets.town.leader.pipeline.by_column_from = by_column_from
+    streets.town.leader.pipeline.fast_path_from = fast_path_from
     for amount in range(2_000, 2_000 - CAP_PROBES_AT_ONCE_MAX, -1):
         assert "balance limit" in await dial(streets, "1", "0712000002", str(amount), PIN)
     assert "balance limit" in await dial(streets, "1", "0712000002", "10", PIN)  # it would fit
@@ -116,10 +116,10 @@ async def test_a_payer_cannot_measure_a_balance_with_refused_payments(streets, b
 
 
 @pytest.mark.parametrize("wire", [AfricasTalking, Arkesel])
-@pytest.mark.parametrize("by_column_from", [1, 100], ids=["vectorised", "staged"])
-async def test_a_number_that_changes_hands_before_the_pin_is_not_paid_under_the_old_name(streets, wire, by_column_from):
+@pytest.mark.parametrize("fast_path_from", [1, 100], ids=["vectorised", "staged"])
+async def test_a_number_that_changes_hands_before_the_pin_is_not_paid_under_the_old_name(streets, wire, fast_path_from):
     node, phone = streets.town.node, wire()
-    streets.town.leader.pipeline.by_column_from = by_column_from
+    streets.town.leader.pipeline.fast_path_from = fast_path_from
     node.put_rules()
     async with streets.edge() as edge:
         assert "Otieno" in (await phone.journey(edge, "1", "0712000002", "500")).text

@@ -17,7 +17,7 @@ from kibubu_client.screen_reads import answers_in
 from node.payments.pin import verifier
 from node.service.api_keys.keys import Keys
 from node.service.operations.operations import Operations
-from node.service.payments.stop_window_job import StopRunner
+from node.service.payments.stop_window_job import StopWindowJob
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.mandates.servicer import ConsentsServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
@@ -164,7 +164,9 @@ class Town:
 
     def lead(self, leader: Leader) -> None:
         self.leader = leader
-        self.stops = StopRunner(self.node, self.node.store, leader.admission, leader.view.time_ns, leader.view.time_ns)
+        self.stops = StopWindowJob(
+            self.node, self.node.store, leader.admission, leader.view.time_ns, leader.view.time_ns
+        )
         self.client: Any = DirectClient(self.node, leader)
 
     def offer_registration(self) -> None:

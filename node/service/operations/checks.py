@@ -13,7 +13,7 @@ from node.ledger.columns import Column
 from node.ledger.statuses import PaymentStatus
 from node.service.operations.payment_orders import terms_of_transaction
 from node.service.operations.refusals import RefusedError, refused_by
-from node.service.payments.stages.clearance import refusal_of_parties
+from node.service.payments.stages.validation import refusal_of_parties
 from node.service.payments.view import LedgerView
 
 _YEARS = range(1970, 2200)  # their moments fit into 64 bits
@@ -45,7 +45,7 @@ def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -
     if terms.payer_kinds and view.parties.kind_of(payer) not in terms.payer_kinds:
         raise refused_by(terms.not_of_payer_kind)
     of_payee = [columns.item(payee, _FLAGS), view.parties.kind_of(payee)]
-    if status := refusal_of_parties(terms, view.store.tiers.rules, columns.item(payer, _FLAGS), of_payee):
+    if status := refusal_of_parties(view, terms, columns.item(payer, _FLAGS), of_payee):
         raise refused_by(status)
     kind, tariff = (
         terms.priced_as or terms.kind,

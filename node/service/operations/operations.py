@@ -21,7 +21,7 @@ from node.service.operations.parties import shown_to
 from node.service.operations.refusals import RefusedError
 from node.service.operations.rounds import Rounds
 from node.service.operations.stored import OPERATION
-from node.service.payments.claims import Claims
+from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard

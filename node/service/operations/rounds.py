@@ -20,7 +20,7 @@ from node.service.operations.open_operations import OpenOperations
 from node.service.operations.operation_limits import QUEUED_CHANGES_MAX, ROUND_BYTES_MAX, ROUND_CHANGES_MAX
 from node.service.operations.refusals import RefusedError
 from node.service.operations.schedule import Agenda
-from node.service.payments.claims import Claims
+from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
 from node.service.rpc.actors import Actor, current_actor, jointly, write_for
 from node.service.rpc.admission import Admission

@@ -9,26 +9,40 @@ id minutes ago, as the log says, and PINs are kept nowhere; whether the account 
 from __future__ import annotations
 
 import json
+from functools import cached_property
+from itertools import islice
+from typing import NamedTuple
 
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from node.ledger import doubts
+from node.ledger import doubts, relations
+from node.ledger.columns import AccountKind, Column
+from node.ledger.doubts import Standing
+from node.ledger.features import FIRST_PIN_NS, HOUR_NS
 from node.ledger.records import answered_id
-from node.ledger.statuses import Answer, FraudDecision, Question
+from node.ledger.ruleset import RELATIONS
+from node.ledger.statuses import Answer, FraudDecision, PaymentKind, Question, TransferCode
+from node.ledger.tiers import NS
+from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import derived_id
 from node.payments.questions import ANSWER_S, DIGITS, is_well_formed, question_for, worth
+from node.service.accounts.customer_records import CUSTOMER
+from node.service.accounts.pin_origin import last_reset_ns
+from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments.challenge_secrets import id_endings, payee_endings
+from node.service.limits import PROOF_NUMBERS_MAX, RECENT_WALK_MAX
+from node.service.payments.history import reference_text
 from node.service.payments.order import Order
+from node.service.payments.recent_payees import HistoryCache, RecentPayees
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import ID_KEY, TEXT
 from node.service.records.record_type import RecordType
 from node.service.rpc.errors import InvalidRequestError
-from node.storage.books.ledger_store import StoredPayment
+from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
-CUSTOMER = "customer"  # the author of a label that an answer made
-_LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER)  # TOML, as analysts write it through ConfigService
+CUSTOMER_AUTHOR = "customer"  # the author of a label that an answer made
+_LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR)  # TOML, as analysts write it through ConfigService
 _MILD = frozenset({
     FraudDecision.NOT_SCORED, FraudDecision.ALLOW, FraudDecision.ALLOW_UNSCORED, FraudDecision.CHALLENGE,
 })  # fmt: skip
@@ -99,3 +113,172 @@ def fraud_report(order: Order) -> raft_pb2.Command:
 def _form(question: Question) -> str:
     yes_or_no = question in (Question.STRANGER, Question.MONEY_BACK)
     return "1 for yes or 2 for no" if yes_or_no else f"the last {DIGITS} digits of the number"
+
+
+OLD_NS = relations.YOUNG_H * HOUR_NS
+
+
+class Proof(NamedTuple):
+    question: Question = Question.NONE
+    lifts_hold: bool = False
+
+
+def proof_for(view: LedgerView, order: Order, now_ns: int) -> Proof:
+    """The ID comes first, since the phone's contacts and receipts do not have it. But it also resets a PIN, so in the
+    week after a reset it proves little."""
+    created_ns = view.store.columns[order.payer_account, Column.CREATED_NS]
+    was_reset = last_reset_ns(view.store, order.payer_account) > max(created_ns + FIRST_PIN_NS, now_ns - OLD_NS)
+    has_id = order.question_max >= Question.ID_DIGITS and view.store.rules >= RELATIONS and id_endings(view, order)
+    if has_id and not was_reset:
+        return Proof(Question.ID_DIGITS, lifts_hold=True)
+    if payee_endings(view, order, now_ns).secret:
+        return Proof(Question.RECENT_DIGITS, lifts_hold=True)
+    return Proof(Question.ID_DIGITS) if has_id else Proof()
+
+
+def id_endings(view: LedgerView, order: Order) -> list[str]:
+    customer = CUSTOMER.read(view.store, order.payer_account)
+    digits = "".join(filter(str.isdecimal, customer.identity.id_number)) if customer is not None else ""
+    return [digits[-DIGITS:]] if len(digits) >= DIGITS else []
+
+
+class Endings(NamedTuple):
+    secret: list[str]
+    shown: set[str]  # by some screen within the last week, or typed by whoever paid then
+
+
+def payee_endings(view: LedgerView, order: Order, now_ns: int) -> Endings:
+    """Of the numbers that the payer has paid. A whole week counts, or a thief would read the menu's last payees and
+    then push them off the list."""
+    account, parties, old_ns = order.payer_account, view.parties, now_ns - OLD_NS
+    least_minor = relations.usual_minor(view.store.columns[account], relations.OUT_WORD) // 2
+    old, shown = [], [parties.handle_of(one, "msisdn") for one in (account, order.payee_account)]
+    if view.store.columns[account, Column.CREATED_NS] > old_ns:
+        return Endings([], set())
+    for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
+        if int(transfer.record["debit_account"]) == account and (number := _number_paid(view, transfer)):
+            if transfer.timestamp_ns > old_ns or not _is_shown_by_name(view, transfer):
+                shown.append(number)
+            elif int(transfer.record["amount_minor"]) >= least_minor and _has_moved(view, transfer):
+                old.append(number[-DIGITS:])
+    for as_of_ns in (old_ns, 0) if old else ():
+        shown += [
+            one.payee
+            for one in RecentPayees(view, account, as_of_ns, HistoryCache()).habits(PaymentKind.SEND_MONEY).payees
+        ]
+    endings = {number[-DIGITS:] for number in shown}
+    return Endings([one for one in dict.fromkeys(old) if one not in endings][:PROOF_NUMBERS_MAX], endings)
+
+
+def _number_paid(view: LedgerView, transfer: StoredTransfer) -> str:
+    if int(transfer.record["code"]) in (TransferCode.AIRTIME, TransferCode.VOUCHER):
+        stored = view.past.payment_of(transfer)
+        return reference_text(stored) if stored is not None else ""
+    is_principal = int(transfer.record["code"]) == TransferCode.PRINCIPAL
+    return view.parties.handle_of(int(transfer.record["credit_account"]), "msisdn") if is_principal else ""
+
+
+def _is_shown_by_name(view: LedgerView, transfer: StoredTransfer) -> bool:
+    """The mini statement has the number where a name is missing or phones may lack its letters."""
+    payee = int(transfer.record["credit_account"])
+    name = view.parties.name_of(payee)
+    return view.parties.kind_of(payee) == AccountKind.CUSTOMER and name.isascii() and name[:1].isalpha()
+
+
+def _has_moved(view: LedgerView, transfer: StoredTransfer) -> bool:
+    stored = view.past.payment_of(transfer)
+    return stored is not None and view.past.moved(stored)
+
+
+SPARES_ANYBODY_H = 1  # so long a proof also spares mild questions about other payees
+_ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
+_MILD = (_ALLOW, FraudDecision.ALLOW_UNSCORED, _CHALLENGE)
+
+
+class ChallengePolicy:
+    """Of one payment. For one that comes with its answer, CHALLENGE means that the answer decides."""
+
+    def __init__(self, view: LedgerView, order: Order, thresholds: Thresholds, now_ns: int) -> None:
+        self._view, self._order, self._thresholds, self._now_ns = view, order, thresholds, now_ns
+        self._row = view.store.columns[order.payer_account]
+        self._standing = doubts.standing(self._row, now_ns)
+
+    @cached_property
+    def proof(self) -> Proof:
+        order = self._order
+        if not order.terms.may_be_asked:
+            return Proof()
+        proof = proof_for(self._view, order, self._now_ns)
+        if order.signing.answer and order.signing.question != proof.question:
+            return Proof(order.signing.question) if order.signing.question in doubts.PROOFS else Proof()
+        return proof
+
+    def instead_of(self, decision: FraudDecision) -> FraudDecision:
+        """Where the model would rather ask than decide so. A question that anybody can answer replaces no hold."""
+        if not self._order.terms.may_be_asked or not (decision is _ALLOW or self.proof.lifts_hold):
+            return decision
+        if self._order.signing.is_authorised and (decision is not _ALLOW or self._is_by_key()):
+            return decision
+        spares_h = self._thresholds.challenge_spares_h
+        if not self._was_paid_as_much():
+            spares_h = min(spares_h, SPARES_ANYBODY_H) if decision is _ALLOW else 0
+        return _ALLOW if self._is_proven(spares_h) else _CHALLENGE
+
+    def in_doubt(self, decision: FraudDecision) -> FraudDecision:
+        """Neither a smaller amount, nor another guess, nor waiting gets round a proof. Where it cannot be asked for,
+        it stops payments for some days only."""
+        if self._standing < Standing.OPEN or decision not in _MILD or self._is_harmless() or self._is_by_key():
+            return decision
+        if self._standing == Standing.OVERDUE:
+            is_there = self._thresholds.asks_anybody and not self._order.signing.is_authorised
+            return _CHALLENGE if is_there and self.proof.lifts_hold else decision
+        return _CHALLENGE if self._standing == Standing.OPEN and self.proof.question else _HOLD
+
+    def in_cool_down(self, decision: FraudDecision, rules: FraudRules, *, is_scored: bool) -> FraudDecision:
+        """After a new PIN, of a payment that would not be held otherwise. Where a model that decides has let it pass,
+        an old acquaintance needs no question, and for others the ID is enough: many owners have no other proof."""
+        if not self._thresholds.asks_in_cool_down(rules):
+            return _HOLD
+        is_vouched = is_scored and not self._thresholds.is_watching
+        if is_vouched and self._is_to_old_acquaintance():
+            return decision
+        if not (self.proof.lifts_hold or (is_vouched and self.proof.question is Question.ID_DIGITS)):
+            return _HOLD
+        is_right = self._order.signing.answer is Answer.RIGHT
+        return decision if is_right or self._is_proven(self._thresholds.challenge_spares_h) else _CHALLENGE
+
+    def _is_proven(self, within_h: int) -> bool:
+        """Lately, and with the PIN and the SIM of today."""
+        since_ns = max(
+            self._now_ns - within_h * HOUR_NS + NS,
+            int(self._row[Column.PIN_SET_NS]),
+            (int(self._row[Column.TIER]) >> SIM_SHIFT) * NS,
+        )
+        return bool(self._standing == Standing.PROVEN and doubts.changed_ns(self._row) > since_ns)
+
+    def _is_to_old_acquaintance(self) -> bool:
+        """A person who was first paid at least a week before the new PIN."""
+        age_h = relations.age_h(relations.find(self._row, self._order.payee_account), self._now_ns)
+        pin_age_h = (self._now_ns - int(self._row[Column.PIN_SET_NS])) // HOUR_NS
+        return self._order.terms.kind is PaymentKind.SEND_MONEY and bool(age_h >= pin_age_h + relations.YOUNG_H)
+
+    def _was_paid_as_much(self) -> bool:
+        """At least half: a thief must not ride on the owner's answer to a mule that got ten shillings, to cash, or to
+        an account behind which the reference says who gets the money."""
+        terms = self._order.terms
+        if terms.kind is PaymentKind.CASH_OUT or terms.reference_needed or terms.reference_is_payee:
+            return False
+        relation = relations.find(self._row, self._order.payee_account)
+        return bool(2 * relations.largest_minor(relation) >= self._order.amount_minor)
+
+    def _is_by_key(self) -> bool:
+        """Questions are about who holds the PIN. A business's key has nothing to do with it, but a customer's mandate
+        or code was allowed with it."""
+        order = self._order
+        return order.signing.is_authorised and self._view.parties.kind_of(order.payer_account) != AccountKind.CUSTOMER
+
+    def _is_harmless(self) -> bool:
+        """An agent's deposit, or airtime for the own phone, with which to call for help."""
+        order = self._order
+        is_own = order.reference.decode() == self._view.parties.handle_of(order.payer_account, "msisdn")
+        return order.terms.is_only_watched or (order.terms.kind is PaymentKind.BUY_AIRTIME and is_own)

@@ -9,6 +9,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import PaymentStatus
 from node.service.payments.order import Order, Request
+from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
@@ -30,6 +31,8 @@ ORDER_MAKERS: dict[int, OrderMaker] = {}
 """By payment kind. A kind without an entry is described in full by its terms."""
 ORIGINAL_FINDERS: dict[int, OriginalFinder] = {}
 """By payment kind: finds the ID of what a stored payment answers, if its record has no room for that ID."""
+PRODUCT_RULES: list[PaymentRule] = []
+"""These run together with the rules in stages/validation.py."""
 MERCHANT_NOTES: list[Callable[[LedgerStore], MerchantNotes]] = []
 
 

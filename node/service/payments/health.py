@@ -14,7 +14,7 @@ from node.storage.disk.room import Room, RoomWatch
 TAKEN, REFUSED = "taken", "refused"
 
 
-class PaymentsLook:
+class PaymentsHealth:
     def __init__(
         self,
         is_ready: Callable[[], bool],
@@ -32,7 +32,7 @@ class PaymentsLook:
         now_ns = self._time_ns()
         currencies = {self._tariffs.currency_of(ledger): ledger for ledger in sorted(self._tariffs.ledgers)}
         unpriced = [name for name, ledger in currencies.items() if self._tariffs.in_force(ledger, now_ns) is None]
-        wrong_pins = self._pipeline.rounds.last_pins.count(PinVerdict.WRONG)
+        wrong_pins = self._pipeline.processor.last_pins.count(PinVerdict.WRONG)
         if not self._is_ready():
             return f"{REFUSED}, this node does not lead"
         if self._room.room is not Room.OK:

@@ -79,7 +79,7 @@ def original_of(store: LedgerStore, reference: Any) -> bytes:
     return asked_id(stored.record).to_bytes(16, "big") if stored is not None else raw
 
 
-class PaymentPast:
+class PaymentHistory:
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
 

@@ -16,6 +16,7 @@ from node.payments.plan import Leg
 from node.payments.rates import Quote
 
 OK = PaymentStatus.OK
+Incoming = tuple[payments_pb2.MakePaymentRequest, payments_pb2.Payment]  # Each read of a field makes a new object.
 NOT_PRICED = -1  # the fee of a quote that is being made
 
 

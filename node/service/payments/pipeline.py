@@ -1,11 +1,12 @@
-"""Payments wait for their turn here (lineup.py), and are decided a round at a time (rounds.py).
+"""The entry point for payments on the leader. It answers retries, queues new payments and runs them in micro-batches.
 
-One event loop owns all of this, so the rules hold without locks: an id is worked on once (a second call with it waits
-for the first), and while one payment of an account is being decided no other PIN try on that account is compared. The
-verdict of a PIN leaves this node only after the log has it, so a leader that lost its followers tells nobody anything.
+scheduling.py has the queue and the locks, and processor.py decides each micro-batch. The invariants are:
 
-An order is proposed only in the term in which its id was found to be new. Another leader may have refused it since, and
-a refusal uses no leg's id, so the ledger would take it.
+- An ID is processed once. A second call with the same ID waits for the first one's outcome.
+- While a payment holds an account lock, no other PIN is compared for that account. The result of a PIN comparison is
+  returned only after it is in the log, so a leader that has lost its followers reveals nothing.
+- A payment is proposed only in the Raft term in which its ID was found to be new. Another leader may have refused it
+  since then, and the ledger would not notice, because a refusal uses no transfer ID.
 """
 
 from __future__ import annotations
@@ -20,31 +21,28 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_process.trail import TRAIL
 from node.ledger.statuses import PaymentStatus
-from node.payments.by_column import PAYEE
+from node.payments.by_column import PAYEE, PAYER
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX, QUEUED_PAYMENTS_MAX
-from node.service.payments.calls import Answer, Arrived, Asked, Call, Seat, response_of
-from node.service.payments.fast_path.cleared import Cleared
-from node.service.payments.fast_path.reading import Reader
-from node.service.payments.lineup import Lineup
-from node.service.payments.members import Job, Members, Row
-from node.service.payments.order import Order
-from node.service.payments.pace import Pace
-from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
+from node.service.payments.calls import Call, Listener, Reply, Result, Retry, response_of, retry_needs_pin
+from node.service.payments.fast_path.batch import FastBatch
+from node.service.payments.fast_path.validation import FastValidator
+from node.service.payments.order import Incoming, Order
 from node.service.payments.pin_orders import pin_of_retry
-from node.service.payments.retries import Listener, Result, Retry, needs_pin
-from node.service.payments.rounds import OvertakenError, Rounds
-from node.service.payments.stages.clearance import dry_run
+from node.service.payments.processor import PaymentProcessor, RevokedError
+from node.service.payments.rules import NO_PAYEE_CHECK, PayeeCheck, StagedPayment
+from node.service.payments.scheduling import Inbox, Pacer, PaymentQueue, QueuedPayment
+from node.service.payments.stages.intake import order_or_result
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.risk import RiskCheck
-from node.service.payments.stages.who import order_or_result
+from node.service.payments.stages.validation import dry_run
 from node.service.payments.stored import StoredPayments
 from node.service.payments.tracing import Origins, origins_of
 from node.service.payments.view import LedgerView
-from node.service.rpc.actors import for_same_actor, write_for
+from node.service.rpc.actors import Actor, Divide, by_payment_id, for_same_actor, write_for
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
@@ -53,66 +51,56 @@ from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error; ask again with the same id"
-_NO_PIN, _LEFT = payments_pb2.MakePaymentRequest(), b""
-BY_COLUMN_FROM = 4  # requests in a round: with fewer, setting up the columns costs more than it saves
+_SKIPPED = b""
+FAST_PATH_FROM = 4  # With fewer requests in a micro-batch, setting up the arrays costs more than it saves.
 
 
 class PaymentPipeline:
     def __init__(
-        self,
-        view: LedgerView,
-        admission: Admission,
-        fraud: FraudClient | None,
-        metrics: NodeMetrics,
-        *,
-        unscored_allow_max_minor: int,
-        rules: Callable[[], FraudRules] = lambda: NO_LISTS,
-        thresholds: Callable[[], Thresholds] = Thresholds,
-        in_flight: InFlight | None = None,
-    ) -> None:
+        self, view: LedgerView, admission: Admission, fraud: FraudClient | None, metrics: NodeMetrics, *,
+        unscored_allow_max_minor: int, rules: Callable[[], FraudRules] = lambda: NO_LISTS,
+        thresholds: Callable[[], Thresholds] = Thresholds, in_flight: InFlight | None = None,
+    ) -> None:  # fmt: skip
         risk = RiskCheck(view, fraud, metrics, unscored_allow_max_minor, rules, thresholds)
-        self.rounds = Rounds(view, risk, in_flight or InFlight(), admission, metrics)
-        self.payee_check: PayeeCheck = NoPayeeCheck()
-        self._view = view
-        self._admission = admission
-        self._term = 0  # read before ids are looked up
-        self._stored = StoredPayments(view)
-        self._metrics = metrics
-        self._loop = asyncio.get_running_loop()
-        self.reader = Reader(
-            view, lambda account: self.payee_check.may_ask(account), self.rounds.merchant_notes.concerns
+        self.processor = PaymentProcessor(view, risk, in_flight or InFlight(), admission, metrics)
+        self.payee_check: PayeeCheck = NO_PAYEE_CHECK
+        self.fast_path = FastValidator(
+            view, lambda account: self.payee_check.may_ask(account), self.processor.merchant_notes.concerns
         )
-        self.by_column_from = BY_COLUMN_FROM
-        self._arrived = Arrived()
-        self._lineup = Lineup(metrics)
-        self.claims = self._lineup.claims
-        self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # for ids that are being decided
-        self._pace = Pace(lambda: len(self._lineup.ready) + len(self._arrived), self._start_round)
+        self.fast_path_from = FAST_PATH_FROM
+        self.on_storage_failure: Callable[[BaseException], None] = lambda error: None  # The node stops its process.
+        self._view, self._admission, self._metrics = view, admission, metrics
+        self._term = 0  # Always read before IDs are looked up.
+        self._stored = StoredPayments(view)
+        self._loop = asyncio.get_running_loop()
+        self._inbox, self._queue = Inbox(), PaymentQueue(metrics)
+        self.claims = self._queue.claims
+        self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # Retries of undecided IDs.
+        self._pacer = Pacer(lambda: len(self._queue.ready) + len(self._inbox), self._start_batch)
         self._tasks: set[asyncio.Task[None]] = set()
-        self.on_storage_failure: Callable[[BaseException], None] = lambda error: None  # ends the process
 
     @property
     def queue_length(self) -> int:
-        """Payments and balance checks that were taken in and have no outcome yet."""
-        return len(self._lineup) + len(self._arrived)
+        """The number of accepted payments and balance checks that have no outcome yet."""
+        return len(self._queue.by_id) + len(self._inbox)
 
     async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:
-        """The outcome of one payment or balance check. Raises a ServiceError where there is none."""
+        """Return the outcome of one payment or balance check. Raises a ServiceError if it has no outcome."""
         (result,) = await self.decide_all([(order, pin)], origins)
         if isinstance(result, ServiceError):
             raise result
         return result
 
     async def decide_all(self, signed: Sequence[tuple[Order, str]], origins: Origins | None = None) -> list[Result]:
-        """For each order, which comes with its PIN: its outcome, or the error that says why it has none."""
+        """Decide orders, each with its PIN, on the staged path. Return an outcome or an error for each."""
         if not TRAIL.is_on:
             return await self._decide_all(signed)
-        begun = self.rounds.steps.begin((order for order, _ in signed), origins or {})
+        begun = self.processor.spans.begin((order for order, _ in signed), origins or {})
         results: list[Result] = [UnknownOutcomeError("the caller has given up")] * len(signed)
         try:
             results = await self._decide_all(signed)
         finally:
-            self.rounds.steps.end(begun, results)
+            self.processor.spans.end(begun, results)
         return results
 
     async def _decide_all(self, signed: Sequence[tuple[Order, str]]) -> list[Result]:
@@ -120,203 +108,205 @@ class PaymentPipeline:
         self._term = self._admission.ready_term
         known = self._stored.known(order for order, _ in signed)
         for index, (order, pin) in enumerate(signed):
-            self._take_in_or_refuse(order, pin, call, index, is_known=order.payment_id in known)
-        return cast("list[Result]", await call.answers())  # only what goes by column is packed
+            self._accept(order, pin, call, index, is_known=order.payment_id in known)
+        return cast("list[Result]", await call.replies())  # Only the fast path replies with bytes.
 
-    async def decide_cleared(self, cleared: Cleared, ids: Mapping[int, int], term: int) -> dict[int, Result]:
-        """Rows of a batch, in a round of their own. `ids`: of those to be paid, by their number among `cleared`; they
-        were found to be new in `term`. One whose turn it is not has no result, and is left to `decide_all`."""
+    async def decide_bulk_rows(self, rows: FastBatch, ids: Mapping[int, int], term: int) -> dict[int, Result]:
+        """Pay validated bulk rows on the fast path, in a micro-batch of their own.
+
+        `ids` maps the index of each row to pay to its payment ID, which was new in `term`. A row whose account is
+        locked is missing from the result, and the caller must pass it to `decide_all`.
+        """
         if not term or self.queue_length + len(ids) > QUEUED_PAYMENTS_MAX:
             return {}
-        call, members, payees = Call(len(ids)), Members([], Watch(set())), cleared.rows[:, PAYEE].tolist()
-        for index, (number, payment_id) in enumerate(ids.items()):
-            if self._lineup.takes_row(row := Row(payment_id, payees[number], cleared, number, _NO_PIN, (call, index))):
-                members.in_order.append(row)
+        call, batch, payees = Call(len(ids)), [], rows.rows[:, PAYEE].tolist()
+        for index, (row, payment_id) in enumerate(ids.items()):
+            if self._queue.add_if_free(one := QueuedPayment(payment_id, payees[row], [(call, index)], term, rows, row)):
+                batch.append(one)
             else:
-                call.put(index, _LEFT)
-        if members.in_order:
-            members.term = term
-            self._start(self._round(members, self._pace.wake))
-        answers = dict(zip(ids, await call.answers(), strict=True))
-        items = iter(response_of([one for one in answers.values() if isinstance(one, bytes)]).items)
+                call.put(index, _SKIPPED)
+        if batch:
+            self._start(self._run_batch(batch, Watch(set()), self._pacer.wake))
+        replies = dict(zip(ids, await call.replies(), strict=True))
+        items = iter(response_of([one for one in replies.values() if isinstance(one, bytes)]).items)
         return {
-            number: next(items).outcome if isinstance(one, bytes) else one
-            for number, one in answers.items()
-            if one is not _LEFT
+            row: next(items).outcome if isinstance(one, bytes) else one
+            for row, one in replies.items()
+            if one is not _SKIPPED
         }
 
-    async def answer_all(self, asked: Sequence[Asked]) -> list[Answer]:
-        """The same for requests. Those that leave a trail become orders at once, for only the stages write one."""
-        followed = [bool(one.answer) or TRAIL.follows(payment.payment_id) for one, payment in asked if TRAIL.is_on]
-        if not any(followed):
-            return await self._in_next_round(asked)
-        others = [one for one, is_followed in zip(asked, followed, strict=True) if not is_followed]
-        parts = self._in_next_round(others), self._as_orders([*compress(asked, followed)])
+    async def answer_all(self, requests: Sequence[Incoming]) -> list[Reply]:
+        """Decide requests, on the fast path where possible. Only the staged path can trace a payment."""
+        traced = [bool(one.answer) or TRAIL.follows(payment.payment_id) for one, payment in requests if TRAIL.is_on]
+        if not any(traced):
+            return await self._through_inbox(requests)
+        others = [one for one, is_traced in zip(requests, traced, strict=True) if not is_traced]
+        parts = self._through_inbox(others), self._as_orders([*compress(requests, traced)])
         both = await asyncio.gather(*map(for_same_actor, parts))
-        answers = iter(both[False]), iter(both[True])
-        return [next(answers[is_followed]) for is_followed in followed]
+        replies = iter(both[False]), iter(both[True])
+        return [next(replies[is_traced]) for is_traced in traced]
 
-    async def _in_next_round(self, asked: Sequence[Asked]) -> list[Answer]:
-        """They wait as they are, so that everyday payments can go by column."""
-        if not asked or self.queue_length + len(asked) > QUEUED_PAYMENTS_MAX:
-            return await self._as_orders(asked)  # retries are still answered
-        call = Call(len(asked))
-        self._arrived.add(call, asked)
-        self._pace.wake()
-        return await call.answers()
+    async def _through_inbox(self, requests: Sequence[Incoming]) -> list[Reply]:
+        if not requests or self.queue_length + len(requests) > QUEUED_PAYMENTS_MAX:
+            return await self._as_orders(requests)  # Retries are answered even when the queue is full.
+        call = Call(len(requests))
+        self._inbox.add(call, requests)
+        self._pacer.wake()
+        return await call.replies()
 
-    async def _as_orders(self, asked: Sequence[Asked]) -> list[Answer]:
-        orders, requests = [order_or_result(self._view, *one) for one in asked], [request for request, _ in asked]
+    async def _as_orders(self, incoming: Sequence[Incoming]) -> list[Reply]:
+        orders, requests = [order_or_result(self._view, *one) for one in incoming], [one for one, _ in incoming]
         signed = [(one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)]
         decided = iter(await self.decide_all(signed, origins_of(requests, orders) if TRAIL.is_on else None))
         return [next(decided) if isinstance(one, Order) else one for one in orders]
 
-    def _take_in(self, order: Order, pin: str, call: Listener, index: int, *, is_known: bool) -> None:
-        running = self._lineup.job(order.payment_id)
-        if running is not None:
-            if running.order.content_hash != order.content_hash:
-                call.put(index, refusal(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT))
-            elif running.pin == pin and order.payment_id not in self._other_pins:
-                running.waiting.append((call, index))
-            else:  # judged in turn once the first has its outcome: of a crowd of guesses none is answered before
-                self._other_pins.setdefault(order.payment_id, []).append((order, pin, call, index))
-            return
-        stored = self._stored.outcome_of(order) if is_known else None
-        if stored is not None:
-            self._answer_retry(order, pin, stored, call, index)
-            return
-        if self.queue_length >= QUEUED_PAYMENTS_MAX:
-            raise self._metrics.queue_full("payments", "the payment queue of this node is full; nothing was applied")
-        self._lineup.add(Job(order, pin, [(call, index)], self._term, repeat_key=self._view.repeats.key_of(order)))
-        self._pace.wake()
-
-    def _answer_retry(self, order: Order, pin: str, first: payments_pb2.Outcome, call: Listener, index: int) -> None:
-        """A right PIN is judged at once, unless another one of this account is on its way; a wrong one is logged."""
-        if not needs_pin(order, first):
-            call.put(index, first)
-            return
-        check = pin_of_retry(self._view, order, pin)
-        if not self._lineup.is_busy(order.signer_account):
-            (clearance,) = dry_run(self._view, [check], self._view.time_ns(), pin)
-            if not clearance.refusal:
-                call.put(index, first)
-                return
-        listener = Retry(order, first, call)
-        self._take_in_or_refuse(check, pin, listener, index, is_known=bool(self._stored.known([check])))
-
-    def _take_in_or_refuse(self, order: Order, pin: str, call: Listener, index: int, *, is_known: bool) -> None:
+    def _accept(self, order: Order, pin: str, call: Listener, index: int, *, is_known: bool) -> None:
+        """Queue a new order, or answer a retry. `is_known` is False if the ledger certainly does not have the ID."""
         try:
-            self._take_in(order, pin, call, index, is_known=is_known)
+            if (running := self._queue.by_id.get(order.payment_id)) is not None:
+                self._join(running, order, pin, call, index)
+            elif is_known and (original := self._stored.outcome_of(order)) is not None:
+                self._answer_retry(order, pin, original, call, index)
+            elif self.queue_length >= QUEUED_PAYMENTS_MAX:
+                full = "the payment queue of this node is full; nothing was applied"
+                call.put(index, self._metrics.queue_full("payments", full))
+            else:
+                self._queue.add(QueuedPayment(
+                    order.payment_id, order.signer_account, [(call, index)], self._term, order, pin=pin,
+                    repeat_key=self._view.repeats.key_of(order), claim=order.signing.alone_on,
+                ))  # fmt: skip
+                self._pacer.wake()
         except ServiceError as error:
             call.put(index, error)
 
-    def _start_round(self) -> bool:
-        """Orders that are ready and requests that have arrived share a round: neither keeps the other waiting."""
-        ready = self._lineup.ready
-        asked, seats = self._arrived.take(PAYMENTS_IN_SCORE_MAX - min(len(ready), PAYMENTS_IN_CALL_MAX))
-        jobs = [ready.popleft() for _ in range(min(len(ready), PAYMENTS_IN_SCORE_MAX - len(asked)))]
-        members = Members(jobs, self._admission.revocations.watch())
-        if asked:
-            self._take_in_arrived(asked, seats, members)
-        if members.in_order:
-            self._start(self._round(members, self._pace.ended))
-        return bool(members.in_order)
+    def _join(self, running: QueuedPayment, order: Order, pin: str, call: Listener, index: int) -> None:
+        """Make a retry wait for the payment that has its ID and is still undecided."""
+        first, first_pin = running.order_and_pin()
+        if first.content_hash != order.content_hash:
+            call.put(index, refusal(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT))
+        elif first_pin == pin and order.payment_id not in self._other_pins:
+            running.callers.append((call, index))
+        else:  # Other PINs are compared in order afterwards, so that no guess is answered before the earlier ones.
+            self._other_pins.setdefault(order.payment_id, []).append((order, pin, call, index))
 
-    def _take_in_arrived(self, asked: Sequence[Asked], seats: Sequence[Seat], members: Members) -> None:
-        """In their order, each by column if it can."""
-        self._term = members.term = self._admission.ready_term
-        if not self._term:  # they have waited, and only a leader may say whether the PIN of a retry is right
+    def _answer_retry(self, order: Order, pin: str, original: payments_pb2.Outcome, call: Listener, index: int) -> None:
+        """Return the original outcome. A wrong PIN is logged and counted, or retries would be a way to guess it.
+
+        A right PIN needs no log entry, unless the account is locked: another attempt may be about to lock the PIN.
+        """
+        if not retry_needs_pin(order, original):
+            call.put(index, original)
+            return
+        check, view = pin_of_retry(self._view, order, pin), self._view
+        if self._queue.is_locked(order.signer_account) or dry_run(view, [check], view.time_ns(), pin)[0].refusal:
+            self._accept(check, pin, Retry(order, original, call), index, is_known=bool(self._stored.known([check])))
+        else:
+            call.put(index, original)
+
+    def _start_batch(self) -> bool:
+        """Start a micro-batch. Ready orders and new requests each get a share of it, so that neither starves."""
+        ready = self._queue.ready
+        requests, callers = self._inbox.take(PAYMENTS_IN_SCORE_MAX - min(len(ready), PAYMENTS_IN_CALL_MAX))
+        batch = [ready.popleft() for _ in range(min(len(ready), PAYMENTS_IN_SCORE_MAX - len(requests)))]
+        watch = self._admission.revocations.watch()  # It must begin before any payment is validated.
+        if requests:
+            self._add_requests(requests, callers, batch)
+        if batch:
+            self._start(self._run_batch(batch, watch, self._pacer.ended))
+        return bool(batch)
+
+    def _add_requests(
+        self, requests: Sequence[Incoming], callers: Sequence[tuple[Call, int]], batch: list[QueuedPayment]
+    ) -> None:
+        """Queue requests in their order of arrival, and add to `batch` those that get their lock at once."""
+        self._term = term = self._admission.ready_term
+        if not term:  # Only a leader may reveal whether the PIN of a retry is right.
             not_leader = self._admission.not_leader()
-            for call, index in seats:  # not of the whole call: what it had for the trail may be under way
+            for call, index in callers:  # The call does not fail as a whole: its traced payments may be in flight.
                 call.put(index, not_leader)
             return
         try:
-            references, rows = self.reader.read(asked, seats, by_column=len(asked) >= self.by_column_from)
-        except Exception as error:  # the stages find out whose request it was
+            ids, used, fast, rows = self.fast_path.read(requests, only_ids=len(requests) < self.fast_path_from)
+        except Exception as error:  # The staged path will fail only the request that caused it.
             self._failure(error)
-            references, rows = {}, {}
-        lineup, left_ready = self._lineup, len(self._lineup.ready)
-        for at, seat in enumerate(seats):
-            if (row := rows.get(at)) is not None and lineup.takes_row(row):
-                members.in_order.append(row)
-                continue
-            self._take_in_request(asked[at], seat, references)
-            if len(lineup.ready) > left_ready:
-                members.in_order.append(lineup.ready.pop())
+            ids, used, fast, rows = [], {}, None, {}
+        queue, ready_before = self._queue, len(self._queue.ready)
+        payers = fast.rows[:, PAYER].tolist() if fast is not None else []
+        for at, caller in enumerate(callers):
+            if fast is not None and (row := rows.get(at)) is not None:
+                payment = QueuedPayment(ids[at], payers[row], [caller], term, fast, row)
+                if queue.add_if_free(payment):
+                    batch.append(payment)
+                    continue
+            self._accept_request(requests[at], *caller, used)
+            if len(queue.ready) > ready_before:
+                batch.append(queue.ready.pop())
 
-    def _take_in_request(self, asked: Asked, seat: Seat, references: Mapping[int, int]) -> None:
+    def _accept_request(self, incoming: Incoming, call: Call, index: int, used: Mapping[int, int]) -> None:
         try:
-            order = order_or_result(self._view, *asked)
+            order = order_or_result(self._view, *incoming)
             if isinstance(order, Order):
-                self._take_in(order, asked[0].pin, *seat, is_known=references.get(order.payment_id) != 0)
+                self._accept(order, incoming[0].pin, call, index, is_known=used.get(order.payment_id) != 0)
             else:
-                seat[0].put(seat[1], order)
+                call.put(index, order)
         except ServiceError as error:
-            seat[0].put(seat[1], error)
-        except Exception as error:  # its call hears that nothing is known
+            call.put(index, error)
+        except Exception as error:
             self._failure(error)
-            seat[0].fail(error)
+            call.fail(error)
 
     def _start(self, work: Coroutine[None, None, None]) -> None:
         task = self._loop.create_task(work)
-        self._tasks.add(task)  # the loop itself does not keep them
+        self._tasks.add(task)  # The event loop keeps only weak references to tasks.
         task.add_done_callback(self._tasks.discard)
 
-    async def _round(self, members: Members, ended: Callable[[], None]) -> None:
-        results: Sequence[Answer | None] = [UnknownOutcomeError(_INTERNAL)] * len(members.in_order)
+    async def _run_batch(self, batch: list[QueuedPayment], watch: Watch, ended: Callable[[], None]) -> None:
+        replies: Sequence[Reply | None] = [UnknownOutcomeError(_INTERNAL)] * len(batch)
         try:
-            write_for(members.actors())
-            results = await self._run(members)
+            write_for(_actors(batch))
+            replies = await self._process(batch, watch)
         except Exception as error:
-            results = [self._failure(error)] * len(members.in_order)
+            replies = [self._failure(error)] * len(batch)
         finally:
-            for member, result in zip(members.in_order, results, strict=True):
-                if isinstance(member, Row):
-                    self._lineup.finish_row(member, cast("Answer", result))
-                    continue
-                self._lineup.pass_turn(member.order.signer_account)
-                if result is None:
-                    self._start(self._validate(member))
+            unlock, finish = self._queue.unlock, self._queue.finish
+            for payment, reply in zip(batch, replies, strict=True):
+                unlock(payment.lock_account)
+                if reply is None:
+                    self._start(self._ask_payee(payment))
                 else:
-                    self._lineup.finish(member, cast("Result", result))
+                    finish(payment, reply)
             ended()
         if self._other_pins:
-            self._judge_other_pins([member.payment_id for member in members.in_order])
+            self._accept_other_pins(batch)
 
-    async def _run(self, members: Members) -> Sequence[Answer | None]:
-        """A round that a revocation has overtaken keeps its turns, and is decided again once that is applied."""
+    async def _process(self, batch: list[QueuedPayment], watch: Watch) -> Sequence[Reply | None]:
+        """Run the processor. After a revocation the micro-batch keeps its locks, and runs again once it is applied."""
+        term = min([one.term for one in batch])
         while True:
-            turn, term = members.turn()
             try:
-                return await self.rounds.run(turn, self._must_wait, term, members.watch)
-            except OvertakenError:
-                await self._admission.submit(wait_s=None, term=term)  # an empty entry, behind the revocation
-            revoked, members.watch = members.watch.accounts, self._admission.revocations.watch()
-            for place, member in enumerate(members.in_order):
-                if isinstance(member, Row) and member.signer in revoked:  # only the stages clear a payment anew
-                    job = members.in_order[place] = cast("Job", self._lineup.job(member.payment_id))
-                    job.term = members.term
+                return await self.processor.run(*_by_path(batch), self.payee_check, term, watch)
+            except RevokedError:
+                await self._admission.submit(wait_s=None, term=term)  # An empty entry, applied after the revocation.
+            revoked, watch = watch.accounts, self._admission.revocations.watch()
+            for one in batch:
+                if one.lock_account in revoked:  # Only the staged path validates a payment again.
+                    (one.source, one.pin), one.row = one.order_and_pin(), -1
 
-    def _must_wait(self, order: Order) -> bool:
-        if not self.payee_check.is_needed(order):
-            return False
-        job = self._lineup.job(order.payment_id)
-        return job is None or not job.is_validated
-
-    async def _validate(self, job: Job) -> None:
-        """The signer's other payments go on meanwhile, so this one is cleared anew afterwards."""
+    async def _ask_payee(self, payment: QueuedPayment) -> None:
+        """Ask the payee for approval without holding the account lock, then queue the payment for validation again."""
+        order, _ = payment.order_and_pin()
         try:
-            if job.order.signing.on_validation is not None:
-                job.order.signing.on_validation()
-            if not await self.payee_check.accepts(job.order):
-                job.order = job.order.refused(REFUSED_BY_PAYEE)
+            if order.signing.on_validation is not None:
+                order.signing.on_validation()
+            if not await self.payee_check.accepts(order):
+                payment.source = order.refused(PaymentStatus.PROVIDER_REFUSED)  # Every release can read this status.
         except Exception as error:
-            self._lineup.finish(job, self._failure(error))
-            self._judge_other_pins([job.payment_id])
+            self._queue.finish(payment, self._failure(error))
+            self._accept_other_pins([payment])
         else:
-            job.is_validated = True
-            self._lineup.wait_for_turn(job)
-        self._pace.wake()
+            payment.was_payee_asked = True
+            self._queue.lock(payment)
+        self._pacer.wake()
 
     def _failure(self, error: Exception) -> ServiceError:
         if isinstance(error, ServiceError):
@@ -326,7 +316,28 @@ class PaymentPipeline:
         _log.error("a round of payments failed: %s", type(error).__name__)
         return UnknownOutcomeError(_INTERNAL)
 
-    def _judge_other_pins(self, payment_ids: Sequence[int]) -> None:
-        for payment_id in payment_ids:
-            for other in self._other_pins.pop(payment_id, ()):
-                self._take_in_or_refuse(*other, is_known=True)
+    def _accept_other_pins(self, decided: Sequence[QueuedPayment]) -> None:
+        for payment in decided:
+            for retry in self._other_pins.pop(payment.payment_id, ()):
+                self._accept(*retry, is_known=True)
+
+
+def _by_path(batch: Sequence[QueuedPayment]) -> tuple[list[StagedPayment], FastBatch | None]:
+    """Split a micro-batch into its staged and its fast-path payments. Each keeps its place in the micro-batch."""
+    staged = [
+        StagedPayment(cast("Order", one.source), one.pin, place, one.was_payee_asked)
+        for place, one in enumerate(batch)
+        if one.row < 0
+    ]
+    fast = [one for one in batch if one.row >= 0] if staged else batch
+    if not fast:
+        return staged, None
+    return staged, cast("FastBatch", fast[0].source).placed([one.row for one in fast], [one.place for one in staged])
+
+
+def _actors(batch: Sequence[QueuedPayment]) -> Actor | Divide | None:
+    """Return the staff members who requested these payments, for the audit log."""
+    actors = [one.callers[0][0].actor for one in batch]
+    if actors.count(actors[0]) == len(actors):
+        return actors[0]
+    return by_payment_id({one.payment_id: actor for one, actor in zip(batch, actors, strict=True) if actor is not None})

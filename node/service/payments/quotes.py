@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import replace
 
 from kibubu.payments.v1 import payments_pb2
+from kibubu.payments.v1.payments_pb2 import QuotePaymentResponse
 
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus, TransferCode
+from node.ledger.tiers import NS
 from node.payments.gsma import gsma_error
 from node.payments.kinds import Signer
+from node.service.limits import QUOTE_REMEMBERED_S, QUOTES_REMEMBERED_MAX
 from node.service.payments.order import OK, Order
-from node.service.payments.stages.clearance import refusal_before_pin
+from node.service.payments.stages.intake import order_to_quote
 from node.service.payments.stages.outcome import add_request_kind
-from node.service.payments.stages.price import price_all
-from node.service.payments.stages.who import order_to_quote
+from node.service.payments.stages.pricing import priced
+from node.service.payments.stages.validation import refusal_before_pin
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
 
@@ -26,8 +31,8 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         return payments_pb2.QuotePaymentResponse(
             status=order, status_name=order.name.lower(), gsma_category=error.category, gsma_code=error.code
         )
-    (price,) = price_all(view, [order], now_ns)
-    status = refusal_before_pin(view, order, price, now_ns)
+    price = priced(view, order, now_ns)
+    status = refusal_before_pin(view, price, now_ns)
     error, fee, payer_name = gsma_error(status), price.fee, view.parties.name_of(order.payer_account)
     asks_back = order.terms.code is TransferCode.REVERSAL and order.terms.signer is Signer.PAYEE
     response = payments_pb2.QuotePaymentResponse(
@@ -86,3 +91,29 @@ def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_n
     tariff = view.tariffs.in_force(order.ledger, now_ns)
     table = tariff.tables.get(order.terms.priced_as or order.terms.kind) if tariff is not None else None
     return table.nearest_minor(order.amount_minor) if table is not None else 0
+
+
+_ID_BYTES = 16
+
+
+class FirstQuotes:
+    def __init__(self, time_ns: Callable[[], int], quotes_max: int = QUOTES_REMEMBERED_MAX) -> None:
+        self._time_ns, self._quotes_max = time_ns, quotes_max
+        self._kept: OrderedDict[bytes, tuple[int, bytes]] = OrderedDict()  # until when, and the quote or b""
+
+    def note(self, quote_id: bytes, quote: QuotePaymentResponse) -> None:
+        if len(quote_id) != _ID_BYTES or self._first(quote_id) is not None:
+            return
+        first = quote.SerializeToString() if quote.status or quote.HasField("earlier") else b""
+        self._kept[quote_id] = self._time_ns() + QUOTE_REMEMBERED_S * NS, first
+        self._kept.move_to_end(quote_id)
+        if len(self._kept) > self._quotes_max:
+            self._kept.popitem(last=False)
+
+    def of(self, quote_id: bytes) -> QuotePaymentResponse | None:
+        first = self._first(quote_id)
+        return QuotePaymentResponse.FromString(first) if first else None
+
+    def _first(self, quote_id: bytes) -> bytes | None:
+        kept = self._kept.get(quote_id)
+        return kept[1] if kept is not None and self._time_ns() < kept[0] else None

@@ -9,23 +9,26 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import islice
+from typing import Any
 
+import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger import layout
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import COUNT_1H, IN, OUT
-from node.ledger.records import asked_id
+from node.ledger.history import AppliedBatch
+from node.ledger.records import asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.ledger.usage import LAST_OUT
 from node.service.limits import NAMES_REMEMBERED_MAX, REPEAT_WALK_MAX, REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX
-from node.service.payments.history import PaymentPast, id_of, receipt_text
+from node.service.payments.history import PaymentHistory, id_of, receipt_text
 from node.service.payments.long_references import whole_reference
 from node.service.payments.order import Order
-from node.service.payments.repeat_index import RepeatIndex
 from node.service.records.codecs import DECIMAL, NUMBER_KEY
 from node.service.records.record_type import RecordType
+from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 RepeatKey = tuple[int, int, int]  # payer, payee and amount
@@ -45,7 +48,7 @@ def bill_account(reference: str) -> str:
 
 
 class Repeats:
-    def __init__(self, store: LedgerStore, past: PaymentPast) -> None:
+    def __init__(self, store: LedgerStore, past: PaymentHistory) -> None:
         self._store = store
         self._past = past
         self._rules_s: dict[int, int] = {}  # by account, for as long as no rule has changed
@@ -157,3 +160,59 @@ class Repeats:
 def _is_between(transfer: StoredTransfer, order: Order) -> bool:
     sides = int(transfer.record["debit_account"]), int(transfer.record["credit_account"])
     return sides == (order.payer_account, order.payee_account)
+
+
+SLOT_BITS = 21  # 24 MB; at 2,000 payments a second, five minutes fill a quarter
+CATCH_UP_ENTRIES_MAX, CATCH_UP_BYTES_MAX = 128, 4 << 20  # at one question, for the event loop waits
+_WORD = (1 << 64) - 1
+_MIX = 0x9E37_79B9_7F4A_7C15
+
+
+def _slot(payer: Any, payee: Any, amount_minor: Any) -> Any:
+    """Of numbers, or of arrays of uint64."""
+    return (((payer * _MIX + payee) * _MIX + amount_minor) * _MIX & _WORD) >> (64 - SLOT_BITS)
+
+
+class RepeatIndex:
+    """For one thread."""
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._seconds = np.zeros(1 << SLOT_BITS, np.uint32)
+        self._references = np.zeros(1 << SLOT_BITS, np.int64)
+        self._next_position = 0
+        self._from_ns = self._until_ns = 0  # all payments of this time are in it
+
+    def newest(self, payer: int, payee: int, amount_minor: int, since_ns: int) -> int | None:
+        """0 = surely no such payment was made since then; None = not known. Else the reference of a payment's first
+        leg: the newest such one, or a later one that shares its slot."""
+        if not self._catch_up(since_ns):
+            return None
+        slot = _slot(payer, payee, amount_minor)
+        if self._seconds.item(slot) >= since_ns // NS:
+            return int(self._references[slot])
+        return 0 if self._from_ns <= since_ns else None
+
+    def _catch_up(self, since_ns: int) -> bool:
+        applied = self._store.applied_position
+        if self._next_position > applied:
+            return True
+        is_far_behind = applied - self._next_position >= CATCH_UP_ENTRIES_MAX and self._until_ns < since_ns
+        if is_far_behind or not self._next_position:
+            self._next_position, self._from_ns = self._store.position_at(since_ns), since_ns
+        last = min(applied, self._store.stored_from(self._next_position) + CATCH_UP_ENTRIES_MAX - 1)
+        for batch in self._store.export(self._next_position, last, CATCH_UP_BYTES_MAX):
+            if batch.entry:
+                self._add(batch)
+            self._next_position, self._until_ns = batch.position + 1, batch.timestamp_ns
+        return self._next_position > applied
+
+    def _add(self, batch: AppliedBatch) -> None:
+        payments = open_batch(batch).entry.payments
+        made = payments["legs"].nonzero()[0]
+        if len(made):
+            amounts = payments["amount_minor"].view(np.uint64)
+            slots = _slot(payments["payer_account"], payments["payee_account"], amounts)[made]
+            offsets = payments["first_transfer"][made].astype(np.int64)
+            self._seconds[slots] = batch.timestamp_ns // NS
+            self._references[slots] = reference_of(batch.position, 0) + offsets

@@ -20,7 +20,7 @@ from node.ledger import layout
 from node.ledger.statuses import Status, TransferCode
 from node.payments.plan import pack_stop_end
 from node.service.background import repeat
-from node.service.payments.history import PaymentPast
+from node.service.payments.history import PaymentHistory
 from node.service.payments.log_follower import LogFollower
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
@@ -33,7 +33,7 @@ _Due = tuple[int, int, int, int]  # when, of the clock that does not jump; payme
 _USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
 
 
-class StopRunner:
+class StopWindowJob:
     def __init__(
         self,
         consensus: Consensus,
@@ -44,7 +44,7 @@ class StopRunner:
     ) -> None:
         self._consensus = consensus
         self._log = LogFollower(store, (TransferCode.PRINCIPAL,), lambda payments: payments["stop_s"] > 0, timed=False)
-        self._past = PaymentPast(store)
+        self._past = PaymentHistory(store)
         self._admission = admission
         self._time_ns = time_ns
         self._monotonic_ns = monotonic_ns

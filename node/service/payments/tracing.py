@@ -8,8 +8,8 @@ from kibubu.payments.v1.payments_pb2 import MakePaymentRequest
 
 from kibubu_process.trail import ERROR, TRAIL, Fields, Step
 from node.payments.kinds import KINDS
+from node.service.payments.calls import Result
 from node.service.payments.order import Order
-from node.service.payments.retries import Result
 from node.service.rpc.errors import ServiceError
 
 Origins = Mapping[int, tuple[bytes, int]]
@@ -18,7 +18,7 @@ _DECIDE, _COMMIT = "decide", "commit"
 _ID_BYTES = 16
 
 
-class Steps:
+class Spans:
     def __init__(self) -> None:
         self._open: dict[int, Step] = {}  # by order; of several calls with one id, the first
 

@@ -9,7 +9,7 @@ from kibubu_client.currencies import CURRENCIES
 from node.payments.tariffs import Tariffs
 from node.service.accounts.customer_settings import KIND, NOTHING_OFFERED, settings_from
 from node.service.payments.cap_probes import CapProbes
-from node.service.payments.history import PaymentPast
+from node.service.payments.history import PaymentHistory
 from node.service.payments.name_lookups import NameLookups
 from node.service.payments.parties import PaymentParties
 from node.service.payments.repeats import Repeats
@@ -33,7 +33,7 @@ class LedgerView:
         self.airtime_waits = airtime_waits
         self.voucher_needs_number = voucher_needs_number  # an agent must give the receiver's number
         self.parties = PaymentParties(store, tariffs)
-        self.past = PaymentPast(store)
+        self.past = PaymentHistory(store)
         self.name_lookups = NameLookups(store, tariffs, self.parties, time_ns)
         self.cap_probes = CapProbes()
         self.repeats = Repeats(store, self.past)

@@ -15,13 +15,11 @@ from node.payments.kinds import BUSINESS_KEYS, PIN_ALONE
 from node.payments.plan import content_hash
 from node.payments.receipts import place_of
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
+from node.service.payments import saved_billers
 from node.service.payments.number_types import identity_of
 from node.service.payments.order import OK, Order
-from node.service.payments.payees import saved_billers
-from node.service.payments.payees.cpu_budget import Budget
-from node.service.payments.payees.history_cache import Trails
-from node.service.payments.payees.recent_payees import Payees
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.recent_payees import CpuBudget, HistoryCache, RecentPayees
 from node.service.payments.repeats import REPEAT_RULE
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView, moment_ns
@@ -51,8 +49,8 @@ class HabitsServicer:
         self._barrier = barrier
         self._guard = guard
         self._admission = admission
-        self._budget = Budget(lambda: pipeline.queue_length)
-        self._trails = Trails()
+        self._budget = CpuBudget(lambda: pipeline.queue_length)
+        self._trails = HistoryCache()
         self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
     async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:  # noqa: N802
@@ -87,7 +85,7 @@ class HabitsServicer:
             return _BUSY
         view, began_s = self._view, time.thread_time()
         account = view.parties.customer(query.currency, query.msisdn)
-        habits = Payees(view, account, query.as_of_ns, self._trails).habits(query.only)
+        habits = RecentPayees(view, account, query.as_of_ns, self._trails).habits(query.only)
         self._budget.spend(time.thread_time() - began_s)
         return habits
 

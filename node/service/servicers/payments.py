@@ -18,12 +18,10 @@ from node.service.accounts import blocks
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.limits import RECENT_PAYMENTS_MAX
 from node.service.payments import manual_debits, pin_orders
-from node.service.payments.calls import Answer, response_of
-from node.service.payments.fast_path.cleared import unpacked
-from node.service.payments.first_quotes import FirstQuotes
+from node.service.payments.calls import Reply, response_of, unpacked
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.quotes import quote_of
+from node.service.payments.quotes import FirstQuotes, quote_of
 from node.service.payments.stops import PaymentStops
 from node.service.payments.view import LedgerView
 from node.service.products.customers.new_pin import is_too_easy
@@ -83,10 +81,10 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         self, request: payments_pb2.MakePaymentRequest, context: Any
     ) -> payments_pb2.MakePaymentResponse:
         async with self._guard.call("MakePayment", context, leader_only=True):
-            (result,) = await self._pay_all([request])
+            (result,) = map(unpacked, await self._pay_all([request]))
             if isinstance(result, ServiceError):
                 raise result
-            return payments_pb2.MakePaymentResponse(outcome=unpacked(result) if isinstance(result, bytes) else result)
+            return payments_pb2.MakePaymentResponse(outcome=result)
 
     async def MakePayments(  # noqa: N802
         self, request: payments_pb2.MakePaymentsRequest, context: Any
@@ -95,7 +93,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             check_count("payments", len(request.payments))
             return response_of(await self._pay_all(request.payments))
 
-    async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Answer]:
+    async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Reply]:
         asked = [(request, request.payment) for request in requests]
         if any([request.answer for request, _ in asked]):  # noqa: C419 (every payment asks, and a generator costs more)
             await self._barrier()  # only a proven leader may say that no question was asked

@@ -13,7 +13,7 @@ from node.ledger import layout
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
-from node.service.payments.history import PaymentPast, receipt_text, reference_as_id
+from node.service.payments.history import PaymentHistory, receipt_text, reference_as_id
 from node.service.payments.long_references import whole_reference
 from node.service.payments.manual_debits import ManualReceipts
 from node.service.statements.moves import Move
@@ -42,7 +42,7 @@ class Lines:
     """Of one account, as things stood at `to_ns`; 0 = now."""
 
     def __init__(self, store: LedgerStore, names: Names, account: int, to_ns: int) -> None:
-        self._store, self._past, self._names = store, PaymentPast(store), names
+        self._store, self._past, self._names = store, PaymentHistory(store), names
         self._account, self._to_ns, self._manual = account, to_ns, ManualReceipts(store)
 
     def of(self, moves: Sequence[Move], *, is_posted: bool = False) -> StatementLine | None:

@@ -18,7 +18,7 @@ from node.ledger import sight
 from node.ledger.entry import decode_entry
 from node.ledger.features import FEATURE_NAMES, HOUR_NS
 from node.service.fraud.client import Scores
-from node.service.payments import pace
+from node.service.payments import scheduling
 from node.warm_up import warm_up
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.one_node import PIN, OneNode
@@ -70,7 +70,7 @@ async def busy_days(node: OneNode) -> Any:
 
 @pytest.mark.timeout(400)
 async def test_every_row_is_the_one_that_was_scored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pace, "WORTH_A_ROUND", 0)  # rounds overlap, however small
+    monkeypatch.setattr(scheduling, "WORTH_A_BATCH", 0)  # rounds overlap, however small
     warm_up()
     node = OneNode(tmp_path / "node")
     scored, log = await busy_days(node), entries(node)

@@ -25,9 +25,11 @@ from node.ledger.statuses import FraudDecision, PaymentKind, Question, TransferC
 from node.payments.kinds import KINDS
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments import challenge_secrets
+from node.service.payments import challenges
 from node.service.payments.order import Signing
-from node.service.payments.stages.risk import Risk, RiskCheck
+from node.service.payments.rules import Context, Risk, StagedPayment
+from node.service.payments.stages.risk import BatchRiskRules, RiskCheck
+from node.service.payments.stages.validation import apply_risk_rules
 
 PAYER, FRIEND, STRANGER, AGENT = range(1, 5)
 NOW_NS = START_NS + 30 * DAY_NS
@@ -58,15 +60,16 @@ def of_a_node(columns: np.ndarray, payee: int, amount_minor: int, decision: Frau
         terms=KINDS[PaymentKind.CASH_OUT if payee == AGENT else PaymentKind.SEND_MONEY],
     )  # fmt: skip
     check = RiskCheck(view, None, None, 0, FraudRules, Thresholds)
-    return check._adjusted([order], np.array([[PAYER]]), [Risk(decision, model_version=1)], bytes([asks]), NOW_NS)[
-        0
-    ].decision
+    payment = StagedPayment(order, risk=Risk(decision, model_version=1), model_asks=asks)
+    rules = BatchRiskRules(check, [payment], np.array([PAYER]), NOW_NS)
+    apply_risk_rules(view, [payment], Context(NOW_NS, risk_rules=rules))
+    return payment.risk.decision
 
 
 @pytest.mark.parametrize("proof", Proof)
 def test_it_decides_as_a_node(proof: Proof, monkeypatch: pytest.MonkeyPatch) -> None:
-    same = challenge_secrets.Proof(Question.ID_DIGITS, lifts_hold=proof is Proof.SECRET)
-    monkeypatch.setattr("node.service.payments.challenge_policy.proof_for", lambda *_: same)
+    same = challenges.Proof(Question.ID_DIGITS, lifts_hold=proof is Proof.SECRET)
+    monkeypatch.setattr("node.service.payments.challenges.proof_for", lambda *_: same)
     decisions = (FraudDecision.ALLOW, FraudDecision.HOLD, FraudDecision.REFUSE)
     for past in itertools.product((1, 23, 25), ("none", "right", "wrong"), (0, 2, 23, 25, 73)):
         columns = accounts(*past)

@@ -16,7 +16,7 @@ from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.approvals.summaries import Texts
 from node.service.business_wiring import Business
 from node.service.installed import APPROVAL_POLICIES
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.actors import Actor, write_for

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.service import limits
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.rpc.errors import QueueFullError
 from tests.service.books import Books
 from tests.service.leader import SENT

@@ -24,8 +24,8 @@ from node.service.fraud.thresholds import Thresholds
 from node.service.outputs.feed.events import FeedReader
 from node.service.payments.history import id_of
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.intake import order_of
 from node.service.payments.stages.outcome import refusal
-from node.service.payments.stages.who import order_of
 from node.service.payments.stops import PaymentStops
 from node.service.payments.stored import StoredPayments
 from node.service.products.fraud_review.labels import Labels

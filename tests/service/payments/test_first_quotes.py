@@ -5,7 +5,7 @@ from kibubu.payments.v1.payments_pb2 import QuotePaymentResponse
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
 from node.service.limits import QUOTE_REMEMBERED_S
-from node.service.payments.first_quotes import FirstQuotes
+from node.service.payments.quotes import FirstQuotes
 
 OK, REFUSED = QuotePaymentResponse(), QuotePaymentResponse(status=PaymentStatus.PAYEE_NOT_FOUND)
 A, B, C = (bytes([number]) * 16 for number in range(1, 4))

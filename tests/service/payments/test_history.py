@@ -7,7 +7,7 @@ import pytest
 from node.ledger.records import TransferFlag, leg_id
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.plan import VERDICT_LEG, Leg, derived_id, pack_chain, stop_end_id
-from node.service.payments.history import PaymentPast
+from node.service.payments.history import PaymentHistory
 from node.service.products.bulk.batches import row_id
 from tests.service.leader import Leader
 from tests.service.one_node import OneNode
@@ -35,7 +35,7 @@ async def test_every_try_has_ids_of_its_own(node: OneNode) -> None:
     people = node.people() | node.agents()
     leader = Leader(node)
     assert (await leader.pay(VOUCHER, kind=SEND_TO_UNREGISTERED, payee="0712000077")).status_name == "voucher_waits"
-    past = PaymentPast(node.store)
+    past = PaymentHistory(node.store)
     voucher = past.payment(VOUCHER)
     assert voucher is not None
     seen: list[int] = []

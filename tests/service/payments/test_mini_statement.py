@@ -12,7 +12,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu_client import id_bytes
 from node.ledger.columns import AccountKind
 from node.service.payments.mini_statement import recent_payments
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from tests.service.books import Books, open_books
 from tests.service.leader import holding
 from tests.service.one_node import PIN

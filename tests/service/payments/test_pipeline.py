@@ -13,7 +13,7 @@ from node.ledger.statuses import PaymentStatus
 from node.service.limits import WAITING_PER_ACCOUNT_MAX
 from node.service.payments import pin_orders
 from node.service.payments.quotes import quote_of
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.payments.stored import StoredPayments
 from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
 from tests.service.leader import Leader, available_minor, holding

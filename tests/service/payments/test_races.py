@@ -88,7 +88,7 @@ async def some_turns() -> None:
 async def test_no_money_leaves_after_a_confirmed_revocation(
     shop: Shop, by_column: bool, action: str, fields: dict[str, Any], status: str
 ) -> None:
-    scoring, shop.leader.pipeline.by_column_from = Scoring(shop), 1 if by_column else 99
+    scoring, shop.leader.pipeline.fast_path_from = Scoring(shop), 1 if by_column else 99
     revoked, other = send(shop, 71, shop.customer, shop.friend), send(shop, 72, shop.friend, shop.till)
     await scoring.was_asked.wait()
     await shop.leader.admission.submit(commands=[command(action, shop.customer.account, **fields)])

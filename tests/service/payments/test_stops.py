@@ -16,7 +16,7 @@ from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.payments.plan import Leg, pack_chain, pack_stop_end, stop_end_id
 from node.service.limits import STOPPABLE_SHOWN_MAX
-from node.service.payments.stop_window_job import POSTS_IN_ENTRY_MAX, StopRunner
+from node.service.payments.stop_window_job import POSTS_IN_ENTRY_MAX, StopWindowJob
 from node.service.payments.stops import LOOKED_AT_MAX, PaymentStops
 from node.service.payments.stored import StoredPayments
 from tests.service.leader import Leader, available_minor
@@ -44,10 +44,10 @@ class Phones:
         self.leader = Leader(node, stop_s=STOP_S)
         self.runner = self.successor()
 
-    def successor(self) -> StopRunner:
+    def successor(self) -> StopWindowJob:
         """A leader that has just taken over."""
         steady_ns = lambda: self.leader.now_ns - self.ahead_ns  # noqa: E731
-        return StopRunner(self.node, self.node.store, self.leader.admission, lambda: self.leader.now_ns, steady_ns)
+        return StopWindowJob(self.node, self.node.store, self.leader.admission, lambda: self.leader.now_ns, steady_ns)
 
     def set_tier(self, name: str) -> None:
         """KES 1,000 a day, and KES 10,600 at most."""

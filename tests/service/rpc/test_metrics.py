@@ -17,7 +17,7 @@ from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import PinVerdict, TransferCode
 from node.payments.tariffs import DatedTariffs
-from node.service.payments.health import PaymentsLook
+from node.service.payments.health import PaymentsHealth
 from node.service.rpc.metrics import EngineCollector, StorageCollector
 from node.storage.backup import take
 from node.storage.books.ledger_store import StoreConfig
@@ -117,7 +117,7 @@ async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
 
     def look(now_ns: int = START_NS) -> str:
         parts: Any = (lambda: is_ready[0], room, leader.pipeline, tariffs, fraud, lambda: now_ns)
-        return PaymentsLook(*parts)()
+        return PaymentsHealth(*parts)()
 
     assert look() == "taken"
     fraud.answers = False
@@ -125,9 +125,11 @@ async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
     assert look(now_ns=0) == "refused, no tariff is in force: `kibubu tariff load` puts one"
     for number in range(1, 3):
         assert (await leader.pay(number, pin="1357")).status_name == "pin_wrong"
-    assert list(leader.pipeline.rounds.last_pins) == [PinVerdict.WRONG] * 2  # two mistakes are no sign of a wrong key
+    assert (
+        list(leader.pipeline.processor.last_pins) == [PinVerdict.WRONG] * 2
+    )  # two mistakes are no sign of a wrong key
     assert look().startswith("taken")
-    leader.pipeline.rounds.last_pins.extend([PinVerdict.WRONG] * 40)
+    leader.pipeline.processor.last_pins.extend([PinVerdict.WRONG] * 40)
     assert look().startswith("refused for the most part, 42 of the last 64 PINs were wrong")
     room.room, room.shortage = Room.LOW, "the disk of data_dir is nearly full"
     assert look() == "refused, the disk of data_dir is nearly full"

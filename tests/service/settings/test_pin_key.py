@@ -68,7 +68,7 @@ def watch(node: OneNode, key: bytes, folder: Path) -> PinKeyWatch:
 
 def runner(node: OneNode, watched: PinKeyWatch, leader: Leader, *, all_same: bool = True) -> PinKeyRunner:
     return PinKeyRunner(
-        node, node.store, leader.admission, watched, lambda _: all_same, lambda: leader.pipeline.rounds.pin_was_right
+        node, node.store, leader.admission, watched, lambda _: all_same, lambda: leader.pipeline.processor.pin_was_right
     )
 
 

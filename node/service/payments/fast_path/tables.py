@@ -1,18 +1,28 @@
-"""What the payments of a round share that have one kind, currency and bearer: terms, prices, operator's accounts."""
+"""What the fast-path payments of one kind, currency and fee bearer share: terms, fee bands and operator accounts.
+
+This is also the fast path's only gate. A kind gets no table if a rule that the fast path does not check may concern it.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import numpy as np
+import numpy.typing as npt
 from msgspec import Struct
 
 from node.ledger.columns import AccountKind
 from node.ledger.history import Int64s
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.by_column import bands_of
+from node.ledger.tiers import NS
+from node.payments import by_column as c
 from node.payments.kinds import AIRTIME_BY_PROVIDER, KINDS, KindTerms
 from node.payments.tariffs import Tariff
+from node.service.limits import REPEAT_WINDOW_S
+from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.order import Posting
 from node.service.payments.plain_orders import RESERVED_AIRTIME
+from node.service.payments.stages.validation import rules_of
 from node.service.payments.view import LedgerView
 
 _K = PaymentKind
@@ -20,17 +30,17 @@ EVERYDAY = frozenset({_K.SEND_MONEY, _K.PAY_TILL, _K.PAY_BILL, _K.CASH_OUT, _K.B
 _ANY_KIND, _CUSTOMERS = -1, 1 << AccountKind.CUSTOMER
 
 
-class Table(Struct, frozen=True, gc=False):
-    number: int  # within its round
+class KindTable(Struct, frozen=True, gc=False):
+    number: int  # Its index within the micro-batch.
     terms: KindTerms
     posting: Posting
     tariff: Tariff
-    status: PaymentStatus  # of a payment that goes through
+    status: PaymentStatus  # The status of a payment that is accepted.
     stop_s: int
 
 
-class Bands:
-    """Remembered for as long as their tariff is in force."""
+class FeeBands:
+    """Caches the fee bands of each kind as an array, for as long as their tariff is in force."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[int, PaymentKind, str], tuple[Tariff, Int64s]] = {}
@@ -38,32 +48,37 @@ class Bands:
     def of(self, tariff: Tariff, kind: PaymentKind, bearer: str) -> Int64s:
         known = self._known.get((tariff.ledger, kind, bearer))
         if known is None or known[0] is not tariff:
-            known = self._known[tariff.ledger, kind, bearer] = tariff, bands_of(tariff, kind, bearer)
+            known = self._known[tariff.ledger, kind, bearer] = tariff, c.bands_of(tariff, kind, bearer)
         return known[1]
 
 
-class Tables(dict[tuple[int, str, str], Table | None]):
-    """By kind, currency and bearer; None = such payments are for the stages."""
+class KindTables(dict[tuple[int, str, str], KindTable | None]):
+    """The tables of one micro-batch by kind, currency and fee bearer. None sends such payments to the staged path."""
 
-    def __init__(self, view: LedgerView, bands: Bands, now_ns: int) -> None:
-        self._view, self._known, self.now_ns = view, bands, now_ns
-        self.in_order: list[Table] = []
+    def __init__(self, view: LedgerView, bands: FeeBands, *, for_quotes: bool = False) -> None:
+        self._view, self._known, self._for_quotes, self.now_ns = view, bands, for_quotes, view.time_ns()
+        self.in_order: list[KindTable] = []
         self._words: list[tuple[int, ...]] = []
         self._bands: list[Int64s] = []
+        self._concerns: list[tuple[int, Callable[[LedgerView, int, int], bool]]] = []  # With the table's number.
 
-    def __missing__(self, key: tuple[int, str, str]) -> Table | None:
+    def __missing__(self, key: tuple[int, str, str]) -> KindTable | None:
         kind, currency, bearer = key
-        table = self[key] = self.add(KINDS[kind], currency, bearer) if kind in EVERYDAY else None
+        # A product that makes a kind's orders may add checks. `add` copies the one thing that the airtime product does.
+        is_plain = kind in EVERYDAY and (kind not in ORDER_MAKERS or kind == _K.BUY_AIRTIME)
+        table = self[key] = self.add(KINDS[kind], currency, bearer) if is_plain else None
         return table
 
-    def add(self, terms: KindTerms, currency: str, bearer: str = "") -> Table | None:
+    def add(self, terms: KindTerms, currency: str, bearer: str = "") -> KindTable | None:
         tariff = self._view.tariffs.in_force(self._view.tariffs.ledger_of(currency), self.now_ns)
         if tariff is None or terms.kind not in tariff.tables:
             return None
         parties, prices, posting = self._view.parties, tariff.tables[terms.kind], Posting()
         bands = self._known.of(tariff, terms.kind, bearer)
         if not len(bands) or (terms.kind in tariff.commissions and terms.kind is not _K.CASH_OUT):
-            return None  # only a withdrawal's commission goes to the payee
+            return None  # The fast path pays a commission to the payee, which is right only for withdrawals.
+        if not self._admit_rules(terms.kind):
+            return None
         if terms.kind is _K.BUY_AIRTIME and self._view.airtime_waits:
             terms, posting = AIRTIME_BY_PROVIDER, RESERVED_AIRTIME
         stop_s = 0 if terms.only_in_batch else prices.stop_s
@@ -76,12 +91,35 @@ class Tables(dict[tuple[int, str, str], Table | None]):
             stop_s, posting.waits_s, status, _bits(terms.payer_kinds) or _CUSTOMERS,
             _bits(terms.payee_kinds) or _ANY_KIND, prices.minimum_minor, first, first + len(bands), terms.signer,
         ))  # fmt: skip
-        self.in_order.append(Table(len(self.in_order), terms, posting, tariff, status, stop_s))
+        self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s))
         return self.in_order[-1]
 
-    def arrays(self) -> tuple[Int64s, Int64s]:
-        """Tables and bands as node/payments/by_column.py reads them."""
-        return np.array(self._words, np.int64), np.concatenate(self._bands)
+    def _admit_rules(self, kind: PaymentKind) -> bool:
+        """Return whether each staged-only rule of this kind can name the payments that it may concern."""
+        rules = [rule for rule in rules_of(kind).staged_only if not self._for_quotes or rule.quote_check is not None]
+        concerns = [(len(self.in_order), rule.may_concern) for rule in rules if rule.may_concern is not None]
+        if len(concerns) == len(rules):
+            self._concerns += concerns
+        return len(concerns) == len(rules)
+
+    def words(self) -> Int64s:
+        return np.array(self._words, np.int64)
+
+    def validate(self, rows: Int64s, words: Int64s, accounts: Int64s) -> npt.NDArray[np.uint8]:
+        """Fill in the fees of `rows`, and return for each whether it passes every check that needs no PIN.
+
+        `accounts` holds the account rows of all payers, followed by those of all payees.
+        """
+        view, now_ns, passes = self._view, self.now_ns, np.empty(len(rows), np.uint8)
+        since_ns, tiers = now_ns - REPEAT_WINDOW_S * NS, view.store.tiers.rows_at(now_ns)
+        c.clear(rows, words, np.concatenate(self._bands), accounts, tiers, now_ns, since_ns, passes)
+        for row in np.flatnonzero(passes == c.CLEARED_UNLESS_REPEATED).tolist():
+            payer, payee, amount_minor = rows[row, c.PAYER : c.AMOUNT + 1].tolist()
+            passes[row] = view.repeats.is_surely_first(payer, payee, amount_minor, since_ns)
+        for number, may_concern in self._concerns:
+            for row in np.flatnonzero(passes & (rows[:, c.TABLE] == number)).tolist():
+                passes[row] = not may_concern(view, rows.item(row, c.PAYER), rows.item(row, c.PAYEE))
+        return passes
 
 
 def _bits(kinds: frozenset[int]) -> int:

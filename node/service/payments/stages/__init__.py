@@ -1,2 +1,4 @@
-"""A payment's stages, in order: who, price, clearance, risk, legs, outcome. Each returns a frozen value of its own and
-changes none of the earlier ones. `rounds.py` runs them."""
+"""The stages of the staged path, in order: intake, pricing, validation, risk, posting and outcome.
+
+Intake turns a request into an Order before it is queued. processor.py runs the other stages on a micro-batch.
+"""

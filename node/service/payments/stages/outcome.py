@@ -17,21 +17,15 @@ from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.questions import ANSWER_S
-from node.service.payments.history import PaymentPast
+from node.service.payments.history import PaymentHistory
 from node.service.payments.order import Order
-from node.service.payments.stages.clearance import Clearance
-from node.service.payments.stages.legs import Chain
-from node.service.payments.stages.risk import Risk
+from node.service.payments.rules import StagedPayment
 from node.service.rpc.admission import Applied
 from node.service.rpc.codec import status_name
 
 STATUS_NAMES = {status: status.name.lower() for status in PaymentStatus}
-_OK, _CHAIN_FAILED, _NO_FUNDS = (
-    int(Status.OK),
-    int(Status.LINKED_CHAIN_FAILED),
-    int(Status.DEBITS_EXCEED_CREDITS),
-)
-_PAYER, _STATUS_OK = Signer.PAYER, PaymentStatus.OK
+_OK, _CHAIN_FAILED, _NO_FUNDS = int(Status.OK), int(Status.LINKED_CHAIN_FAILED), int(Status.DEBITS_EXCEED_CREDITS)
+_PAYER, _STATUS_OK, _STOPPABLE = Signer.PAYER, PaymentStatus.OK, PaymentStatus.MAY_STILL_BE_STOPPED
 # Somebody else was there first: the id is taken, or what the leg was to end has ended.
 _USED = frozenset({
     int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN),
@@ -60,7 +54,7 @@ class Legs:
     accounts: Callable[[Records], list[tuple[int, int]]]  # see PaymentPast.accounts
 
     @classmethod
-    def of(cls, replies: Records, transfers: Records, past: PaymentPast) -> Legs:
+    def of(cls, replies: Records, transfers: Records, past: PaymentHistory) -> Legs:
         return cls(
             replies["status"].tolist(),
             replies["flags"].tolist(),
@@ -78,12 +72,8 @@ def refusal(status: PaymentStatus) -> payments_pb2.Outcome:
     return outcome
 
 
-def outcome_of(
-    clearance: Clearance, risk: Risk, chain: Chain, applied: Applied, number: int, legs: Legs, part: slice,
-    receipts: Receipts,
-) -> payments_pb2.Outcome:  # fmt: skip
-    """`number`: which of the applied payments it is; `part`: which of the legs are its own."""
-    order, fee = clearance.order, clearance.price.fee
+def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: Receipts) -> payments_pb2.Outcome:
+    order, fee, risk, number = payment.order, payment.fee, payment.risk, payment.record_number
     outcome = payments_pb2.Outcome(
         position=applied.position,
         timestamp_ns=applied.timestamp_ns,
@@ -98,11 +88,11 @@ def outcome_of(
     )
     if fee.commission_minor or fee.payee_fee_minor:
         outcome.commission_minor, outcome.payee_fee_minor = fee.commission_minor, fee.payee_fee_minor
-    judge_by_legs(outcome, chain.status, legs, part, order.terms, order.payer_account, order.signer_account)
+    judge_by_legs(outcome, payment.status, legs, payment.legs, order.terms, order.payer_account, order.signer_account)
     add_details(outcome, order)
     add_question(outcome, risk.question)
-    if chain.stop_s:
-        add_stop_time(outcome, chain.stop_s)
+    if payment.status is _STOPPABLE:
+        add_stop_time(outcome, payment.stop_s)
     add_receipt(outcome, receipts, applied.first_payment + number, order.ledger)
     return outcome
 

@@ -1,5 +1,8 @@
-"""Stage 4, risk: the model's score, then the payer's answer if there is one, then the operator's rules. A payment is
-let through, held, refused, or its payer is asked a question."""
+"""Risk: allows, holds, refuses or challenges each payment that the fraud model scores.
+
+The model's decision comes first. The step-up policy and the payer's answer adjust it, and the operator's rules have the
+last word. `allow_fast` is the fast path's version: it allows only the payments that none of these would touch.
+"""
 
 from __future__ import annotations
 
@@ -22,72 +25,57 @@ from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.policy import decision_without_score
-from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Listed, Rule
+from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Rule
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments import challenges
-from node.service.payments.challenge_policy import Asking
-from node.service.payments.order import OK, Order
+from node.service.payments.challenges import ChallengePolicy
+from node.service.payments.order import Order
+from node.service.payments.rules import NO_ROWS, NOT_SCORED, Risk, StagedPayment
 from node.service.payments.view import LedgerView
 from node.service.rpc.metrics import NodeMetrics
 
+Mask = npt.NDArray[np.bool_]
 _ALLOW, _CHALLENGE = FraudDecision.ALLOW, FraudDecision.CHALLENGE
 _OF_RULES = [int(Column.CREATED_NS), int(Column.PIN_SET_NS), int(Column.TIER)]
 _HOLDS = (FraudDecision.HOLD, FraudDecision.HOLD_UNSCORED, FraudDecision.HOLD_ANSWERED)
 _REFUSALS = (FraudDecision.REFUSE, FraudDecision.REFUSE_ANSWERED)
 _DECISIONS = {int(decision): decision for decision in FraudDecision}
+# In watch-only mode the model stops nothing. The record notes what it would have done, and the payment is allowed.
 _WOULD = {
-    _CHALLENGE: sight.Watched.ASK,
-    FraudDecision.HOLD: sight.Watched.HOLD,
-    FraudDecision.REFUSE: sight.Watched.REFUSE,
-}
-_WATCHED = {
-    FraudDecision.CHALLENGE: FraudDecision.ALLOW,
-    FraudDecision.HOLD: FraudDecision.ALLOW,
-    FraudDecision.REFUSE: FraudDecision.ALLOW,
-    FraudDecision.HOLD_UNSCORED: FraudDecision.ALLOW_UNSCORED,
-}
-"""What becomes of a decision where the model watches and stops nothing."""
-
-
-class Risk(Struct, frozen=True, gc=False):
-    decision: FraudDecision = FraudDecision.NOT_SCORED
-    score_ppm: int = 0
-    model_version: int = 0
-    thresholds_version: int = 0
-    sight: int = 0  # see node/ledger/sight.py
-    reasons: tuple[int, ...] = ()
-    question: Question = Question.NONE  # to be asked
-    status: PaymentStatus = OK  # or held, challenged, refused
-
-
-NOT_SCORED = Risk()
-Mask = npt.NDArray[np.bool_]
+    _CHALLENGE: sight.Watched.ASK, FraudDecision.HOLD: sight.Watched.HOLD, FraudDecision.REFUSE: sight.Watched.REFUSE,
+}  # fmt: skip
+_WATCHED = dict.fromkeys(_WOULD, _ALLOW) | {FraudDecision.HOLD_UNSCORED: FraudDecision.ALLOW_UNSCORED}
 
 
 class Scored(Struct, frozen=True):
-    scores: Scores | None  # None = the sidecar gave none
+    scores: Scores | None  # None if the sidecar did not answer.
     sights: Int64s
 
     def only(self, kept: Int64s) -> Scored:
         return Scored(self.scores and self.scores.only(kept), self.sights[kept])
 
 
-class Passed(Struct, frozen=True):
-    """The Risk of many payments that go through."""
+class FastRisks(Struct, frozen=True):
+    """The Risk of each allowed fast-path payment, as arrays."""
 
-    decision: FraudDecision
-    scores_ppm: Int64s
-    sights: Int64s
+    decision: FraudDecision = FraudDecision.NOT_SCORED
+    scores_ppm: Int64s = NO_ROWS
+    sights: Int64s = NO_ROWS
     model_version: int = 0
     thresholds_version: int = 0
 
-    def risk(self, at: int) -> Risk:
+    @classmethod
+    def unscored(cls, count: int) -> FastRisks:
+        zeros = np.zeros(count, np.int64)
+        return cls(FraudDecision.NOT_SCORED, zeros, zeros)
+
+    def of(self, row: int) -> Risk:
         versions = self.model_version, self.thresholds_version
-        return Risk(self.decision, self.scores_ppm.item(at), *versions, self.sights.item(at))
+        return Risk(self.decision, self.scores_ppm.item(row), *versions, self.sights.item(row))
 
 
 def as_payments(orders: Sequence[Order]) -> Payments:
-    """int64 (n, FIELDS) in the order of node/ledger/overlay."""
+    """Return the orders as the rows that node/ledger/overlay.py defines."""
     rows = [
         (order.payer_account, order.payee_account, order.amount_minor, order.terms.scored_as, order.terms.code)
         for order in orders
@@ -98,120 +86,82 @@ def as_payments(orders: Sequence[Order]) -> Payments:
 @dataclass(frozen=True, slots=True)
 class RiskCheck:
     view: LedgerView
-    fraud: FraudClient | None  # None = switched off by configuration; answers to earlier questions still count
+    fraud: FraudClient | None  # None if scoring is switched off. Answers to earlier challenges still count then.
     metrics: NodeMetrics
     unscored_allow_max_minor: int
     rules: Callable[[], FraudRules]
     thresholds: Callable[[], Thresholds]
 
     async def score(
-        self, payments: Payments, answers: bytes, before: Payments, rounds: int, now_ns: int,
+        self, rows: Payments, answers: bytes, in_flight: Payments, batches: int, now_ns: int,
         meanwhile: Callable[[], None],
     ) -> Scored | None:  # fmt: skip
-        """None = nothing is scored. `before`: those on their way to the log, in so many `rounds`; `meanwhile`: work for
-        the time in which the sidecar is busy."""
-        if self.fraud is None or not len(payments):
+        """Call the sidecar, and run `meanwhile` while it works. Return None if there is nothing to score.
+
+        `in_flight` holds the payments of `batches` earlier micro-batches, which are scored but not applied yet.
+        """
+        if self.fraud is None or not len(rows):
             return None
         store = self.view.store
-        rows, sights = sight.look(store.columns, store.applied_position, before, rounds, payments, answers, now_ns)
+        features, sights = sight.look(store.columns, store.applied_position, in_flight, batches, rows, answers, now_ns)
         started_at = time.perf_counter()
-        scores = await self.fraud.score(rows, meanwhile)
+        scores = await self.fraud.score(features, meanwhile)
         self.metrics.stage_score.observe(time.perf_counter() - started_at)
         return Scored(scores, sights)
 
-    def stopped_by_lists(self, now_ns: int) -> set[int]:
-        """Returns the accounts whose payments the rules' lists refuse or hold. Rows of a batch are not scored and
-        cannot be held, so they are refused if their payer or payee is among these."""
-        rules, stopped = self.rules(), set[int]()
+    def blocked_accounts(self, now_ns: int) -> set[int]:
+        """Return the accounts on the refuse and hold lists. Bulk rows cannot be held, so both lists refuse them."""
+        rules, blocked = self.rules(), set[int]()
         for account, entries in self.view.parties.listed(rules.lists if self.fraud is not None else ()).items():
             _, rule = rules.decide(
                 _ALLOW, amount_minor=0, created_ns=0, pin_set_ns=0, listed=(*entries,), now_ns=now_ns
             )
             if rule in (Rule.REFUSE_LIST, Rule.HOLD_LIST):
-                stopped.add(account)
-        return stopped
+                blocked.add(account)
+        return blocked
 
-    def let_pass(self, scored: Scored | None, payments: Payments, now_ns: int) -> tuple[Passed, Mask]:
-        """Of payments that answer no question: those to which neither the model nor a rule has anything to say."""
+    def allow_fast(self, scored: Scored | None, rows: Payments, now_ns: int) -> tuple[FastRisks, Mask]:
+        """Return the risks and the mask of the fast-path payments that neither the model nor a risk rule concerns."""
         if scored is None or scored.scores is None:
-            is_off = np.full(len(payments), scored is None)
-            nothing = np.zeros(np.count_nonzero(is_off), np.int64)
-            return Passed(FraudDecision.NOT_SCORED, nothing, nothing), is_off
-        scores, rules, payers = scored.scores, self.rules(), payments[:, PAYER].copy()
-        doubt = np.empty(len(payments), np.uint8)
-        doubts.standings(self.view.store.columns, payers, now_ns, doubt)
-        passes = (scores.decisions == int(_ALLOW)) & ((doubt | scores.challenges | scores.reasons[:, 0]) == 0)
+            return FastRisks.unscored(len(rows) if scored is None else 0), np.full(len(rows), scored is None)
+        scores, rules, payers = scored.scores, self.rules(), rows[:, PAYER].copy()
+        standings = np.empty(len(rows), np.uint8)
+        doubts.standings(self.view.store.columns, payers, now_ns, standings)
+        passes = (scores.decisions == int(_ALLOW)) & ((standings | scores.challenges | scores.reasons[:, 0]) == 0)
         if listed := self.view.parties.listed(rules.lists):
-            passes &= [payer not in listed and payee not in listed for payer, payee in payments[:, :AMOUNT].tolist()]
-        if payments[:, AMOUNT].max() >= rules.least_minor:
+            passes &= [payer not in listed and payee not in listed for payer, payee in rows[:, :AMOUNT].tolist()]
+        if rows[:, AMOUNT].max() >= rules.least_minor:
             created_ns, pin_set_ns, tiers = self.view.store.columns[payers][:, _OF_RULES].T
-            passes &= ~rules.may_concern(payments[:, AMOUNT], created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
+            passes &= ~rules.may_concern(rows[:, AMOUNT], created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
         if count := int(np.count_nonzero(passes)):
             self.metrics.fraud_decisions.labels("allow").inc(count)
         versions = scores.model_version, scores.thresholds_version
-        return Passed(_ALLOW, _ppm(scores)[passes], scored.sights[passes], *versions), passes
+        return FastRisks(_ALLOW, _ppm(scores)[passes], scored.sights[passes], *versions), passes
 
-    def assess(self, orders: Sequence[Order], scored: Scored | None, payments: Payments, now_ns: int) -> list[Risk]:
-        """`payments`: the orders as rows."""
+    def apply_scores(
+        self, payments: Sequence[StagedPayment], scored: Scored | None, rows: Payments, now_ns: int
+    ) -> BatchRiskRules | None:
+        """Set each payment's risk to the model's decision. Return the rules that adjust it, unless scoring is off."""
         if scored is None:
-            risks = [self._answered(order, NOT_SCORED) for order in orders]
-        else:
-            scores = scored.scores
-            asks = scores.challenges.tobytes() if scores is not None else bytes(len(orders))
-            risks = self._by_model(orders, scores, scored.sights.tolist())
-            risks = self._adjusted(orders, payments, risks, asks, now_ns)
-        for decision, count in Counter([risk.decision for risk in risks]).items():
-            if decision is not FraudDecision.NOT_SCORED:
-                self.metrics.fraud_decisions.labels(decision.name.lower()).inc(count)
-        pairs = zip(orders, risks, strict=True)
-        return [risk if risk.decision is _ALLOW else self._with_status(order, risk) for order, risk in pairs]
-
-    def _by_model(self, orders: Sequence[Order], scores: Scores | None, sights: list[int]) -> list[Risk]:
+            for one in payments:
+                one.risk = self.answered(one.order, NOT_SCORED)
+            return None
+        scores, sights = scored.scores, scored.sights.tolist()
         if scores is None:
-            return [
-                Risk(decision_without_score(order.amount_minor, self.unscored_allow_max_minor), sight=seen)
-                for order, seen in zip(orders, sights, strict=True)
-            ]
-        scores_ppm = _ppm(scores)
-        risks = [
-            Risk(_DECISIONS[decision], score_ppm, scores.model_version, scores.thresholds_version, seen)
-            for decision, score_ppm, seen in zip(scores.decisions.tolist(), scores_ppm.tolist(), sights, strict=True)
-        ]
-        for at in np.flatnonzero(scores.reasons[:, 0]).tolist():  # few payments have any
-            risks[at] = replace(risks[at], reasons=tuple(scores.reasons[at].tolist()))
-        return risks
+            for one, seen in zip(payments, sights, strict=True):
+                decision = decision_without_score(one.order.amount_minor, self.unscored_allow_max_minor)
+                one.risk = Risk(decision, sight=seen)
+        else:
+            columns = scores.decisions.tolist(), _ppm(scores).tolist(), sights, scores.challenges.tobytes()
+            for one, number, score_ppm, seen, asks in zip(payments, *columns, strict=True):
+                one.risk = Risk(_DECISIONS[number], score_ppm, scores.model_version, scores.thresholds_version, seen)
+                one.model_asks = asks > 0
+            for at in np.flatnonzero(scores.reasons[:, 0]).tolist():  # Few payments have reasons.
+                payments[at].risk = replace(payments[at].risk, reasons=tuple(scores.reasons[at].tolist()))
+        return BatchRiskRules(self, payments, rows[:, PAYER].copy(), now_ns)
 
-    def _adjusted(
-        self, orders: Sequence[Order], payments: Payments, risks: Sequence[Risk], asks: bytes, now_ns: int
-    ) -> list[Risk]:
-        """`asks`: whether the model would rather ask than decide."""
-        rules, standings = self.rules(), np.empty(len(orders), np.uint8)
-        listed, least_minor = self.view.parties.listed(rules.lists), rules.least_minor
-        doubts.standings(self.view.store.columns, payments[:, PAYER].copy(), now_ns, standings)
-        adjusted = []
-        for order, risk, ask, standing in zip(orders, risks, asks, standings.tobytes(), strict=True):
-            if ask or standing or risk.decision is not _ALLOW or order.signing.answer:
-                risk = self._answered(order, self._questioned(order, risk, now_ns, would_ask=bool(ask)))
-            if listed or order.amount_minor >= least_minor:
-                risk = self._by_rules(order, risk, rules, listed, now_ns)
-            adjusted.append(risk)
-        return adjusted
-
-    def _questioned(self, order: Order, risk: Risk, now_ns: int, *, would_ask: bool) -> Risk:
-        thresholds = self.thresholds()
-        asking = Asking(self.view, order, thresholds, now_ns)
-        decision = asking.instead_of(risk.decision) if would_ask else risk.decision
-        if thresholds.is_watching and not order.terms.is_only_watched and decision in _WOULD:
-            self.metrics.fraud_watched.labels(decision.name.lower()).inc()
-            risk = replace(risk, sight=risk.sight | _WOULD[decision] << sight.WATCHED_SHIFT)
-        if thresholds.is_watching or order.terms.is_only_watched:
-            decision = _WATCHED.get(decision, decision)
-        doubted = asking.in_doubt(decision)
-        if doubted is not decision and not (order.signing.answer and doubted is _CHALLENGE):
-            risk = _for_rule(risk, Rule.UNPROVEN)
-        return _decided(risk, doubted, asking)
-
-    def _answered(self, order: Order, risk: Risk) -> Risk:
+    def answered(self, order: Order, risk: Risk) -> Risk:
+        """Apply the payer's answer to a step-up challenge, if the order has one."""
         signing = order.signing
         if not signing.answer:
             return risk
@@ -219,27 +169,19 @@ class RiskCheck:
         decision = challenges.decided(signing.answer, risk.decision, self.thresholds())
         return replace(risk, decision=decision, question=Question.NONE)
 
-    def _by_rules(
-        self, order: Order, risk: Risk, rules: FraudRules, listed: dict[int, list[Listed]], now_ns: int
-    ) -> Risk:
-        row = self.view.store.columns[order.payer_account]
-        decision, rule = rules.decide(
-            risk.decision, amount_minor=order.amount_minor, created_ns=int(row[Column.CREATED_NS]),
-            pin_set_ns=int(row[Column.PIN_SET_NS]), now_ns=now_ns,
-            sim_swapped_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * NS,
-            listed=(*listed.get(order.payer_account, ()), *listed.get(order.payee_account, ())),
-        )  # fmt: skip
-        if rule is None:
-            return risk
-        asking = Asking(self.view, order, self.thresholds(), now_ns)
-        if rule is Rule.PIN_COOL_DOWN and not 0 < rules.cap_minor <= order.amount_minor:
-            decision = asking.in_cool_down(risk.decision, rules, is_scored=bool(risk.model_version))
-        return _decided(_for_rule(risk, rule), decision, asking)
+    def conclude(self, payments: Sequence[StagedPayment]) -> None:
+        """Count the final decisions, and set the status that follows from each."""
+        for decision, count in Counter([one.risk.decision for one in payments]).items():
+            if decision is not FraudDecision.NOT_SCORED:
+                self.metrics.fraud_decisions.labels(decision.name.lower()).inc(count)
+        for one in payments:
+            if one.risk.decision is not _ALLOW:
+                one.risk = self._with_status(one.order, one.risk)
 
     def _with_status(self, order: Order, risk: Risk) -> Risk:
-        if risk.decision is FraudDecision.CHALLENGE and order.signing.is_authorised:  # nobody is there to answer
+        if risk.decision is _CHALLENGE and order.signing.is_authorised:  # Nobody is at a phone to answer.
             risk = replace(risk, decision=FraudDecision.HOLD)
-        if risk.decision is FraudDecision.CHALLENGE:
+        if risk.decision is _CHALLENGE:
             question = risk.question or challenges.choose(self.view, order, risk.reasons)
             return replace(risk, status=PaymentStatus.PAYMENT_CHALLENGED, question=question)
         if risk.decision in _HOLDS and order.terms.may_be_held:
@@ -247,6 +189,54 @@ class RiskCheck:
         if risk.decision in _HOLDS or risk.decision in _REFUSALS:
             return replace(risk, status=PaymentStatus.REFUSED_BY_FRAUD_CHECK)
         return risk
+
+
+class BatchRiskRules:
+    """The two risk rules of the rule table, with what they look up once for a micro-batch."""
+
+    def __init__(self, check: RiskCheck, payments: Sequence[StagedPayment], payers: Int64s, now_ns: int) -> None:
+        self._check, self._view, self._now_ns, self._rules = check, check.view, now_ns, check.rules()
+        self._listed, self._least_minor = check.view.parties.listed(self._rules.lists), self._rules.least_minor
+        standings = np.empty(len(payments), np.uint8)
+        doubts.standings(check.view.store.columns, payers, now_ns, standings)
+        for one, standing in zip(payments, standings.tobytes(), strict=True):
+            one.has_challenge_history = standing > 0
+
+    def step_up(self, payment: StagedPayment) -> None:
+        order, risk = payment.order, payment.risk
+        is_plain = risk.decision is _ALLOW and not order.signing.answer
+        if is_plain and not payment.model_asks and not payment.has_challenge_history:
+            return
+        thresholds = self._check.thresholds()
+        policy = ChallengePolicy(self._view, order, thresholds, self._now_ns)
+        decision = policy.instead_of(risk.decision) if payment.model_asks else risk.decision
+        if thresholds.is_watching and not order.terms.is_only_watched and decision in _WOULD:
+            self._check.metrics.fraud_watched.labels(decision.name.lower()).inc()
+            risk = replace(risk, sight=risk.sight | _WOULD[decision] << sight.WATCHED_SHIFT)
+        if thresholds.is_watching or order.terms.is_only_watched:
+            decision = _WATCHED.get(decision, decision)
+        doubted = policy.in_doubt(decision)
+        if doubted is not decision and not (order.signing.answer and doubted is _CHALLENGE):
+            risk = _for_rule(risk, Rule.UNPROVEN)
+        payment.risk = self._check.answered(order, _decided(risk, doubted, policy))
+
+    def apply_operator_rules(self, payment: StagedPayment) -> None:
+        order, listed = payment.order, self._listed
+        if not listed and order.amount_minor < self._least_minor:
+            return
+        risk, rules, row = payment.risk, self._rules, self._view.store.columns[order.payer_account]
+        decision, rule = rules.decide(
+            risk.decision, amount_minor=order.amount_minor, created_ns=int(row[Column.CREATED_NS]),
+            pin_set_ns=int(row[Column.PIN_SET_NS]), now_ns=self._now_ns,
+            sim_swapped_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * NS,
+            listed=(*listed.get(order.payer_account, ()), *listed.get(order.payee_account, ())),
+        )  # fmt: skip
+        if rule is None:
+            return
+        policy = ChallengePolicy(self._view, order, self._check.thresholds(), self._now_ns)
+        if rule is Rule.PIN_COOL_DOWN and not 0 < rules.cap_minor <= order.amount_minor:
+            decision = policy.in_cool_down(risk.decision, rules, is_scored=bool(risk.model_version))
+        payment.risk = _decided(_for_rule(risk, rule), decision, policy)
 
 
 def _ppm(scores: Scores) -> Int64s:
@@ -257,5 +247,5 @@ def _for_rule(risk: Risk, rule: Rule) -> Risk:
     return replace(risk, reasons=(RULE_REASON_FIRST + rule, *risk.reasons[:2]))
 
 
-def _decided(risk: Risk, decision: FraudDecision, asking: Asking) -> Risk:
-    return replace(risk, decision=decision, question=asking.proof.question if decision is _CHALLENGE else Question.NONE)
+def _decided(risk: Risk, decision: FraudDecision, policy: ChallengePolicy) -> Risk:
+    return replace(risk, decision=decision, question=policy.proof.question if decision is _CHALLENGE else Question.NONE)

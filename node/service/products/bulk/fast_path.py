@@ -13,7 +13,7 @@ from node.ledger.records import split_id
 from node.payments.by_column import NO_FEE_MAX, PAYEE, PAYER, ROW
 from node.payments.plan import content_hash
 from node.service.limits import BULK_SLICE_ROWS_MAX
-from node.service.payments.fast_path.cleared import Cleared
+from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.plain_orders import reference_is_well_formed
 from node.service.payments.view import LedgerView
@@ -25,9 +25,9 @@ _NO_REQUEST = payments_pb2.Payment()
 
 
 class Plain(NamedTuple):
-    cleared: Cleared
+    batch: FastBatch
     numbers: Sequence[int]  # of each of those in its batch
-    ids: dict[int, int]  # of the payments that are new and break no rule, by their place among `cleared`
+    ids: dict[int, int]  # of the payments that are new and break no rule, by their place among `batch`
 
 
 class PlainRows:
@@ -36,18 +36,18 @@ class PlainRows:
 
     async def among(self, stored: Stored, numbers: Sequence[int]) -> Plain | None:
         """Others have the loop while rows are read, but not between the last look at ids and rules and the return."""
-        if len(numbers) < self._pipeline.by_column_from:
+        if len(numbers) < self._pipeline.fast_path_from:
             return None
         slices = self._turns.slices(numbers, BULK_SLICE_ROWS_MAX)
         read = [one async for some in slices for one in self._read(stored, some)]
-        tables = self._pipeline.reader.tables()
+        tables = self._pipeline.fast_path.tables()
         if not read or tables.add(TERMS, stored.batch.currency) is None:
             return None
         taken, ids, packed, names = zip(*read, strict=True)
-        cleared, kept = self._pipeline.reader.clear(packed, tables, names, [_NO_REQUEST] * len(read))
-        if stopped := self._pipeline.rounds.stopped_by_lists():
-            kept = [at for at in kept if stopped.isdisjoint(cleared.rows[at, PAYER : PAYEE + 1].tolist())]
-        return Plain(cleared, taken, self._bulk.unused({at: ids[at] for at in kept}))
+        batch, kept = self._pipeline.fast_path.validate(packed, tables, names, [_NO_REQUEST] * len(read))
+        if stopped := self._pipeline.processor.risk.blocked_accounts(tables.now_ns):
+            kept = [at for at in kept if stopped.isdisjoint(batch.rows[at, PAYER : PAYEE + 1].tolist())]
+        return Plain(batch, taken, self._bulk.unused({at: ids[at] for at in kept}))
 
     def _read(self, stored: Stored, numbers: Sequence[int]) -> Iterator[tuple[int, int, bytes, str]]:
         """Number, id, row of the columns and payee's name."""

@@ -14,8 +14,9 @@ from node.ledger.statuses import PaymentStatus
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
 from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stages.clearance import Clearance, dry_run
+from node.service.payments.rules import StagedPayment
 from node.service.payments.stages.outcome import refusal
+from node.service.payments.stages.validation import dry_run
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import TERMS, Batches, Stored, Tries
 from node.service.products.bulk.fast_path import PlainRows
@@ -60,7 +61,7 @@ class Paying:
             if (plain := await self._plain.among(stored, some)) is None:
                 continue
             with self._turns.under_way(len(plain.ids)):
-                results = await self._pipeline.decide_cleared(plain.cleared, plain.ids, term)
+                results = await self._pipeline.decide_bulk_rows(plain.batch, plain.ids, term)
             async for places in self._turns.slices([*results], BULK_SLICE_ROWS_MAX):
                 told |= {plain.numbers[at]: self._told(stored, plain.numbers[at], results[at]) for at in places}
             if any(isinstance(one, ServiceError) for one in results.values()):
@@ -93,7 +94,7 @@ class Paying:
             tries = self._bulk.tries_of(stored, some)
             orders = self._bulk.orders(stored, {number: one for number, one in tries.items() if not one.is_paid})
             payable = (one for one in self._judged(orders).values() if one.refusal in _PAYABLE)
-            cost_minor += sum(one.order.amount_minor + one.price.fee.fee_minor for one in payable)
+            cost_minor += sum(one.order.amount_minor + one.fee.fee_minor for one in payable)
         return cost_minor <= max(self._view.past.available_minor(payer), 0)
 
     def _fee_minor_max(self, stored: Stored) -> int:
@@ -141,11 +142,11 @@ class Paying:
             return shown  # another leader's try, or a correction, may have been the one that paid it
         return bulk_pb2.RowOutcome(row=row, decided=True, outcome=result)
 
-    def _judged(self, orders: Mapping[int, Order | PaymentStatus]) -> dict[int, Clearance]:
+    def _judged(self, orders: Mapping[int, Order | PaymentStatus]) -> dict[int, StagedPayment]:
         return judged(self._view, orders, self._time_ns())
 
 
-def judged(view: LedgerView, orders: Mapping[int, Order | PaymentStatus], now_ns: int) -> dict[int, Clearance]:
+def judged(view: LedgerView, orders: Mapping[int, Order | PaymentStatus], now_ns: int) -> dict[int, StagedPayment]:
     """What would become of each row that has an order."""
     made = {number: order for number, order in orders.items() if isinstance(order, Order)}
     return dict(zip(made, dry_run(view, list(made.values()), now_ns), strict=True))

@@ -46,7 +46,7 @@ class Showing:
     async def _of_plain(self, stored: Stored, numbers: Sequence[int]) -> dict[int, bulk_pb2.RowOutcome]:
         if (plain := await self._plain.among(stored, numbers)) is None:
             return {}
-        names, figures = plain.cleared.payee_names, plain.cleared.rows[:, [PAYEE, FEE]].tolist()
+        names, figures = plain.batch.payee_names, plain.batch.rows[:, [PAYEE, FEE]].tolist()
         rows = {}
         async for places in self._turns.slices([*plain.ids], BULK_SLICE_ROWS_MAX):
             for at in places:
@@ -67,7 +67,7 @@ class Showing:
         for number, status in orders.items():
             if isinstance(status, PaymentStatus):
                 rows[number].prospect.status_name = STATUS_NAMES[status]
-        for number, clearance in judged(self._view, orders, self._time_ns()).items():
-            prospect, order = rows[number].prospect, clearance.order
+        for number, payment in judged(self._view, orders, self._time_ns()).items():
+            prospect, order = rows[number].prospect, payment.order
             prospect.payee_name, prospect.payee_account = order.payee_name, order.payee_account
-            prospect.fee_minor, prospect.status_name = clearance.price.fee.fee_minor, STATUS_NAMES[clearance.refusal]
+            prospect.fee_minor, prospect.status_name = payment.fee.fee_minor, STATUS_NAMES[payment.refusal]

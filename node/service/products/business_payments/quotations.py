@@ -15,7 +15,7 @@ from node.service.operations.checks import check_possible
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
-from node.service.payments.stages.price import price_all
+from node.service.payments.stages.pricing import priced
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks
 from node.service.products.business_payments.paying import valid_order
@@ -40,9 +40,9 @@ class QuotationKind(OrderKind):
         transaction.kind = checks.kind_of(pay, transaction, is_asked=not is_own)
         check_possible(view, transaction, draft.now_ns)
         order = valid_order(view, operation)
-        (price,) = price_all(view, [order], draft.now_ns)
-        if price.refusal:
-            raise refused_by(price.refusal)
+        price = priced(view, order, draft.now_ns)
+        if price.price_refusal:
+            raise refused_by(price.price_refusal)
         transaction.fee_minor, transaction.payee_fee_minor = price.fee.fee_minor, price.fee.payee_fee_minor
         if (quote := order.promise.quote) is not None:
             transaction.quote = replace(quote, fee_minor=price.fee.fee_minor).sealed(view.pin_key)

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from kibubu.review.v1 import review_pb2
 
 from node.ledger.history import Document
-from node.service.payments.challenges import CUSTOMER
+from node.service.payments.challenges import CUSTOMER_AUTHOR
 from node.service.products.fraud_review.queue import ReviewQueue
 from node.service.products.fraud_review.verdicts import OPINIONS
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -94,7 +94,7 @@ class Labels:
         described = self._queue.describe(held)
         label.payment_id = described.payment_id
         label_document = self._store.document(KIND, described.payment_id.hex())
-        if label_document is not None and label_document.author != CUSTOMER:
+        if label_document is not None and label_document.author != CUSTOMER_AUTHOR:
             return
         label.is_fraud, label.source = verdict, "verdict"
         label.payment_time_ns, label.amount_minor = described.held_time_ns, described.amount_minor
@@ -104,7 +104,7 @@ class Labels:
 
     def _is_overruled(self, document: Document, number: int) -> bool:
         """An analyst who has spoken with the customer knows better than the answer on the phone."""
-        held = self._queue.held(number) if document.author == CUSTOMER else None
+        held = self._queue.held(number) if document.author == CUSTOMER_AUTHOR else None
         return held is not None and self._queue.state(held) in _DECIDED
 
 

@@ -22,7 +22,7 @@ from node.service.approvals.reservations import (
     state_of,
 )
 from node.service.approvals.summaries import payment_text
-from node.service.payments.history import PaymentPast, id_of, original_of, receipt_text, reference_as_id
+from node.service.payments.history import PaymentHistory, id_of, original_of, receipt_text, reference_as_id
 from node.service.payments.view import LedgerView
 from node.service.products.reversals import disputes
 from node.service.products.reversals.orders import decide_by_ns
@@ -55,7 +55,7 @@ REVERSAL = ReversalPolicy()
 
 def _request_of(store: LedgerStore, stored: StoredPayment) -> Request:
     """A payer who asks for a reversal does not count as a second person, because the phone may be the approver's."""
-    record, past, maker = stored.record, PaymentPast(store), _maker_of(stored)
+    record, past, maker = stored.record, PaymentHistory(store), _maker_of(stored)
     ledger, first = int(record["ledger"]), FIRST_APPROVAL.newest(store, id_of(stored))
     use = allowances.Use(
         allowances.REVERSAL, ledger, int(stored.transfers["amount_minor"].sum()), id_of(stored).to_bytes(16, "big")
@@ -126,7 +126,7 @@ def pending_reversals(store: LedgerStore, limit: int, only_id: int = 0) -> tuple
     references = _pending_references(store)
     if only_id:
         stored = _reversal(store, only_id)
-        found = [stored] if stored is not None and PaymentPast(store).end(stored) == layout.ACTIVE else []
+        found = [stored] if stored is not None and PaymentHistory(store).end(stored) == layout.ACTIVE else []
     else:
         found = [*_reversals_at(store, references[:limit])]
     return [_described(store, one) for one in found], len(references)
@@ -137,7 +137,7 @@ def _pending_references(store: LedgerStore) -> list[int]:
 
     def is_first_leg(reference: int) -> bool:
         leg = store.transfer_at(reference)
-        stored = PaymentPast(store).payment_of(leg)
+        stored = PaymentHistory(store).payment_of(leg)
         return stored is None or int(stored.record["first_transfer"]) == leg.offset
 
     legs = store.waiting_references((TransferCode.REVERSAL,))
@@ -158,7 +158,7 @@ def _reversal(store: LedgerStore, payment_id: int) -> StoredPayment | None:
 
 def _described(store: LedgerStore, stored: StoredPayment) -> review_pb2.Reversal:
     """Describe a reversal, with the payment's earlier reversals and the money that its receiver has sent back."""
-    past, record = PaymentPast(store), stored.record
+    past, record = PaymentHistory(store), stored.record
     principals = stored.transfers[stored.transfers["code"] == TransferCode.REVERSAL]
     reversal = review_pb2.Reversal(
         payment_id=id_of(stored).to_bytes(16, "big"),
@@ -200,5 +200,5 @@ def _maker_of(reversal: StoredPayment) -> str:
     return bytes(reversal.transfers[0]["narrative"]).rstrip(b"\0").partition(b"maker:")[2].decode(errors="replace")
 
 
-def _checker_of(past: PaymentPast, reversal: StoredPayment) -> str:
+def _checker_of(past: PaymentHistory, reversal: StoredPayment) -> str:
     return past.end_narrative(reversal).partition(b":")[2].decode(errors="replace")

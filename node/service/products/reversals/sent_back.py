@@ -16,7 +16,7 @@ from node.ledger.statuses import TransferCode
 from node.ledger.usage import LAST_OUT
 from node.payments.kinds import Agent, terms_of
 from node.service.limits import RECENT_WALK_MAX
-from node.service.payments.history import PaymentPast, id_of
+from node.service.payments.history import PaymentHistory, id_of
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 _CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
@@ -27,7 +27,7 @@ class SentBack(NamedTuple):
     payments: tuple[StoredPayment, ...] = ()  # from the receiver to the payer, newest first
 
 
-def sent_back(past: PaymentPast, original: StoredPayment) -> SentBack | None:
+def sent_back(past: PaymentHistory, original: StoredPayment) -> SentBack | None:
     """Returns None if both parties have had too many transfers since the payment to tell."""
     payer, receiver = _parties(past, original)
     if int(past.row_of(receiver)[LAST_OUT]) < original.timestamp_ns:
@@ -36,7 +36,7 @@ def sent_back(past: PaymentPast, original: StoredPayment) -> SentBack | None:
     return next((one for one in found if one is not None), None)
 
 
-def sent_back_in(past: PaymentPast, original: StoredPayment, transfers: Iterable[StoredTransfer]) -> SentBack | None:
+def sent_back_in(past: PaymentHistory, original: StoredPayment, transfers: Iterable[StoredTransfer]) -> SentBack | None:
     """Does the same with the history of either party, newest first."""
     payer, receiver = _parties(past, original)
     between, ledger = ((payer, receiver), (receiver, payer)), past.received(original).ledger
@@ -61,7 +61,7 @@ def sent_back_in(past: PaymentPast, original: StoredPayment, transfers: Iterable
     return SentBack(amount_minor, tuple(payments)) if amount_minor else SentBack()
 
 
-def _left_minor(past: PaymentPast, stored: StoredPayment, ledger: int) -> int:
+def _left_minor(past: PaymentHistory, stored: StoredPayment, ledger: int) -> int:
     """Returns what has not been reversed of a payment. `ledger` is the currency of one of its two parties."""
     received = past.received(stored)
     left_minor = received.amount_minor - past.reversals(id_of(stored))[1]
@@ -70,11 +70,11 @@ def _left_minor(past: PaymentPast, stored: StoredPayment, ledger: int) -> int:
     return int(stored.record["amount_minor"]) * left_minor // received.amount_minor
 
 
-def _parties(past: PaymentPast, original: StoredPayment) -> tuple[int, int]:
+def _parties(past: PaymentHistory, original: StoredPayment) -> tuple[int, int]:
     return int(past.paid_by(original).record["payer_account"]), past.received(original).account
 
 
-def _payment(past: PaymentPast, transfer: StoredTransfer) -> StoredPayment | None:
+def _payment(past: PaymentHistory, transfer: StoredTransfer) -> StoredPayment | None:
     """Returns the transfer's payment if its money has moved or is reserved, and no cash was given in exchange."""
     stored = past.payment_of(transfer) if int(transfer.record["code"]) in _CODES else None
     if stored is None or terms_of(int(stored.record["kind"]), int(stored.record["signer"])).agent is not Agent.NEITHER:

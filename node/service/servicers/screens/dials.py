@@ -15,7 +15,7 @@ from node.ledger.statuses import PaymentKind
 from node.ledger.usage import LAST_OUT
 from node.payments.plan import derived_id
 from node.service.limits import DIAL_WALK_MAX, LAST_PAYEES_MAX
-from node.service.payments.payees.recent_payees import REPEATABLE
+from node.service.payments.recent_payees import REPEATABLE
 from node.service.payments.view import LedgerView, moment_ns
 from node.service.products.customers.profiles import profile_of
 from node.service.products.customers.registration_state import Standings

@@ -14,11 +14,9 @@ from kibubu.screens.v1 import screens_pb2
 
 from node.ledger import usage
 from node.ledger.columns import Column
-from node.ledger.tiers import NS
 from node.payments import by_column as c
-from node.service.limits import REPEAT_WINDOW_S
-from node.service.payments.fast_path.reading import find_parties
-from node.service.payments.fast_path.tables import EVERYDAY, Bands, Tables
+from node.service.payments.fast_path.tables import EVERYDAY, FeeBands, KindTables
+from node.service.payments.fast_path.validation import find_parties
 from node.service.payments.name_lookups import names_a_person
 from node.service.payments.quotes import quote_of
 from node.service.payments.view import LedgerView
@@ -29,7 +27,7 @@ _FROM_ANY_NODE = EVERYDAY | {payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAY
 
 class Quotes:
     def __init__(self, view: LedgerView) -> None:
-        self._view, self._bands = view, Bands()
+        self._view, self._bands = view, FeeBands()
 
     def answer(self, payments: Sequence[payments_pb2.Payment], response: screens_pb2.ReadResponse) -> list[int]:
         """Add one quote for each payment to the response, and return the payers of the vectorised ones."""
@@ -44,7 +42,7 @@ class Quotes:
         self, payments: Sequence[payments_pb2.Payment], quotes: Sequence[payments_pb2.QuotePaymentResponse]
     ) -> list[int]:
         view = self._view
-        parties, tables = view.parties, Tables(view, self._bands, view.time_ns())
+        parties, tables = view.parties, KindTables(view, self._bands, for_quotes=True)
         found = [(at, one) for at, payment in enumerate(payments) if (one := find_parties(parties, tables, payment))]
         if not found:
             return []
@@ -53,13 +51,11 @@ class Quotes:
             (payer, payee, payments[at].amount_minor, table.number) for at, (table, _, _, payer, payee) in found
         ]
         verdicts, last_paid_ns = self._validate(rows, tables)
-        payers, since_ns = [], tables.now_ns - REPEAT_WINDOW_S * NS
+        payers = []
         for (at, (table, _, number, payer, payee)), verdict, row, paid_ns in zip(
             found, verdicts, rows.tolist(), last_paid_ns, strict=True
         ):
             amount_minor, terms = row[c.AMOUNT], table.terms
-            if verdict == c.CLEARED_UNLESS_REPEATED:
-                verdict = view.repeats.is_surely_first(payer, payee, amount_minor, since_ns)
             if not verdict or (names_a_person(terms) and not view.name_lookups.is_free(payer, number, paid_ns)):
                 continue
             quote = quotes[at]
@@ -70,16 +66,14 @@ class Quotes:
             payers.append(payer)
         return payers
 
-    def _validate(self, rows: np.ndarray, tables: Tables) -> tuple[list[int], list[int]]:
+    def _validate(self, rows: np.ndarray, tables: KindTables) -> tuple[list[int], list[int]]:
         """Fill in the fees. Return the verdicts, and when each payer last paid."""
-        store, now_ns, count = self._view.store, tables.now_ns, len(rows)
+        store, count = self._view.store, len(rows)
         rows[:, c.FEE_MAX], rows[:, c.REFUSES_REPEAT] = c.NO_FEE_MAX, 1
-        accounts, verdicts = store.columns[rows[:, c.PAYER : c.PAYEE + 1].T.flatten()], np.empty(count, np.uint8)
+        accounts = store.columns[rows[:, c.PAYER : c.PAYEE + 1].T.flatten()]
         # No answer before the PIN may depend on a balance, so these copies hide the payer's funds and the payee's cap.
         accounts[:count, Column.CREDITS_POSTED], accounts[count:, usage.TIER] = _ENOUGH_MINOR, 0
-        since_ns = now_ns - REPEAT_WINDOW_S * NS
-        c.clear(rows, *tables.arrays(), accounts, store.tiers.rows_at(now_ns), now_ns, since_ns, verdicts)
-        return verdicts.tolist(), accounts[:count, usage.LAST_OUT].tolist()
+        return tables.validate(rows, tables.words(), accounts).tolist(), accounts[:count, usage.LAST_OUT].tolist()
 
     def _staged(self, payment: payments_pb2.Payment, quote: payments_pb2.QuotePaymentResponse) -> None:
         staged = quote_of(self._view, payment)

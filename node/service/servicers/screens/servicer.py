@@ -16,8 +16,7 @@ from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
 from node.consensus.contract import Consensus
 from node.service.limits import HABITS_IN_CALL_MAX, SCREEN_READ_AGE_S_MAX
-from node.service.payments.payees.history_cache import Trails
-from node.service.payments.payees.recent_payees import Payees
+from node.service.payments.recent_payees import HistoryCache, RecentPayees
 from node.service.payments.view import LedgerView
 from node.service.rpc.auth import role_of
 from node.service.rpc.edge_limits import EdgeWatch
@@ -35,7 +34,7 @@ class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
     ) -> None:  # fmt: skip
         self._view, self._consensus, self._guard, self._edges = view, consensus, guard, edges
         self._monotonic = monotonic
-        self._dials, self._quotes, self._trails = Dials(view), Quotes(view), Trails()
+        self._dials, self._quotes, self._trails = Dials(view), Quotes(view), HistoryCache()
         self._paid_quotes = PaidQuotes(view.store, monotonic)
         self._streams: set[asyncio.Task[Any]] = set()
 
@@ -80,4 +79,4 @@ class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
 
     def _habits(self, query: payments_pb2.HabitsQuery) -> payments_pb2.Habits:
         account = self._view.parties.customer(query.currency, query.msisdn)
-        return Payees(self._view, account, 0, self._trails).habits(query.only)
+        return RecentPayees(self._view, account, 0, self._trails).habits(query.only)

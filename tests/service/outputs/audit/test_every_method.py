@@ -16,7 +16,7 @@ from kibubu.review.v1.review_pb2 import VERDICT_RELEASE
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
 from node.service.outputs.callbacks import records
-from node.service.payments.pipeline import BY_COLUMN_FROM
+from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.rpc import auth
 from node.service.rpc.codec import pack_transfers
 from tests.service.leader import tariffs_with_stop
@@ -73,7 +73,7 @@ async def payments(bank: Watched) -> None:
     me = {"msisdn": bank.me.phone, "currency": "KES"}
     paid = (await bank.write("MakePayment", payment=bank.payment(), pin=PIN)).outcome
     await bank.write("TextAgain", "care/neema", request_id=bank.new_id(), position=paid.position, party="payer")
-    payers = bank.town.parties([AccountKind.CUSTOMER] * BY_COLUMN_FROM, shillings=1_000)
+    payers = bank.town.parties([AccountKind.CUSTOMER] * FAST_PATH_FROM, shillings=1_000)
     await bank.write("MakePayments", payments=[{"payment": bank.payment(one), "pin": PIN} for one in payers])
     reversal = {"payment_id": bank.new_id(), "original_payment_id": await bank.id_of(paid.receipt)}
     await bank.write("ProposeReversal", "care/neema", **reversal)

@@ -77,11 +77,11 @@ async def test_transfers_that_share_an_entry_keep_their_own_persons(bank: Bank, 
 
 
 @pytest.mark.parametrize("first", [AMINA, "edge/x"])
-@pytest.mark.parametrize("by_column_from", [1, 100])
+@pytest.mark.parametrize("fast_path_from", [1, 100])
 async def test_customers_payments_in_the_same_round_are_not_attributed(
-    bank: Bank, first: str, by_column_from: int
+    bank: Bank, first: str, fast_path_from: int
 ) -> None:
-    bank.leader.pipeline.by_column_from = by_column_from
+    bank.leader.pipeline.fast_path_from = fast_path_from
     callers = [first, "edge/x", BARAKA, "edge/x"]
     payers = bank.town.parties([AccountKind.CUSTOMER] * 4, shillings=1_000)
     payments = [bank.payment(payer, amount_minor=1_000 * number) for number, payer in enumerate(payers, 1)]

@@ -20,7 +20,7 @@ from node.ledger.statuses import PaymentStatus
 from node.payments.plan import HOLD_TIMEOUT_S, pack_verdict
 from node.service.outputs.feed.events import FeedReader, Page
 from node.service.payments.quotes import quote_of
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from tests.service.books import Books, open_books
 from tests.service.leader import holding
 from tests.service.one_node import PIN, START_NS

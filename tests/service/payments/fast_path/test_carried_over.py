@@ -24,7 +24,7 @@ from tests.service.payments.fast_path.twins import PickyPayee
 from tests.service.payments.fast_path.ways import COLUMN, Ways
 from tests.service.payments.test_challenge_policy import ID_ENDING
 
-BOTH_PATHS = pytest.mark.parametrize("by_column_from", [1, 100])
+BOTH_PATHS = pytest.mark.parametrize("fast_path_from", [1, 100])
 RECEIVED = FEATURE_NAMES.index("payee_in_count_1d")
 
 
@@ -50,8 +50,8 @@ def rounds_in_flight(ways: Ways, number: int) -> int:
 
 @BOTH_PATHS
 @pytest.mark.parametrize("is_lost", [False, True])
-async def test_the_model_sees_a_round_in_flight_exactly_once(ways: Ways, by_column_from: int, *, is_lost: bool) -> None:
-    ways.pipeline.by_column_from, ways.node.immediate = by_column_from, False
+async def test_the_model_sees_a_round_in_flight_exactly_once(ways: Ways, fast_path_from: int, *, is_lost: bool) -> None:
+    ways.pipeline.fast_path_from, ways.node.immediate = fast_path_from, False
     first = ways.start(payment_id=raw(1))
     await ways.node.until_waiting()
     second = ways.start(payment_id=raw(2), payer_msisdn=ways.other.phone)
@@ -107,11 +107,11 @@ async def test_an_id_in_another_round_is_not_used_by_another_payer(ways: Ways, f
 
 @BOTH_PATHS
 async def test_a_round_waits_for_its_entry_without_a_time_limit(
-    ways: Ways, by_column_from: int, monkeypatch: pytest.MonkeyPatch
+    ways: Ways, fast_path_from: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the payer's next PIN would be compared while the last verdict is still on its way."""
     monkeypatch.setitem(admission.Admission.submit.__kwdefaults__, "wait_s", 0)
-    ways.pipeline.by_column_from, ways.node.immediate = by_column_from, False
+    ways.pipeline.fast_path_from, ways.node.immediate = fast_path_from, False
     call = ways.start()
     await ways.node.until_waiting()
     await asyncio.sleep(0.01)
@@ -142,9 +142,9 @@ async def test_an_order_that_waited_since_an_earlier_term_is_not_proposed(
 
 
 @BOTH_PATHS
-async def test_pin_verdicts_are_kept_across_rounds(ways: Ways, by_column_from: int) -> None:
+async def test_pin_verdicts_are_kept_across_rounds(ways: Ways, fast_path_from: int) -> None:
     """They tell a node whether its PIN key fits the ledger."""
-    ways.pipeline.by_column_from, rounds = by_column_from, ways.pipeline.rounds
+    ways.pipeline.fast_path_from, rounds = fast_path_from, ways.pipeline.processor
     seen = []
     for pin in ("1357", "2468", "1357"):
         await ways.pay(pin=pin)

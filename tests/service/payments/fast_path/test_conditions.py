@@ -79,7 +79,9 @@ async def test_other_kinds(ways: Ways) -> None:
 
 async def test_unknown_or_equal_parties(ways: Ways, monkeypatch: pytest.MonkeyPatch) -> None:
     cleared: list[Any] = []
-    monkeypatch.setattr(ways.pipeline.reader, "clear", lambda *rows: cleared.append(rows))  # no row is account 0's
+    monkeypatch.setattr(
+        ways.pipeline.fast_path, "validate", lambda *rows: cleared.append(rows)
+    )  # no row is account 0's
     assert await ways.pay(payer_msisdn="254799999999") == (STAGES, "payer_not_found")
     assert await ways.pay(payee="254799999999") == (STAGES, "payee_not_found")
     assert await ways.pay(payee=ways.me.phone) == (STAGES, "payer_is_payee")
@@ -146,7 +148,7 @@ async def test_amounts_that_could_overflow(ways: Ways) -> None:
     tariff = replace(tariff, tables={p.PAYMENT_KIND_SEND_MONEY: huge})
     ways.leader.view.tariffs = DatedTariffs.of([tariff])
     assert not len(bands_of(tariff, p.PAYMENT_KIND_SEND_MONEY, ""))
-    assert ways.pipeline.reader.tables()[p.PAYMENT_KIND_SEND_MONEY, "KES", ""] is None
+    assert ways.pipeline.fast_path.tables()[p.PAYMENT_KIND_SEND_MONEY, "KES", ""] is None
     assert await ways.pay() == (STAGES, "ok")
 
 
@@ -166,7 +168,7 @@ async def test_a_charge_that_overflows_only_for_one_bearer(ways: Ways) -> None:
     huge = replace(tariff.tables[p.PAYMENT_KIND_PAY_BILL], fees_minor=((1 << 61) - 1,))
     ways.leader.view.tariffs = DatedTariffs.of([replace(tariff, tables={p.PAYMENT_KIND_PAY_BILL: huge})])
     ways.town.document("biller", f"KES/paybill/{ways.paybill.number}", b'bearer = "customer"')
-    tables = ways.pipeline.reader.tables()
+    tables = ways.pipeline.fast_path.tables()
     assert [tables[p.PAYMENT_KIND_PAY_BILL, "KES", bearer] is None for bearer in ("", "customer")] == [False, True]
     assert await ways.pay(**bill(ways)) == (STAGES, "insufficient_funds")
 

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from node.payments import by_column
-from node.service.payments.fast_path import reading
+from node.service.payments.fast_path import validation
 from node.service.payments.repeats import Repeats
 from tests.service.payments.fast_path.twins import Twin
 
@@ -56,7 +56,7 @@ async def test_any_mixture_gives_the_same_bytes(tmp_path, caplog) -> None:
 
 
 def _any_pin(monkeypatch) -> None:
-    monkeypatch.setattr(reading, "are_right", lambda _keys, accounts, *_: accounts > 0)
+    monkeypatch.setattr(validation, "are_right", lambda _keys, accounts, *_: accounts > 0)
 
 
 def _no_repeats(monkeypatch) -> None:

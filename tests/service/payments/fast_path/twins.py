@@ -103,7 +103,7 @@ class Twin:
             leader.view, leader.admission, MoodyCheck() if seed % 4 else None, leader.metrics,
             unscored_allow_max_minor=100_000, rules=lambda: rules,
         )  # fmt: skip
-        self.pipeline.by_column_from = 1 if by_column else PAYMENTS_IN_SCORE_MAX + 1
+        self.pipeline.fast_path_from = 1 if by_column else PAYMENTS_IN_SCORE_MAX + 1
         self.pipeline.payee_check = PickyPayee(next(one.account for one in self.people if one.kind is K.TILL))
         self.sent: list[p.MakePaymentRequest] = []
         self.ways: Counter[str] = Counter()

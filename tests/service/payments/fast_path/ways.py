@@ -18,10 +18,9 @@ from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules
 from node.service.payments.calls import response_of
-from node.service.payments.fast_path.cleared import Cleared
-from node.service.payments.lineup import Lineup
-from node.service.payments.members import Row
+from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.scheduling import PaymentQueue, QueuedPayment
 from tests.service.one_node import PIN, raw
 from tests.service.town import Town
 
@@ -66,20 +65,20 @@ class Ways:
             self.leader.view, self.leader.admission, sidecar, self.leader.metrics, unscored_allow_max_minor=100_000,
             rules=lambda: self.rules,
         )  # fmt: skip
-        self.pipeline.by_column_from = 1
+        self.pipeline.fast_path_from = 1
         self.cleared = self.logged = 0
-        takes_row, for_the_log = Lineup.takes_row, Cleared.for_the_log
+        add_if_free, records_and_legs = PaymentQueue.add_if_free, FastBatch.records_and_legs
 
-        def count_cleared(lineup: Lineup, row: Row) -> bool:
-            self.cleared += (is_taken := takes_row(lineup, row))
+        def count_cleared(queue: PaymentQueue, payment: QueuedPayment) -> bool:
+            self.cleared += (is_taken := add_if_free(queue, payment))
             return is_taken
 
-        def count_logged(cleared: Cleared, passed: Any) -> Any:
+        def count_logged(cleared: FastBatch) -> Any:
             self.logged += len(cleared)
-            return for_the_log(cleared, passed)
+            return records_and_legs(cleared)
 
-        monkeypatch.setattr(Lineup, "takes_row", count_cleared)
-        monkeypatch.setattr(Cleared, "for_the_log", count_logged)
+        monkeypatch.setattr(PaymentQueue, "add_if_free", count_cleared)
+        monkeypatch.setattr(FastBatch, "records_and_legs", count_logged)
 
     def start(self, *, pin: str = PIN, answer: str = "", **changes: Any) -> asyncio.Future[Any]:
         usual = {

@@ -3,7 +3,7 @@
 import pytest
 
 from node.service.limits import TRAIL_DEBITS_MAX, TRAILS_MAX
-from node.service.payments.payees.history_cache import Trails
+from node.service.payments.recent_payees import HistoryCache
 from node.storage.books.debits import Step
 
 NEW, OLD, FOUND = (Step(reference, 7, 2, 0) for reference in (30, 20, 10))
@@ -14,7 +14,7 @@ NEW, OLD, FOUND = (Step(reference, 7, 2, 0) for reference in (30, 20, 10))
     [(TRAIL_DEBITS_MAX, TRAILS_MAX, True), (TRAIL_DEBITS_MAX + 1, 1, False), (1, TRAILS_MAX + 1, False)],
 )
 def test_what_is_remembered_is_not_walked(debits: int, trails: int, is_kept: bool) -> None:
-    kept, found = Trails(), (FOUND,) * debits
+    kept, found = HistoryCache(), (FOUND,) * debits
     for account in range(trails):
         kept.keep((account, 1), OLD.reference, found)
     assert list(kept.shortened((0, 1), iter((NEW, OLD)))) == ([NEW, *found] if is_kept else [NEW, OLD])

@@ -43,9 +43,9 @@ async def read(firm: Firm) -> list[int]:
 
 async def test_too_few_rows(firm: Firm) -> None:
     firm.hire(2)
-    firm.leader.pipeline.by_column_from = 2
+    firm.leader.pipeline.fast_path_from = 2
     assert await read(firm) == [1, 2]
-    firm.leader.pipeline.by_column_from = 3
+    firm.leader.pipeline.fast_path_from = 3
     assert await read(firm) == []
 
 
@@ -125,11 +125,11 @@ async def test_no_term_or_no_room(
     firm.hire(2)
     plain: Any = await plain_of(firm)
     monkeypatch.setattr(pipeline, "QUEUED_PAYMENTS_MAX", queue_max)
-    assert len(await firm.leader.pipeline.decide_cleared(plain.cleared, plain.ids, term)) == decided
+    assert len(await firm.leader.pipeline.decide_bulk_rows(plain.batch, plain.ids, term)) == decided
 
 
 async def test_a_payees_second_row_waits_for_its_turn(firm: Firm) -> None:
     (payee,) = firm.town.parties([AccountKind.CUSTOMER])
     firm.submit([(payee.phone, 100_000, ""), (payee.phone, 200_000, "")])
     plain: Any = await plain_of(firm)
-    assert [*await firm.leader.pipeline.decide_cleared(plain.cleared, plain.ids, 1)] == [0]
+    assert [*await firm.leader.pipeline.decide_bulk_rows(plain.batch, plain.ids, 1)] == [0]

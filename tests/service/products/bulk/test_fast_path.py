@@ -14,7 +14,7 @@ from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import PaymentKind
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_PAY_ROWS_MAX
-from node.service.payments.fast_path.cleared import Cleared
+from node.service.payments.fast_path.batch import FastBatch
 from node.service.products.bulk.batches import Batches, row_id
 from node.service.products.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
 from node.service.products.bulk.fast_path import PlainRows
@@ -37,7 +37,7 @@ class Firm:
         self.town.document("tiers", "tiers", TIERS)
         (self.payer,) = self.town.parties([kind], ledger, shillings=100_000_000)
         self.leader = leader = self.town.leader()
-        leader.pipeline.by_column_from = 1 if by_column else BULK_PAY_ROWS_MAX + 1
+        leader.pipeline.fast_path_from = 1 if by_column else BULK_PAY_ROWS_MAX + 1
         self.bulk = bulk = Batches(self.town.node.store, leader.view)
         view, turns = leader.view, Turns(lambda: 0)
         self.paying = Paying(bulk, view, leader.pipeline, leader.admission, turns, view.time_ns)
@@ -92,20 +92,20 @@ async def story(folder, seed: int, *, by_column: bool) -> list:
     for one in (one for rows in told for one in rows if one.HasField("outcome")):
         one.outcome.position = one.outcome.timestamp_ns = 0
         one.outcome.receipt = "given" if one.outcome.receipt else ""
-    assert (pipeline.queue_length, pipeline.rounds.pin_was_right) == (0, False)
+    assert (pipeline.queue_length, pipeline.processor.pin_was_right) == (0, False)
     logged = [firm.logged(number) for number in firm.numbers]
     town.node.store.close()
     return [*told, logged]
 
 
 async def test_any_batch_gives_the_same_bytes(tmp_path, monkeypatch) -> None:
-    seen, for_the_log = Counter(), Cleared.for_the_log
+    seen, records_and_legs = Counter(), FastBatch.records_and_legs
 
-    def counting(cleared, passed):
+    def counting(cleared):
         seen["by column"] += len(cleared)
-        return for_the_log(cleared, passed)
+        return records_and_legs(cleared)
 
-    monkeypatch.setattr(Cleared, "for_the_log", counting)
+    monkeypatch.setattr(FastBatch, "records_and_legs", counting)
     for seed in range(SEEDS):
         wanted = await story(tmp_path / f"a{seed}", seed, by_column=False)
         assert await story(tmp_path / f"b{seed}", seed, by_column=True) == wanted, f"seed {seed}"
@@ -167,8 +167,8 @@ async def test_the_fraud_lists_stop_rows_until_their_entries_are_removed(tmp_pat
         Listed(expired.phone, Rule.REFUSE_LIST, firm.town.now_ns),
         Listed(firm.payer.phone, Rule.REFUSE_LIST, future_ns),
     ]  # fmt: skip
-    rounds = firm.leader.pipeline.rounds
-    rounds._risk = dataclasses.replace(rounds._risk, rules=lambda: FraudRules(lists=tuple(lists)))
+    processor = firm.leader.pipeline.processor
+    processor.risk = dataclasses.replace(processor.risk, rules=lambda: FraudRules(lists=tuple(lists)))
 
     async def statuses() -> list[str]:
         return [one.outcome.status_name for one in await firm.pay()]

@@ -36,7 +36,7 @@ async def salaries(made: Books, count: int, long_reference_in: int = 0) -> None:
 
 async def test_no_more_rows_are_under_way_than_may(books: Books) -> None:  # noqa: F811
     await salaries(books, UNDER_WAY_MAX + 1)
-    books.pipeline.by_column_from = BULK_PAY_ROWS_MAX
+    books.pipeline.fast_path_from = BULK_PAY_ROWS_MAX
     books.node.immediate = False
     async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
         call = asyncio.ensure_future(stub.PayRows(pay(count=UNDER_WAY_MAX + 1)))
@@ -72,7 +72,7 @@ async def test_a_slice_that_fails_ends_the_call_and_hides_nothing_that_was_paid(
 ) -> None:
     count, before_minor = UNDER_WAY_MAX + BULK_SLICE_ROWS_MAX + 1, balance(books, "paybill")
     await salaries(books, count, long_reference_in=BULK_SLICE_ROWS_MAX + 1)
-    submit, books.pipeline.by_column_from = books.admission.submit, BULK_PAY_ROWS_MAX
+    submit, books.pipeline.fast_path_from = books.admission.submit, BULK_PAY_ROWS_MAX
 
     async def without_documents(**what: Any) -> Any:
         if what["commands"]:

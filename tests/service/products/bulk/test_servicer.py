@@ -19,7 +19,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
 from node.service.limits import BULK_ROWS_MAX, BULK_SAME_AMOUNT_S, BULK_SAME_ROW_S
 from node.service.payments.order import Order, Posting
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.payments.stored import StoredPayments
 from node.service.products.bulk.batches import Batches, row_id
 from tests.service.books import Books, open_books
@@ -35,7 +35,7 @@ PAYEES = ("254712000001", "254712000002", "254712000003")
 @pytest.fixture(params=[1, BULK_ROWS_MAX], ids=["by column", "by stages"])
 async def books(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Books]:
     async with open_books(tmp_path) as made:
-        made.pipeline.by_column_from = request.param
+        made.pipeline.fast_path_from = request.param
         made.node.fund(made.people["paybill"], 10_000_000, made.people["issuance"])
         yield made
 

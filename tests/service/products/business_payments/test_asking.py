@@ -18,7 +18,7 @@ from node.service.operations.operation_limits import (
     REQUESTS_OF_BUSINESS_MAX,
 )
 from node.service.outputs.feed.events import FeedReader
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.rpc.errors import NotAppliedError, QueueFullError
 from tests.service.one_node import PIN, raw
 from tests.service.operations.instruments import asking, notices

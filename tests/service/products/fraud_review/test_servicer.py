@@ -27,7 +27,7 @@ from node.service.fraud.rules import KIND as RULES
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule, rules_in_force
 from node.service.fraud.thresholds import KEY, KIND, thresholds_in_force
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.payments.view import LedgerView
 from node.service.products.fraud_review.labels import KIND as LABELS
 from node.service.products.fraud_review.labels import Labels

@@ -16,7 +16,7 @@ from msgspec import structs
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import PaymentStatus
 from node.service.payments.order import Promise
-from node.service.payments.stages.who import order_of
+from node.service.payments.stages.intake import order_of
 from node.service.payments.stored import StoredPayments
 from node.service.settings.kinds import KINDS
 from tests.service.leader import Leader, available_minor

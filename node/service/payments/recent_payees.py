@@ -3,7 +3,8 @@ mean somebody else meanwhile. All hangs on accounts, so a number's next holder n
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
@@ -16,22 +17,29 @@ from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
 from node.payments.kinds import KINDS
 from node.service.accounts import blocks
-from node.service.limits import LAST_PAYEES_MAX, RECENT_WALK_MAX
+from node.service.limits import (
+    HABITS_BURST_S,
+    HABITS_SHARE,
+    LAST_PAYEES_MAX,
+    RECENT_WALK_MAX,
+    TRAIL_DEBITS_MAX,
+    TRAILS_MAX,
+)
+from node.service.payments import saved_billers
 from node.service.payments.history import id_of, payment_id_of, reference_text
-from node.service.payments.payees import saved_billers
-from node.service.payments.payees.history_cache import Trails
 from node.service.payments.view import LedgerView, moment_ns
+from node.storage.books.debits import Step
 from node.storage.books.ledger_store import StoredPayment
 
 REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
 _CODES = frozenset(KINDS[kind].code for kind in REPEATABLE)
 
 
-class Payees:
-    def __init__(self, view: LedgerView, account: int, as_of_ns: int, trails: Trails) -> None:
+class RecentPayees:
+    def __init__(self, view: LedgerView, account: int, as_of_ns: int, trails: HistoryCache) -> None:
         """`as_of_ns`: 0 = now."""
         self._view, self._account, self._as_of_ns = view, account, as_of_ns or moment_ns(view)
-        self._trails = Trails() if as_of_ns else trails  # they lead back from now
+        self._trails = HistoryCache() if as_of_ns else trails  # they lead back from now
         self._voided_since: set[int] = set()  # ids of payments
         self._newest = self._newest_then() if as_of_ns else view.store.newest_move(account)[1]
 
@@ -54,7 +62,7 @@ class Payees:
         lists: dict[int, Any] = {PaymentKind.SEND_MONEY: habits.payees, PaymentKind.PAY_TILL: habits.tills}
         wanted: set[int] = set(REPEATABLE) if is_all else {only}
         for payment in filter(
-            None, map(self._offered, self._newest_to_each(wanted, Trails() if is_all else self._trails))
+            None, map(self._offered, self._newest_to_each(wanted, HistoryCache() if is_all else self._trails))
         ):
             if is_all and not habits.HasField("last"):
                 habits.last.CopyFrom(payment)
@@ -72,7 +80,7 @@ class Payees:
         payments = filter(None, (self._view.past.named(one.payment_id) for one in saved))
         return list(filter(None, map(self._offered, payments)))
 
-    def _newest_to_each(self, wanted: set[int], trails: Trails) -> Iterator[StoredPayment]:
+    def _newest_to_each(self, wanted: set[int], trails: HistoryCache) -> Iterator[StoredPayment]:
         """The newest payment to a payee decides: a wrong number may have been paid twice, and asked back once."""
         view, seen, key = self._view, {}, (self._account, min(wanted))
         for debit in trails.shortened(key, view.store.debits(self._account, self._newest, RECENT_WALK_MAX)):
@@ -117,3 +125,44 @@ class Payees:
         if end == layout.EXPIRED:
             return stored.timestamp_ns + int(stored.transfers["timeout_s"][0]) * NS > self._as_of_ns
         return end == layout.ACTIVE or (past.moved(stored) and not 0 < past.asked_back_ns(stored) <= self._as_of_ns)
+
+
+ListKey = tuple[int, int]  # account and kind of payment
+
+
+class HistoryCache:
+    """From any thread. Only places in the history are kept: whether a payment still stands is read each time."""
+
+    def __init__(self) -> None:
+        self._kept: dict[ListKey, tuple[int, tuple[Step, ...]]] = {}
+
+    def shortened(self, key: ListKey, debits: Iterator[Step]) -> Iterator[Step]:
+        began, found = self._kept.get(key, (0, ()))
+        for debit in debits:
+            if debit.reference <= began:
+                yield from found
+                return
+            yield debit
+
+    def keep(self, key: ListKey, began: int, found: Sequence[Step]) -> None:
+        if len(self._kept) >= TRAILS_MAX:
+            self._kept.clear()
+        if len(found) <= TRAIL_DEBITS_MAX:
+            self._kept[key] = began, tuple(found)
+
+
+class CpuBudget:
+    def __init__(self, payments_waiting: Callable[[], int], monotonic: Callable[[], float] = time.monotonic) -> None:
+        self._payments_waiting = payments_waiting
+        self._monotonic = monotonic
+        self._paid_off_s = 0.0  # when the share will have made up for what was spent
+
+    def is_spent(self) -> bool:
+        owed_s = (self._paid_off_s - self._monotonic()) * HABITS_SHARE
+        return owed_s > HABITS_BURST_S and self._payments_waiting() > 0
+
+    def spend(self, cpu_s: float) -> None:
+        """A leader without payments may go beyond its share, and is not kept paying for that for long."""
+        now_s = self._monotonic()
+        latest_s = now_s + 2 * HABITS_BURST_S / HABITS_SHARE
+        self._paid_off_s = min(max(self._paid_off_s, now_s) + cpu_s / HABITS_SHARE, latest_s)

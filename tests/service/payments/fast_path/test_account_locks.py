@@ -14,9 +14,9 @@ from node.service.fraud.client import SCORED_STEPS
 from node.service.limits import PAYMENTS_IN_CALL_MAX, QUEUED_PAYMENTS_MAX
 from node.service.payments import pipeline as pipeline_module
 from node.service.payments.calls import response_of
-from node.service.payments.fast_path import reading
-from node.service.payments.pace import ROUNDS_IN_FLIGHT_MAX
-from node.service.payments.pipeline import BY_COLUMN_FROM
+from node.service.payments.fast_path import validation
+from node.service.payments.pipeline import FAST_PATH_FROM
+from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX
 from node.service.products.bills.keys import BILL, BILLS, PAYMENTS, bill_key
 from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
 from tests.service.one_node import PIN, raw
@@ -27,7 +27,7 @@ class Street:
     def __init__(self, town: Town) -> None:
         self.town, self.node, self.leader = town, town.node, town.leader()
         self.people = town.parties([AccountKind.CUSTOMER] * 20, shillings=1_000)
-        self.leader.pipeline.by_column_from = 1
+        self.leader.pipeline.fast_path_from = 1
 
     def request(self, number: int, payer: int = 0, pin: str = PIN, **changes) -> p.MakePaymentRequest:
         sent = {"kind": p.PAYMENT_KIND_SEND_MONEY, "payee": self.people[-1].phone, "amount_minor": 15_000} | changes
@@ -40,7 +40,7 @@ class Street:
     async def fill_rounds(self) -> list[asyncio.Future]:
         """Nothing is applied from now on, and no further round can begin."""
         self.node.immediate, calls = False, []
-        for number in range(ROUNDS_IN_FLIGHT_MAX):
+        for number in range(BATCHES_IN_FLIGHT_MAX):
             calls.append(self.call(self.request(900 + number, 10 + number)))
             for _ in range(10):
                 await asyncio.sleep(0)
@@ -63,9 +63,9 @@ def outcomes(answers) -> list[p.Outcome]:
     return [item.outcome for item in response_of(answers).items]
 
 
-@pytest.mark.parametrize(("count", "by_column"), [(BY_COLUMN_FROM - 1, False), (BY_COLUMN_FROM, True)])
+@pytest.mark.parametrize(("count", "by_column"), [(FAST_PATH_FROM - 1, False), (FAST_PATH_FROM, True)])
 async def test_single_calls_that_come_together_share_the_columns(street: Street, count: int, by_column: bool) -> None:
-    street.leader.pipeline.by_column_from = BY_COLUMN_FROM
+    street.leader.pipeline.fast_path_from = FAST_PATH_FROM
     answers = [one for (one,) in await asyncio.gather(*(street.call(street.request(n + 1, n)) for n in range(count)))]
     assert [isinstance(one, bytes) for one in answers] == [by_column] * count
     assert {(one.status_name, one.payer_balance_minor) for one in outcomes(answers)} == {("ok", 84_300)}
@@ -131,7 +131,7 @@ async def test_a_former_leader_does_not_say_whether_the_pin_of_a_waiting_retry_i
 
 async def test_requests_that_wait_count_against_the_queue(street: Street) -> None:
     others, nobody = await street.fill_rounds(), street.request(1, payee="", amount_minor=0)
-    room = QUEUED_PAYMENTS_MAX - ROUNDS_IN_FLIGHT_MAX
+    room = QUEUED_PAYMENTS_MAX - BATCHES_IN_FLIGHT_MAX
     sizes = [PAYMENTS_IN_CALL_MAX] * (room // PAYMENTS_IN_CALL_MAX) + [room % PAYMENTS_IN_CALL_MAX]
     others += [street.call(*[nobody] * size) for size in sizes]
     assert [type(one) for one in await street.call(street.request(2, 1))] == [QueueFullError]
@@ -146,7 +146,7 @@ async def test_a_request_that_breaks_the_program_fails_no_other_call(street: Str
     def fragile(view, request, payment):
         return order_or_result(view, request, payment) if payment.amount_minor else 1 / 0
 
-    monkeypatch.setattr(reading, "content_hash", lambda *_: 1 / 0)
+    monkeypatch.setattr(validation, "content_hash", lambda *_: 1 / 0)
     monkeypatch.setattr(pipeline_module, "order_or_result", fragile)
     bad, good = street.call(street.request(1, amount_minor=0)), street.call(street.request(2, 1))
     assert outcomes(await good)[0].status_name == "ok"

@@ -11,11 +11,10 @@ from msgspec.structs import replace
 from node.ledger.records import answered_id
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS
-from node.service.payments import challenges, plain_orders
+from node.service.payments import challenges, plain_orders, saved_billers
 from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.history import id_of
 from node.service.payments.order import Order, Request, Signing
-from node.service.payments.payees import saved_billers
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 from node.service.rpc.codec import id_from_bytes

@@ -6,14 +6,14 @@ import asyncio
 
 import pytest
 
-from node.service.payments import pace
-from node.service.payments.pace import ROUNDS_IN_FLIGHT_MAX, WORTH_A_ROUND, Pace
+from node.service.payments import scheduling
+from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX, WORTH_A_BATCH, Pacer
 
 
 class Queue:
     def __init__(self) -> None:
         self.waiting, self.rounds, self.need_a_round = 0, [], True
-        self.pace = Pace(lambda: self.waiting, self._begin)
+        self.pace = Pacer(lambda: self.waiting, self._begin)
 
     def _begin(self) -> bool:
         if self.need_a_round:
@@ -33,8 +33,8 @@ class Queue:
 
 @pytest.fixture
 async def queue(monkeypatch: pytest.MonkeyPatch) -> Queue:
-    monkeypatch.setattr(pace, "WORTH_A_ROUND", WORTH_A_ROUND)
-    monkeypatch.setattr(pace, "GATHERING_S_MAX", 3_600)
+    monkeypatch.setattr(scheduling, "WORTH_A_BATCH", WORTH_A_BATCH)
+    monkeypatch.setattr(scheduling, "GATHERING_S_MAX", 3_600)
     return Queue()
 
 
@@ -47,21 +47,21 @@ async def test_who_is_alone_waits_for_nobody_and_those_behind_share_a_round(queu
 
 
 async def test_many_do_not_wait_for_the_round_before(queue: Queue) -> None:
-    for count in (1, WORTH_A_ROUND - 1, 1, 2 * WORTH_A_ROUND, 100 * WORTH_A_ROUND):
+    for count in (1, WORTH_A_BATCH - 1, 1, 2 * WORTH_A_BATCH, 100 * WORTH_A_BATCH):
         await queue.arrive(count)
-    assert queue.rounds == [1, WORTH_A_ROUND, 2 * WORTH_A_ROUND]
+    assert queue.rounds == [1, WORTH_A_BATCH, 2 * WORTH_A_BATCH]
     await queue.end()
-    assert queue.rounds[ROUNDS_IN_FLIGHT_MAX:] == [100 * WORTH_A_ROUND]
+    assert queue.rounds[BATCHES_IN_FLIGHT_MAX:] == [100 * WORTH_A_BATCH]
 
 
 async def test_a_round_that_is_late_holds_nobody_up(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pace, "GATHERING_S_MAX", 0.001)
-    for _ in range(ROUNDS_IN_FLIGHT_MAX + 1):
+    monkeypatch.setattr(scheduling, "GATHERING_S_MAX", 0.001)
+    for _ in range(BATCHES_IN_FLIGHT_MAX + 1):
         await queue.arrive(1)
-        while queue.waiting and len(queue.rounds) < ROUNDS_IN_FLIGHT_MAX:
+        while queue.waiting and len(queue.rounds) < BATCHES_IN_FLIGHT_MAX:
             await asyncio.sleep(0.001)
     await asyncio.sleep(0.01)
-    assert (queue.rounds, queue.waiting) == ([1] * ROUNDS_IN_FLIGHT_MAX, 1)
+    assert (queue.rounds, queue.waiting) == ([1] * BATCHES_IN_FLIGHT_MAX, 1)
 
 
 async def test_what_is_answered_without_a_round_leaves_none_under_way(queue: Queue) -> None:
@@ -79,7 +79,7 @@ async def test_who_comes_while_a_round_is_made_waits_for_it(queue: Queue) -> Non
         queue.pace.wake()
         return True
 
-    queue.pace = Pace(lambda: queue.waiting, begin)
+    queue.pace = Pacer(lambda: queue.waiting, begin)
     await queue.arrive(5)
     await queue.arrive(0)
     assert queue.rounds == [5]

@@ -1,0 +1,129 @@
+"""Intake, pricing and validation on the fast path: selects the everyday payments that break no rule."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import numpy as np
+from kibubu.payments.v1 import payments_pb2
+
+from kibubu_client.phones import normalised
+from node.ledger.columns import AccountKind, Column
+from node.ledger.records import REFERENCE_BYTES_MAX
+from node.payments import by_column as c
+from node.payments.pin import PIN_DIGITS
+from node.payments.pin_columns import are_right
+from node.payments.plan import content_hash
+from node.service.payments.fast_path.batch import FastBatch
+from node.service.payments.fast_path.tables import FeeBands, KindTable, KindTables
+from node.service.payments.order import Incoming
+from node.service.payments.parties import PaymentParties
+from node.service.payments.plain_orders import reference_is_well_formed
+from node.service.payments.stages.pricing import BEARER_IS_CHOSEN
+from node.service.payments.view import LedgerView
+
+_ID_BYTES = 16
+_LOW = (1 << 64) - 1
+
+
+def find_parties(
+    parties: PaymentParties, tables: KindTables, payment: payments_pb2.Payment
+) -> tuple[KindTable, str, str, int, int] | None:
+    """Return a payment's table, its payer's and payee's numbers, and their accounts, or None for the staged path."""
+    kind, currency, reference = payment.kind, payment.currency, payment.reference
+    table = tables[kind, currency, ""]
+    if table is None:
+        return None
+    terms, ledger = table.terms, table.tariff.ledger
+    payer = normalised(payment.payer_msisdn, currency)
+    payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
+    payer_account, payee_account = parties.account(ledger, "msisdn", payer), parties.payee(ledger, terms, payee)
+    if not payer_account or not payee_account or payer_account == payee_account:
+        return None
+    if (reference or terms.reference_needed) and not reference_is_well_formed(terms, reference):
+        return None
+    if terms.kind in BEARER_IS_CHOSEN:
+        table = tables[kind, currency, parties.bearer(payee_account)]
+    return None if table is None else (table, payer, payee, payer_account, payee_account)
+
+
+class FastValidator:
+    """`may_ask` and `needs_notes` name the payees that approve payments or that need a product's record of them."""
+
+    def __init__(self, view: LedgerView, may_ask: Callable[[int], bool], needs_notes: Callable[[int], bool]) -> None:
+        self._view, self._may_ask, self._needs_notes = view, may_ask, needs_notes
+        self._bands = FeeBands()
+
+    def read(
+        self, requests: Sequence[Incoming], *, only_ids: bool
+    ) -> tuple[list[int], dict[int, int], FastBatch | None, dict[int, int]]:
+        """Look up the requests' IDs and validate the new everyday payments among them.
+
+        Returns the IDs, the log reference of each ID (0 if it is new), the batch, and the batch's row for the index of
+        each request that passed.
+        """
+        ids = [int.from_bytes(raw) if len(raw := payment.payment_id) == _ID_BYTES else 0 for _, payment in requests]
+        used = dict(zip(ids, self._view.store.payment_references(ids), strict=True))
+        if only_ids:
+            return ids, used, None, {}
+        tables = self.tables()
+        packed, indexes, names = self._pack(requests, [0 if used[one] else one for one in ids], tables)
+        if not packed:
+            return ids, used, None, {}
+        batch, passed = self.validate(packed, tables, names, [requests[at][1] for at in indexes])
+        return ids, used, batch, {indexes[row]: row for row in passed}
+
+    def tables(self) -> KindTables:
+        return KindTables(self._view, self._bands)
+
+    def _pack(
+        self, requests: Sequence[Incoming], new_ids: Sequence[int], tables: KindTables
+    ) -> tuple[list[bytes], list[int], list[str]]:
+        """Do the work of stages/intake.py and plain_orders.py, in one loop because each call costs every payment."""
+        parties = self._view.parties
+        name_of, pack, probed = parties.name_of, c.ROW.pack, self._view.cap_probes.forgiven_ns
+        packed, indexes, names = [], [], []
+        for at, ((request, payment), payment_id) in enumerate(zip(requests, new_ids, strict=True)):
+            pin = request.pin.encode()
+            if not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
+                continue
+            if (found := find_parties(parties, tables, payment)) is None:
+                continue
+            table, payer, payee, payer_account, payee_account = found
+            if payment.quoted_payee_account not in (0, payee_account) or (payer_account, payee_account) in probed:
+                continue
+            terms, kind, currency, reference = table.terms, payment.kind, payment.currency, payment.reference
+            if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self._needs_notes(payee_account)):
+                continue
+            amount_minor, is_top_up = payment.amount_minor, terms.reference_is_payee
+            packed.append(
+                pack(
+                    payment_id & _LOW, payment_id >> 64, payer_account, payee_account, amount_minor,
+                    content_hash(kind, payer, payee, amount_minor, currency, reference), table.number,
+                    payment.quoted_fee_minor if payment.HasField("quoted_fee_minor") else c.NO_FEE_MAX,
+                    payment.refuse_repeat, int.from_bytes(pin),
+                    (payee if is_top_up else reference).encode()[:REFERENCE_BYTES_MAX],
+                )
+            )  # fmt: skip
+            indexes.append(at)
+            names.append(payee if is_top_up else name_of(payee_account))
+        return packed, indexes, names
+
+    def validate(
+        self,
+        packed: Sequence[bytes],
+        tables: KindTables,
+        names: Sequence[str],
+        requests: Sequence[payments_pb2.Payment],
+    ) -> tuple[FastBatch, list[int]]:
+        """Return a batch of all the packed rows, and the indexes of the rows that are priced and break no rule."""
+        rows = np.frombuffer(bytearray(b"".join(packed)), np.int64).reshape(-1, c.ROW_WORDS)
+        batch = FastBatch(rows, tables.words(), tables.in_order, names, requests)
+        numbers = rows[:, c.PAYER : c.PAYEE + 1].T.flatten()
+        accounts = self._view.store.columns[numbers]
+        passes = tables.validate(rows, batch.table_words, accounts)
+        if not batch.is_bulk:
+            passes *= are_right(self._view.key_ring.all, numbers[: len(rows)], rows[:, c.PIN].copy(), accounts)
+        for row in np.flatnonzero(accounts[len(rows) :, Column.KIND] != AccountKind.CUSTOMER).tolist():
+            passes[row] = passes[row] and not self._may_ask(rows.item(row, c.PAYEE))
+        return batch, np.flatnonzero(passes).tolist()
