@@ -19,8 +19,7 @@ from kibubu_client.currencies import CURRENCIES
 from node.service.api_keys.limits import CREDENTIALS_REMEMBERED_MAX, KEY_ID_FORM, TOKEN_LIFETIME_S
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT, SECRET_OWNER, BusinessAccount, StoredKey, hash_of
 from node.service.records.record_type import RecordVersion
-from node.service.settings.key_ring import KIND as PIN_KEY_KIND
-from node.service.settings.key_ring import KeyRing, KeySource
+from node.service.settings.key_ring import PIN_KEY_FINGERPRINT, KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
 
 _TOKEN = re.compile(rf"({KEY_ID_FORM.pattern})\.([0-9]{{1,12}})\.[0-9a-f]{{40}}")
@@ -112,7 +111,7 @@ class Keys:
     def _forget_if_stale(self) -> None:
         of_kind = self._store.kind_version
         versions = (
-            of_kind(API_KEY.name) + of_kind(BUSINESS_ACCOUNT.name) + of_kind(PIN_KEY_KIND),
+            of_kind(API_KEY.name) + of_kind(BUSINESS_ACCOUNT.name) + of_kind(PIN_KEY_FINGERPRINT.name),
             self._store.handles_version,
         )
         if versions != self._versions or len(self._proofs) + len(self._keys) >= CREDENTIALS_REMEMBERED_MAX:

@@ -6,10 +6,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import traceback
-from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from node.ledger.tiers import NS
 from node.service import background
@@ -22,7 +20,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.operations.schedule import Agenda
 from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
-from node.service.rpc.actors import Actor, current_actor, jointly, write_for
+from node.service.records.writer import QueuedCall, Writer
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError, ServiceError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
@@ -35,37 +33,27 @@ _AFTER_FAULT_S = 10
 T = TypeVar("T")
 
 
-@dataclass(slots=True)
-class _Call:
-    changes: Sequence[Callable[[Round], Any]]
-    future: asyncio.Future[list[Any]]
-    results: list[Any] = field(default_factory=list)
-    is_partly_applied: bool = False  # it did not fit one round
-    actor: Actor | None = field(default_factory=current_actor)
-    has_written: bool = False  # in the current round
-
-
-class Rounds:
+class Rounds(Writer[Round]):
     def __init__(
         self, view: LedgerView, life: Life, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:
+        super().__init__(admission, term=0)  # the term of the agenda and the open operations; 0 until they are loaded
         self._view, self._life, self._claims = view, life, claims
-        self._admission, self._barrier, self._guard = admission, barrier, guard
+        self._barrier, self._guard = barrier, guard
         self.agenda = Agenda(self._start, self._report)
         self._open = OpenOperations()
-        self._term = 0  # of which the agenda and the open operations are; 0 = they must be loaded
         self._look_ns = view.time_ns()
-        self._calls: deque[_Call] = deque()
         self._task: asyncio.Task[None] | None = None
 
     async def write_all(self, changes: Sequence[Callable[[Round], T]]) -> list[T | Exception]:
         """What each change returned, once it is in the log, or what it raised, which undid its writes."""
-        if sum(len(call.changes) for call in self._calls) + len(changes) > QUEUED_CHANGES_MAX:
+        if self._changes_added - self._changes_done + len(changes) > QUEUED_CHANGES_MAX:
             raise self._guard.queue_full("commands", "too many operations wait; nothing was applied")
-        call = _Call(changes, asyncio.get_running_loop().create_future())
-        self._calls.append(call)
+        future = asyncio.get_running_loop().create_future()
+        self._enqueue(changes, future)
         self._start()
-        return await call.future
+        results: list[T | Exception] = await future
+        return results
 
     def is_busy(self, draft: Round, operation_id: bytes) -> bool:
         """Whether its work runs or its payment is being decided. Either wakes it when it is over."""
@@ -124,12 +112,11 @@ class Rounds:
     async def _round(self, draft: Round) -> None:
         try:
             self._advance_due(draft)
-            taken = self._take_calls(draft)
+            taken = self._run_queued(draft, ROUND_BYTES_MAX, ROUND_CHANGES_MAX)
             for (business, account), operation_ids in draft.created.items():
                 listing.add(draft, business, account, operation_ids)
             page = self._open.write(draft, [*draft.opened], draft.ended) if draft.opened or draft.ended else None
-            write_for(jointly(call.actor for call in taken if call.has_written))
-            await self._commit(draft, has_callers=bool(taken))
+            await self._commit(draft, taken)
         except NotAppliedError:
             for operation_id in draft.steps:
                 self.agenda.retry(operation_id)
@@ -140,7 +127,7 @@ class Rounds:
             self._open.apply(page)
         for operation_id, (business, step) in draft.steps.items():
             self.agenda.plan(operation_id, business, step)
-        self._answer(taken)
+        self._complete(taken)
 
     def _advance_due(self, draft: Round) -> None:
         for _ in range(ROUND_CHANGES_MAX):
@@ -158,60 +145,33 @@ class Rounds:
                 self._report(error)
                 draft.steps[operation_id] = "", Next(draft.now_ns + _AFTER_FAULT_S * NS)
 
-    def _take_calls(self, draft: Round) -> list[_Call]:
-        taken, room = list[_Call](), ROUND_CHANGES_MAX
-        for call in self._calls:
-            taken.append(call)
-            savepoint, call.has_written = draft.savepoint(), False
-            for change in () if call.future.done() else call.changes[len(call.results) :]:
-                if not room or draft.size_bytes >= ROUND_BYTES_MAX:
-                    return taken
-                call.results.append(self._tried(draft, change))
-                call.has_written = draft.savepoint() > savepoint
-                room -= 1
-        return taken
-
-    def _tried(self, draft: Round, change: Callable[[Round], T]) -> T | Exception:
-        savepoint = draft.savepoint()
+    def _run_change(self, transaction: Round, change: Callable[[Round], T]) -> T | Exception:
+        """Return the change's result, or the exception that it raised, in which case its writes are discarded."""
+        savepoint = transaction.savepoint()
         try:
-            return change(draft)
+            return change(transaction)
         except Exception as error:
-            draft.rollback(savepoint)
+            transaction.rollback(savepoint)
             if not isinstance(error, RefusedError | ServiceError):
                 self._report(error)
             return error
 
-    async def _commit(self, draft: Round, *, has_callers: bool) -> None:
+    async def _commit(self, draft: Round, taken: Sequence[QueuedCall]) -> None:
         if commands := draft.commands():
-            applied = await self._admission.submit(commands=commands, wait_s=None, term=self._term)
-            if any(outcome.status for outcome in applied.commands):
+            if not await self._submit(commands, (call for call in taken if call.has_written)):
                 raise UnknownOutcomeError("another change came between; ask again with the same id")
-        elif has_callers:
+        elif taken:
             await self._barrier()  # only a proven leader may answer from what it has
         else:
             await asyncio.sleep(0)
-
-    def _answer(self, taken: Sequence[_Call]) -> None:
-        for call in taken:
-            if not call.future.done():
-                if len(call.results) < len(call.changes):
-                    call.is_partly_applied = bool(call.results)
-                    return
-                call.future.set_result(call.results)
-            self._calls.popleft()
 
     def _give_up(self, error: Exception) -> None:
         """Callers ask again, and the next look goes on with the rest."""
         if not isinstance(error, ServiceError):
             self._report(error)
-        surely_not = isinstance(error, NotAppliedError)
-        if not surely_not:
+        if not isinstance(error, NotAppliedError):
             self._forget()
-        unknown = UnknownOutcomeError("no outcome is known; ask again with the same id")
-        while self._calls:
-            call = self._calls.popleft()
-            if not call.future.done():
-                call.future.set_exception(error if surely_not and not call.is_partly_applied else unknown)
+        self._fail_queued(error)
 
     def _report(self, error: Exception) -> None:
         """Where it happened, never what the error says, which may quote a request."""

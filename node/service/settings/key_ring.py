@@ -15,9 +15,12 @@ from kibubu_process.pin_key_file import fingerprint_of
 from node.ledger.commands import content_of
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
+from node.service.records.codecs import TEXT, TEXT_KEY
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
-KIND, KEY = "pin_key", "fingerprint"  # of the document, which nobody can put from outside
+PIN_KEY_FINGERPRINT = RecordType("pin_key", TEXT_KEY, TEXT)  # has a version for each key that has been in force
+KEY = "fingerprint"
 ON_ITS_WAY_S = 60  # what was made just before a change may reach the log after it
 _NEVER_NS = 1 << 63
 _Made = TypeVar("_Made")
@@ -97,9 +100,9 @@ class KeyRing:
 
     def _begins_ns(self) -> dict[bytes, int]:
         keys, (seen, begins_ns) = self.all, self._begun
-        if seen != (state := (len(keys), self._store.kind_version(KIND))):
+        if seen != (state := (len(keys), self._store.kind_version(PIN_KEY_FINGERPRINT.name))):
             named = {fingerprint_of(key).encode(): key for key in keys}
-            versions = self._store.document_versions(KIND, KEY)
+            versions = PIN_KEY_FINGERPRINT.versions(self._store, KEY)
             begins_ns = {named[one.body]: one.timestamp_ns for one in versions if one.body in named}
             self._begun = state, begins_ns
         return begins_ns

@@ -10,7 +10,6 @@ import logging
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from kibubu.raft.v1 import raft_pb2
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_process.pin_key_file import PIN_KEY_METRIC, fingerprint_of, keys_in
@@ -20,11 +19,10 @@ from node.service.background import repeat
 from node.service.records.in_force import InForce
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
-from node.service.settings.key_ring import KEY, KIND, KeyRing, KeySource
+from node.service.settings.key_ring import KEY, PIN_KEY_FINGERPRINT, KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
-AUTHOR = "kibubu"
 POLL_S = 1.0
 REPLACES_LOST = ".replaces-lost"  # behind the key file's name: a file with the fingerprint of a key that takes over
 
@@ -78,7 +76,8 @@ class PinKeyWatch:
 
     def __init__(self, store: LedgerStore, keys: KeySource | bytes, path: Path) -> None:
         self._store, self._ring, self._path = store, KeyRing(store, keys), path
-        self._known = InForce(store, KIND, KEY, lambda one: one.body.decode(), "")  # "" = there is none yet
+        # Empty until a fingerprint has been recorded.
+        self._known = InForce(store, PIN_KEY_FINGERPRINT.name, KEY, lambda one: one.body.decode(), "")
         self._fitting = ""  # the last fingerprint that was found among the keys
         replaces = path.with_name(path.name + REPLACES_LOST)
         is_named = replaces.exists() and self._holds(replaces.read_text(encoding="utf-8").strip())
@@ -96,8 +95,8 @@ class PinKeyWatch:
         """A note that has served, and was left lying, says nothing of a key that came into force after it."""
         if self._loss_noted_ns is None:
             return False
-        newest, *earlier = self._store.document_versions(KIND, KEY)
-        return newest.timestamp_ns < self._loss_noted_ns or not any(self._holds(one.body.decode()) for one in earlier)
+        newest, *earlier = PIN_KEY_FINGERPRINT.versions(self._store, KEY)
+        return newest.timestamp_ns < self._loss_noted_ns or not any(self._holds(one.value) for one in earlier)
 
     def collect(self) -> Iterable[Metric]:
         held = GaugeMetricFamily(PIN_KEY_METRIC, "Each PIN key that this node holds; 1 = in force", labels=["key"])
@@ -134,18 +133,18 @@ class PinKeyRunner:
 
     async def look(self) -> bool:
         """True when it was written down."""
-        before, own = self._store.document(KIND, KEY), self._watch.own
-        if before is not None and before.body == own.encode():
+        before, own = PIN_KEY_FINGERPRINT.newest(self._store, KEY), self._watch.own
+        if before is not None and before.value == own:
             return False
         if not self._consensus.status().ready or not self._all_same(own):
             return False
         if before is None and self._store.accounts_total and not self._is_proved():
             return False
         version = before.version if before is not None else 0
-        put = raft_pb2.PutDocument(kind=KIND, key=KEY, body=own.encode(), author=AUTHOR, replaces_version=version)
-        request_id = derived_id(version, f"pin key {own}").to_bytes(16, "big")
+        request_id = derived_id(version, f"pin key {own}")
+        command = PIN_KEY_FINGERPRINT.put(KEY, own, request_id=request_id, replaces_version=version)
         try:
-            await self._admission.submit(commands=[raft_pb2.Command(request_id=request_id, put_document=put)])
+            await self._admission.submit(commands=[command])
         except ServiceError as error:
             _log.warning("the PIN key's fingerprint waits on: %s", type(error).__name__)
             return False

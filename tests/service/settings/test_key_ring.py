@@ -22,7 +22,7 @@ from node.service.outputs.callbacks.records import SALTS
 from node.service.outputs.callbacks.signing import next_salts, signing_keys
 from node.service.payments.view import LedgerView
 from node.service.products.vouchers.orders import secret_of
-from node.service.settings.key_ring import KEY, KIND, ON_ITS_WAY_S
+from node.service.settings.key_ring import KEY, ON_ITS_WAY_S, PIN_KEY_FINGERPRINT
 from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyWatch
 from tests.service.api_keys import test_servicer as api_keys
 from tests.service.leader import Leader
@@ -50,7 +50,11 @@ def key_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyFile:
 
 
 def bring_into_force(node: OneNode, key: bytes = SECOND) -> None:
-    node.command(put_document=raft_pb2.PutDocument(kind=KIND, key=KEY, body=fingerprint_of(key).encode(), author="k"))
+    node.command(
+        put_document=raft_pb2.PutDocument(
+            kind=PIN_KEY_FINGERPRINT.name, key=KEY, body=fingerprint_of(key).encode(), author="k"
+        )
+    )
 
 
 @pytest.fixture

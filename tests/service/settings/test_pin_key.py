@@ -11,9 +11,9 @@ from kibubu.raft.v1 import raft_pb2
 from node.consensus.contract import LogEntry
 from node.ledger.entry import encode_entry
 from node.service.config import load_config
+from node.service.settings.key_ring import PIN_KEY_FINGERPRINT
 from node.service.settings.pin_key import (
     KEY,
-    KIND,
     REPLACES_LOST,
     KeyFileError,
     PinKeyRunner,
@@ -73,7 +73,7 @@ def runner(node: OneNode, watched: PinKeyWatch, leader: Leader, *, all_same: boo
 
 
 def written(node: OneNode) -> list[bytes]:
-    return [one.body for one in node.store.document_versions(KIND, KEY)]
+    return [one.body for one in node.store.document_versions(PIN_KEY_FINGERPRINT.name, KEY)]
 
 
 async def test_a_new_cluster_writes_down_its_key_and_knows_another_one(node: OneNode, tmp_path: Path) -> None:
@@ -112,7 +112,9 @@ async def test_a_key_that_is_lost_is_replaced_by_who_says_so(node: OneNode, tmp_
 
 def test_a_forgotten_note_of_a_loss_lets_no_node_run_without_a_later_key(node: OneNode, tmp_path: Path) -> None:
     for key in (OTHER_KEY, b"t" * 32):
-        put = raft_pb2.PutDocument(kind=KIND, key=KEY, body=fingerprint_of(key).encode(), author="kibubu")
+        put = raft_pb2.PutDocument(
+            kind=PIN_KEY_FINGERPRINT.name, key=KEY, body=fingerprint_of(key).encode(), author="kibubu"
+        )
         node.command(put_document=put)
     (note := tmp_path / f"pin.key{REPLACES_LOST}").write_text(fingerprint_of(OTHER_KEY))
     os.utime(note, ns=(0, node.store.last_timestamp_ns - 10**9))
@@ -135,7 +137,9 @@ pin = {{ key_file = "pin.key" }}
 """)
     config = load_config(tmp_path / "n1.toml")
     first = Node(config)
-    put = raft_pb2.PutDocument(kind=KIND, key=KEY, body=fingerprint_of(PIN_KEY).encode(), author="kibubu")
+    put = raft_pb2.PutDocument(
+        kind=PIN_KEY_FINGERPRINT.name, key=KEY, body=fingerprint_of(PIN_KEY).encode(), author="kibubu"
+    )
     commands = raft_pb2.Commands(commands=[raft_pb2.Command(request_id=b"k" * 16, put_document=put)])
     first._store.apply([LogEntry(1, 1, encode_entry(START_NS, commands=commands.SerializeToString()))])
     first._on_applied()

@@ -20,7 +20,7 @@ from node.service.outputs.callbacks.metrics import CallbackMetrics
 from node.service.outputs.callbacks.queues import Item
 from node.service.outputs.callbacks.schedule import Schedule
 from node.service.outputs.callbacks.signing import signing_keys
-from node.service.outputs.callbacks.writer import Writer
+from node.service.outputs.callbacks.writer import DeliveryWriter
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
@@ -48,7 +48,7 @@ class Dispatch:
         self._around, self._view, self._store = around, around.view, around.view.store
         self._term = term
         self.schedule = Schedule(self._store)
-        self.writer = Writer(around.view, around.admission, term, self._on_written)
+        self.writer = DeliveryWriter(around.view, around.admission, term, self._on_written)
         self._intake = Intake(self._store, around.causes, self.schedule, self.writer)
 
     def leads(self) -> bool:

@@ -51,10 +51,6 @@ class Draft(Transaction):
         self.pages: dict[Queue, list[pb.QueuePage]] = {}
         self.ended: Counter[pb.DeliveryState.ValueType] = Counter()
 
-    @property
-    def is_full(self) -> bool:
-        return self.size_bytes >= limits.WRITE_BYTES_MAX
-
     def mark(self, position: int, offset: int = 0) -> None:
         self._mark.position, self._mark.offset = position, offset
 

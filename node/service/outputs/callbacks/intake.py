@@ -11,13 +11,13 @@ from node.service.outputs.callbacks.draft import Draft
 from node.service.outputs.callbacks.limits import LOOK_BYTES_MAX, LOOK_ENTRIES_MAX, UNMARKED_ENTRIES_MAX
 from node.service.outputs.callbacks.records import MARK, MARK_KEY
 from node.service.outputs.callbacks.schedule import Schedule
-from node.service.outputs.callbacks.writer import Writer
+from node.service.outputs.callbacks.writer import DeliveryWriter
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 
 
 class Intake:
-    def __init__(self, store: LedgerStore, causes: Causes, schedule: Schedule, writer: Writer) -> None:
+    def __init__(self, store: LedgerStore, causes: Causes, schedule: Schedule, writer: DeliveryWriter) -> None:
         self._store, self._causes, self._schedule, self._writer = store, causes, schedule, writer
         mark = MARK.read_or_empty(store, MARK_KEY)
         self.position, self._offset = mark.position, mark.offset  # what is read next; 0 = there is no business yet

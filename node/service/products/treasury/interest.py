@@ -20,10 +20,12 @@ import numpy as np
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.records import TRANSFER, Records
-from node.service.records.pages import pages_of
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "interest"
+_INTEREST = RecordType(KIND, TEXT_KEY, BYTES)  # staff write it through ConfigService
 CODE = 1_004
 HOLDERS_PERCENT_MIN = {"GHS": 90}
 SHARE = np.dtype([("account", "<u8"), ("amount_minor", "<i8")])
@@ -63,7 +65,7 @@ def paying_key(store: LedgerStore, key: str, interest: Interest) -> str:
     """Of a document that pays for one of these days, "" = none. Two that overlap may have waited at the same time and
     both have been approved: the later one pays nothing, and so keeps nobody from paying for its other days."""
     letters = key.partition("/")[0]
-    documents = [one for page in pages_of(store, KIND) for one in page if one.key.startswith(f"{letters}/")]
+    documents = [one for page in _INTEREST.pages(store) for one in page if one.key.startswith(f"{letters}/")]
     paying: dict[str, str] = {}  # first and last day, written as keys are, which sort as the days do
     for one in sorted(documents, key=lambda one: (one.position, one.key)):
         last = f"{letters}/{interest_from(one.body).last_day}"

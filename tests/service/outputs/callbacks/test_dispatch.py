@@ -53,7 +53,7 @@ async def test_a_new_leader_takes_the_report_of_what_the_last_one_handed_out(off
 async def test_a_leader_that_dies_in_the_middle_of_an_entry_loses_and_doubles_nothing(
     office: Office, monkeypatch: pytest.MonkeyPatch, is_applied: bool
 ) -> None:
-    monkeypatch.setattr(limits, "WRITE_BYTES_MAX", 2_000)
+    monkeypatch.setattr(writer, "WRITE_BYTES_MAX", 2_000)
     ids = office.end_operations(20)
     office.node.immediate = False
     office.callbacks.dispatch().look()

@@ -200,7 +200,7 @@ async def test_a_transfer_to_a_person_is_asked_for_in_the_name_of_a_business_tha
     order = pay(shop.customer, shop.friend)
     assert ending(await shop.submit(order, credential=shop.key(rights=[RIGHT_COLLECT]))) == "forbidden"
     operation = await shop.run(order)
-    assert notices(shop)[0].startswith(f"Till {shop.till.account} asks you to send Ksh150.00 to somebody else.")
+    assert notices(shop)[0].startswith(f"Till {shop.till.account} asks you to send Ksh150.00 to someone else.")
     shop.key(key_id=shop.credential.key_id, withdrawn=True)
     assert (ending(await shop.later(operation)), await waiting(shop)) == ("forbidden", [])
     shop.town.set_flags(shop.rival.account, AccountFlag.FROZEN)
