@@ -67,7 +67,7 @@ class Layout:
 
     @property
     def is_local(self) -> bool:
-        """Whether `kibubu up` starts its processes; see remote.py for the others."""
+        """Whether `kibubu up` starts its processes; see remote_layout.py for the others."""
         return True
 
     @property

@@ -1,7 +1,7 @@
 """Packed transfers for the load, at a small part of a microsecond each: built by the thousand with numpy, handed out in
 slices. Ids are fresh and grow; both accounts are random and differ. What is to be scored for fraud is what
 people send, in whole shillings, but small: every account here is minutes old and pays several times a second, and of
-larger amounts a good model would hold most (town.py sends those)."""
+larger amounts a good model would hold most (population.py sends those)."""
 
 from __future__ import annotations
 

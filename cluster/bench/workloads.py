@@ -50,8 +50,8 @@ class Workload:
     stored: int = 0  # transfers that the ledger held before, in round numbers
     think_s: float = 0.0  # what a phone's owner takes to read a screen and type, on average
     accounts: int = 0  # 0 = as many as an empty ledger has
-    rate_share: float = 0.0  # of the best rate, by a timetable (timetable.py); 0 = each caller asks again at once
-    of_town: bool = False  # pairs and amounts are those of the simulated town (town.py)
+    rate_share: float = 0.0  # of the best rate, as an open loop (arrival_schedule.py); 0 is a closed loop
+    of_town: bool = False  # pairs and amounts are those of the simulated town (population.py)
 
     @property
     def name(self) -> str:

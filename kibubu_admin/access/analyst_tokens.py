@@ -1,5 +1,5 @@
 """Analysts who log in with a token alone, as in release 0.1.0, and see held payments and nothing else: a file of names
-and the SHA-256 of each one's token. Their certificates lie beside it, as those of people.py do."""
+and the SHA-256 of each one's token. Their certificates lie beside it, as those of console_users.py do."""
 
 from __future__ import annotations
 

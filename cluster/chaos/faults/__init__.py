@@ -1,2 +1,3 @@
-"""Every way to hurt the cluster, by name. Each fault names what it needs of the machine; `needs.py` knows whether that
-is there, and a fault whose needs are not met is skipped with the reason."""
+"""Every fault that a chaos run can inject, by name.
+
+Each fault names what it needs from the machine, and `requirements.py` checks whether that is available."""
