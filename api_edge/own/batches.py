@@ -19,7 +19,11 @@ async def list_rows(request: Request) -> Response:
     )
     page = await request.client.payout_batch(
         GetPayoutBatchRequest(
-            credential=request.credential, batch_id=request.params["id"], with_waiting=True, window=window
+            credential=request.credential,
+            batch_id=request.params["id"],
+            with_waiting=True,
+            window=window,
+            with_repeats=not window.offset,
         )
     )
     raise_refusal(page)
@@ -36,6 +40,7 @@ async def list_rows(request: Request) -> Response:
     batch = {
         "payer": page.rows and described_party(page.rows[0].payer),
         "start_time": page.batch.start_time_ns and time_text(page.batch.start_time_ns),
+        "repeats": [{"row": one.row, "batch_id": one.batch_id, "its_row": one.its_row} for one in page.repeats],
     }
     known = {name: value for name, value in batch.items() if value}
     return json_response(200, {"rows": rows, "total": page.available, **known})
@@ -51,6 +56,7 @@ ENDPOINTS = (
             "total": 1,
             "payer": {"kind": "till", "number": "123456", "name": "Mama Mboga"},
             "start_time": "2027-01-31T06:00:00.000Z",
+            "repeats": [{"row": 1, "batch_id": "salaries-05", "its_row": 7}],
         },
         query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it."},
     ),

@@ -48,6 +48,7 @@ def test_what_only_reads(cluster: Layout) -> None:
         "tariff quote send_money 500": "payer_fee_minor",
         "document list tiers": "documents",
         "proposal list": "proposals",
+        "approvals list": "approvals",
         "reversal list": "reversals",
         "fraud queue": "waiting_total",
         "fraud mode": "mode",

@@ -1,4 +1,4 @@
-"""A batch is submitted, approved by another person whatever its sum, and paid part by part."""
+"""The API orders that submit and decide a batch. Every batch needs approval, and is then paid one part at a time."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.lifecycle import Round
 from node.service.operations.operations import Operations
 from node.service.operations.refusals import RefusedError
-from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.products.bulk import api_rows
 from node.service.products.bulk.api_paying import PartPayer, keep_references, progress_of
 from node.service.products.bulk.api_reading import described, submitting
 from node.service.products.bulk.api_rows import API_BATCH, API_BATCH_PART
+from node.service.products.bulk.engine import Engine
 
 
 class SubmitBatchKind(OrderKind):
-    def __init__(self, view: LedgerView, pipeline: PaymentPipeline, operations: Operations, keys: Keys) -> None:
+    def __init__(self, view: LedgerView, engine: Engine, operations: Operations, keys: Keys) -> None:
         self._view, self._operations, self._keys = view, operations, keys
-        self._payer = PartPayer(view, pipeline, operations)
+        self._payer = PartPayer(view, engine, operations)
         self.prepare = self._store_rows
 
     async def _store_rows(self, key: Key, operation: pb.Operation) -> None:

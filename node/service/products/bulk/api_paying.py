@@ -1,10 +1,12 @@
-"""Pays a part of an approved batch, as the bulk pay-outs of node/service/products/bulk. Unlike there, a row has one
-id and one
-try: a business that is told of a rejection may send that row again, so nothing may pay it later."""
+"""Pays the batches of the HTTP API, one stored part at a time.
+
+A row has one ID and one attempt. A business may send a rejected row again, so the original must never be paid later.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
@@ -16,14 +18,13 @@ from node.service.operations.operations import Operations
 from node.service.operations.refusals import refused_by
 from node.service.payments import long_references
 from node.service.payments.long_references import LONG_REFERENCE
-from node.service.payments.order import Order, Signing
-from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.order import Order
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.api_rows import API_BATCH, API_BATCH_PART, part_key
-from node.service.products.bulk.batches import TERMS
+from node.service.products.bulk.engine import TERMS, Engine, Payout
 from node.service.rpc.errors import ServiceError
 
-_PARTS_AT_ONCE = 4  # of all batches, which leaves the pipeline's queue to people
+_PARTS_AT_ONCE = 4  # over all batches, so that customers' payments still fit into the pipeline's queue
 
 
 def progress_of(draft: Draft, operation: Operation) -> StoredBatch:
@@ -31,7 +32,7 @@ def progress_of(draft: Draft, operation: Operation) -> StoredBatch:
 
 
 def keep_references(draft: Draft, part: StoredBatchPart) -> None:
-    """Those that a payment's record cannot hold."""
+    """Store the references that are too long for a payment record."""
     for row in part.rows:
         if not row.end_time_ns and row.reference != long_references.beginning(row.reference):
             key = _content_hash(row)
@@ -40,46 +41,43 @@ def keep_references(draft: Draft, part: StoredBatchPart) -> None:
 
 
 class PartPayer:
-    def __init__(self, view: LedgerView, pipeline: PaymentPipeline, operations: Operations) -> None:
-        self._view, self._pipeline, self._operations = view, pipeline, operations
-        self._room = asyncio.Semaphore(_PARTS_AT_ONCE)
+    def __init__(self, view: LedgerView, engine: Engine, operations: Operations) -> None:
+        self._view, self._engine, self._operations = view, engine, operations
+        self._slots = asyncio.Semaphore(_PARTS_AT_ONCE)
 
     async def pay(self, operation: Operation, number: int, part: StoredBatchPart) -> None:
-        """May be repeated: the pipeline answers a row's id with its first outcome."""
-        due = {at: row for at, row in enumerate(part.rows) if not row.end_time_ns}
-        accepted = len(due)
-        async with self._room:
+        """Pay a part and store its outcomes. A repeated call gets each row's original outcome from the pipeline."""
+        key, currency = part_key(operation, number), operation.batch.currency
+        due = {at: _payout(f"{key}/{at}", row) for at, row in enumerate(part.rows) if not row.end_time_ns}
+        accepted, ledger = len(due), self._view.tariffs.ledger_of(currency)
+
+        async def orders(numbers: Sequence[int]) -> dict[int, Order]:
+            return {at: due[at].order(ledger) for at in numbers}
+
+        async with self._slots:
             while due:
-                # The pipeline lets only a few payments of one account wait, so each wave has a payee once.
-                wave = sorted({row.payee.account_number: at for at, row in reversed(due.items())}.values())
-                await self._pay_rows(part_key(operation, number), {at: due.pop(at) for at in wave})
+                # The pipeline queues only a few payments for one account, so each wave has a payee only once.
+                wave = sorted({one.payee_account: at for at, one in reversed(due.items())}.values())
+                results = await self._engine.pay(
+                    currency, wave, lambda some: [(at, due[at]) for at in some], orders, in_order=True
+                )
+                for at, result in results.items():
+                    if isinstance(result, ServiceError):
+                        raise result
+                    row = part.rows[at]
+                    row.receipt, row.end_time_ns = result.receipt, result.timestamp_ns or self._view.time_ns()
+                    if result.status:
+                        row.refusal.CopyFrom(refused_by(result.status).refusal)
+                    del due[at]
         await self._operations.write(partial(_finish, operation, number, part, accepted))
 
-    async def _pay_rows(self, key: str, rows: dict[int, BatchRow]) -> None:
-        orders = [(self._order(f"{key}/{at}", row), "") for at, row in rows.items()]
-        for row, result in zip(rows.values(), await self._pipeline.decide_all(orders), strict=True):
-            if isinstance(result, ServiceError):
-                raise result
-            row.receipt, row.end_time_ns = result.receipt, result.timestamp_ns or self._view.time_ns()
-            if result.status:
-                row.refusal.CopyFrom(refused_by(result.status).refusal)
 
-    def _order(self, place: str, row: BatchRow) -> Order:
-        """No caller knows the hash in `place`, so none can use the id up first. It is stored, so the id outlasts the
-        PIN key. The payee is the account that the number had at first."""
-        return Order(
-            payment_id=derived_id(0, f"batch row {place}"),
-            terms=TERMS,
-            ledger=self._view.tariffs.ledger_of(row.currency),
-            content_hash=_content_hash(row),
-            signer_account=row.payee.account_number,
-            payer_account=row.payer.account_number,
-            payee_account=row.payee.account_number,
-            payee_name=row.payee.name,
-            amount_minor=row.amount_minor,
-            reference=long_references.beginning(row.reference).encode(),
-            signing=Signing(is_authorised=True),
-        )
+def _payout(place: str, row: BatchRow) -> Payout:
+    """No caller knows the hash in `place`, so no caller can use up the ID. The payee is fixed at submission."""
+    return Payout(
+        derived_id(0, f"batch row {place}"), row.payer.account_number, row.payee.account_number, row.payee.name,
+        row.amount_minor, row.reference, _content_hash(row),
+    )  # fmt: skip
 
 
 def _content_hash(row: BatchRow) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
 
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
@@ -15,7 +15,9 @@ from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import id_in
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.api_paying import progress_of
-from node.service.products.bulk.api_rows import read_part
+from node.service.products.bulk.api_rows import rows_of
+from node.service.products.bulk.batches import Batches
+from node.service.products.bulk.repeats import repeats_of
 
 
 def submitting(draft: Draft, key: Key, batch_id: str) -> Operation:
@@ -47,20 +49,13 @@ async def get_batch(view: LedgerView, key: Key, request: pb.GetPayoutBatchReques
         parties.require(key, RIGHT_READ, RIGHT_APPROVE)
     response = pb.GetPayoutBatchResponse(batch=described(draft, operation))
     if request.with_paid or request.with_rejected or request.with_waiting:
-        wanted = (row if _is_wanted(request, row) else None for row in _rows(draft, operation))
+        wanted = (row if _is_wanted(request, row) else None for row in rows_of(draft, operation))
         rows, count = await paging.cut(wanted, request.window, counted_max=operation.batch.rows)
         response.MergeFrom(pb.GetPayoutBatchResponse(rows=rows, **count))
+    if request.with_repeats and response.batch.state == pb.PAYOUT_BATCH_STATE_SUBMITTED:
+        for one in await asyncio.to_thread(repeats_of, view, Batches(view.store, view), operation):
+            response.repeats.add(row=one.row, batch_id=one.batch_id, its_row=one.its_row)
     return response
-
-
-def _rows(draft: Draft, operation: Operation) -> Iterator[pb.BatchRow]:
-    number = 0
-    while (part := read_part(draft, operation, number)) is not None:
-        for row in part.rows:
-            if operation.state == STATE_FAILED and not row.end_time_ns:
-                row.MergeFrom(pb.BatchRow(refusal=operation.refusal, end_time_ns=operation.end_time_ns))
-            yield row
-        number += 1
 
 
 def _is_wanted(request: pb.GetPayoutBatchRequest, row: pb.BatchRow) -> bool:

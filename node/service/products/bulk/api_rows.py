@@ -1,5 +1,4 @@
-"""The rows of a batch: which are accepted, and how they are cut into documents. A row that breaks a rule is rejected
-alone, and the others go on."""
+"""Validates and stores the rows of a batch from the HTTP API. An invalid row is rejected, and the others are kept."""
 
 from __future__ import annotations
 
@@ -8,17 +7,17 @@ from collections.abc import Iterable, Iterator
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
 from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE, Key
-from kibubu.business.v1.operations_pb2 import Operation, Transaction
+from kibubu.business.v1.operations_pb2 import STATE_FAILED, Operation, Transaction
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.statuses import PaymentStatus
-from node.service.limits import BULK_REFERENCE_CHARACTERS_MAX
 from node.service.operations import account_lookup, parties
 from node.service.operations.checks import check_currency, check_possible, with_plain_spaces
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
-from node.service.products.bulk.batches import TERMS
+from node.service.products.bulk.engine import TERMS
+from node.service.products.bulk.problems import row_faults
 from node.service.records.codecs import BYTES_KEY, TEXT_KEY, versioned_proto
 from node.service.records.record_type import RecordType
 
@@ -35,6 +34,16 @@ def part_key(operation: Operation, number: int) -> str:
 
 def read_part(draft: Draft, operation: Operation, number: int) -> StoredBatchPart | None:
     return draft.read(API_BATCH_PART, part_key(operation, number))
+
+
+def rows_of(draft: Draft, operation: Operation) -> Iterator[BatchRow]:
+    number = 0
+    while (part := read_part(draft, operation, number)) is not None:
+        for row in part.rows:
+            if operation.state == STATE_FAILED and not row.end_time_ns:
+                row.MergeFrom(BatchRow(refusal=operation.refusal, end_time_ns=operation.end_time_ns))
+            yield row
+        number += 1
 
 
 def in_parts(rows: Iterable[BatchRow]) -> Iterator[list[BatchRow]]:
@@ -98,10 +107,8 @@ def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int, rep
 def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
     check_currency(view, row.currency)
     row.reference = with_plain_spaces(row.reference)
-    if row.amount_minor <= 0:
-        raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
-    if len(row.reference) > BULK_REFERENCE_CHARACTERS_MAX or not row.reference.isprintable():
-        raise refused_by(PaymentStatus.REFERENCE_MALFORMED)
+    for _, _, status in row_faults(row.amount_minor, row.reference):
+        raise refused_by(status)
     row.payer.CopyFrom(account_lookup.own(view, key, row.payer, row.currency, "payer"))
     if payer not in (0, row.payer.account_number):
         raise RefusedError(common.REASON_NOT_ALLOWED, "payer", "all rows of a batch have the same")

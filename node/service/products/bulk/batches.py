@@ -1,9 +1,9 @@
-"""Stored batches, the orders that pay their rows, and what became of each.
+"""Reads the batches of the CLI and the console, builds the orders for their rows, and finds each row's outcome.
 
-A row is paid under ids that follow from batch and row, and from how often it was refused: the payment's from all
-refusals, its first leg's from those of the ledger alone. So what was in the way once is not in the way for ever, and of
-all who try at the same time one moves the money. A row that corrects another has that one's first leg, so the ledger
-itself pays only one of the two.
+A row's IDs are derived from the batch, the row number and the number of earlier refusals. The payment ID counts all
+refusals, and the first leg's ID counts only those of the ledger. A refused row can therefore be retried, and only one
+of several concurrent attempts moves money. A row that corrects another row uses that row's first leg ID, so the ledger
+pays only one of the two.
 """
 
 from __future__ import annotations
@@ -20,9 +20,8 @@ from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.ledger.records import split_id
-from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import MERCHANTS, NOT_AGENTS, KindTerms, Signer
+from node.ledger.records import REFERENCE_BYTES_MAX, split_id
+from node.ledger.statuses import PaymentStatus
 from node.payments.plan import content_hash
 from node.service.approvals.maker_checker import derived_request_id, write_once
 from node.service.limits import BULK_ROWS_REMEMBERED_MAX
@@ -32,17 +31,11 @@ from node.service.payments.order import Order, Posting, Request, Signing
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.documents import BATCH, StoredRow, part_key, rows_in
+from node.service.products.bulk.engine import TERMS, Payout, unused
 from node.service.products.bulk.time_slices import Turns
 from node.service.records.record_type import RecordVersion
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
-from node.storage.books.memtable import id_key, id_words
 
-# Bulk payments are not scored: two persons have approved them, and the model was not trained on salaries.
-TERMS = KindTerms(
-    PaymentKind.BULK_PAYOUT, "msisdn", payee_is_number=True, payer_keys=("paybill", "till"), payer_kinds=MERCHANTS,
-    not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=NOT_AGENTS, signer=Signer.NOBODY,
-    only_in_batch=True, stays_as_money=True,
-)  # fmt: skip
 ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
 _STATES = {"approve": bulk_pb2.BATCH_STATE_APPROVED, "reject": bulk_pb2.BATCH_STATE_REJECTED}
 # A till and a paybill may have the same number: a batch is paid by the one that it names.
@@ -170,26 +163,35 @@ class Batches:
             content_hash=content_hash(TERMS.kind, stored.payer, row.payee, row.amount_minor, currency, row.reference),
         )  # fmt: skip
 
-    def orders(self, stored: Stored, tries: Mapping[int, Tries]) -> dict[int, Order | PaymentStatus]:
-        """What `order` gives for each. Once it has found nothing against one row, it has found nothing against the
-        payer, and other rows with nothing against them take that one's order as their pattern."""
+    def payouts(self, stored: Stored, tries: Mapping[int, Tries]) -> Iterator[tuple[int, Payout]]:
+        """Yield the rows whose payer, payee and reference are valid. For each of them, `order` finds no refusal."""
         rows, parties, currency = self.rows(stored), self._view.parties, stored.batch.currency
-        made: dict[int, Order | PaymentStatus] = {}
-        pattern: Order | None = None
+        ledger, payer = self._view.tariffs.ledger_of(currency), self.payer_account(stored.batch)
+        if not payer or parties.kind_of(payer) not in TERMS.payer_kinds:
+            return
         for number, tried in tries.items():
-            payee, amount_minor, reference, _ = rows[number - 1]
-            account = parties.account(pattern.ledger, TERMS.payee_key, payee) if pattern is not None else 0
-            if pattern is None or account in (0, pattern.payer_account) or not reference.isprintable():
-                made[number] = order = self.order(stored, number, tried)
-                pattern = order if isinstance(order, Order) and not order.refusal else pattern
-                continue
-            made[number] = replace(
-                pattern, payment_id=tried.payment_id, signer_account=account, payee_account=account,
-                payee_name=parties.name_of(account), amount_minor=amount_minor,
-                reference=long_references.beginning(reference).encode(), posting=Posting(first_id=tried.first_id),
-                content_hash=content_hash(TERMS.kind, stored.payer, payee, amount_minor, currency, reference),
-            )  # fmt: skip
-        return made
+            phone, amount_minor, reference, _ = rows[number - 1]
+            payee = parties.account(ledger, TERMS.payee_key, phone)
+            if payee not in (0, payer) and reference.isprintable():
+                content = content_hash(TERMS.kind, stored.payer, phone, amount_minor, currency, reference)
+                yield (
+                    number,
+                    Payout(tried.payment_id, payer, payee, parties.name_of(payee), amount_minor, reference, content),
+                )
+
+    def first_tries(self, stored: Stored, numbers: Sequence[int]) -> Iterator[tuple[int, Payout]]:
+        """Yield the rows that may take the fast path. A long reference must first be stored by `reference_commands`."""
+        rows = self.rows(stored)
+        short = [number for number in numbers if len(rows[number - 1].reference.encode()) <= REFERENCE_BYTES_MAX]
+        return self.payouts(stored, self.untried(stored, short))
+
+    def orders(self, stored: Stored, tries: Mapping[int, Tries]) -> dict[int, Order | PaymentStatus]:
+        """Return the same as `order` for each row, but faster."""
+        valid, ledger = dict(self.payouts(stored, tries)), self._view.tariffs.ledger_of(stored.batch.currency)
+        return {
+            number: valid[number].order(ledger, one.first_id) if number in valid else self.order(stored, number, one)
+            for number, one in tries.items()
+        }
 
     def reference_commands(self, stored: Stored, orders: Mapping[int, Order]) -> list[raft_pb2.Command]:
         """For the references that a record cannot hold, unless they are stored already."""
@@ -204,20 +206,11 @@ class Batches:
             if not long_references.LONG_REFERENCE.version(self.store, key)
         ]
 
-    def unused(self, ids: Mapping[int, int]) -> dict[int, int]:
-        """Those whose id is neither a payment's nor a transfer's. They are looked for together, which costs a twentieth
-        of `tries` for each."""
-        if not ids:
-            return {}
-        as_legs = self.store.references(id_words(map(id_key, ids.values()))).tolist()
-        found = zip(ids.items(), as_legs, self.store.payment_references([*ids.values()]), strict=True)
-        return {key: own_id for (key, own_id), as_leg, as_payment in found if not (as_leg or as_payment)}
-
     def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
         """Those that correct nothing and whose first id is unused: of a new batch all."""
         batch_id, rows = stored.batch.batch_id, self.rows(stored)
         ids = {number: row_id(batch_id, number) for number in numbers if not rows[number - 1].corrects}
-        return {number: Tries(one, one, None, is_paid=False) for number, one in self.unused(ids).items()}
+        return {number: Tries(one, one, None, is_paid=False) for number, one in unused(self.store, ids).items()}
 
     def tries_of(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
         untried = self.untried(stored, numbers)

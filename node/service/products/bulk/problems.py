@@ -1,4 +1,4 @@
-"""What a page of rows is held to before it is stored. Whether a payee exists is told when the row is paid."""
+"""Validates the rows of a batch before they are stored."""
 
 from __future__ import annotations
 
@@ -10,16 +10,28 @@ from kibubu.bulk.v1.bulk_pb2 import Problem, Row, SubmitBatchRequest
 
 from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import MsisdnError, read_phone
+from node.ledger.statuses import PaymentStatus
 from node.payments.tariffs import Tariff
 from node.service.limits import BULK_BATCH_ROWS_MAX, BULK_CHECKED_ROWS_MAX, BULK_REFERENCE_CHARACTERS_MAX, BULK_ROWS_MAX
 from node.service.payments.view import LedgerView
-from node.service.products.bulk.batches import ID_FORM, TERMS, Batches
+from node.service.products.bulk.batches import ID_FORM, Batches
 from node.service.products.bulk.documents import StoredRow
+from node.service.products.bulk.engine import TERMS
 from node.service.products.bulk.time_slices import Turns
 
 AMOUNT_MINOR_MAX = 10**14
 TOTAL_MINOR_MAX = (1 << 63) - 1
 _CORRECTS = re.compile(rf"({ID_FORM.pattern})/(row|line)-([1-9][0-9]{{0,6}})", re.ASCII)
+
+
+def row_faults(amount_minor: int, reference: str) -> Iterator[tuple[str, str, PaymentStatus]]:
+    """Check a row from any front end. For each broken rule, yield the field, the rule and the matching status."""
+    if not 0 < amount_minor <= AMOUNT_MINOR_MAX:
+        status = PaymentStatus.AMOUNT_OUTSIDE_TARIFF if amount_minor > 0 else PaymentStatus.AMOUNT_MUST_BE_POSITIVE
+        yield "amount_minor", f"must be more than 0 and at most {AMOUNT_MINOR_MAX}, is {amount_minor}", status
+    if len(reference) > BULK_REFERENCE_CHARACTERS_MAX or not reference.isprintable():
+        rule = f"at most {BULK_REFERENCE_CHARACTERS_MAX} characters that can be printed"
+        yield "reference", rule, PaymentStatus.REFERENCE_MALFORMED
 
 
 async def of_page(
@@ -70,12 +82,8 @@ def _of_rows(rows: Sequence[Row], currency: str, rows_before: int) -> Iterator[P
             read_phone(row.payee, currency)
         except MsisdnError as error:
             yield Problem(row=number, field="payee", rule=f"must be a mobile number, is {row.payee[:20]!r}: {error}")
-        if not 0 < row.amount_minor <= AMOUNT_MINOR_MAX:
-            rule = f"must be more than 0 and at most {AMOUNT_MINOR_MAX}, is {row.amount_minor}"
-            yield Problem(row=number, field="amount_minor", rule=rule)
-        if len(row.reference) > BULK_REFERENCE_CHARACTERS_MAX or not row.reference.isprintable():
-            rule = f"at most {BULK_REFERENCE_CHARACTERS_MAX} characters that can be printed"
-            yield Problem(row=number, field="reference", rule=rule)
+        for field, rule, _ in row_faults(row.amount_minor, row.reference):
+            yield Problem(row=number, field=field, rule=rule)
         if row.corrects and not _CORRECTS.fullmatch(row.corrects):
             yield Problem(row=number, field="corrects", rule="must be BATCH/row-NUMBER or BATCH/line-NUMBER")
 

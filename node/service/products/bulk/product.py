@@ -6,7 +6,8 @@ from kibubu.bulk.v1 import bulk_pb2_grpc
 
 from node.service.product import NodeParts, PaymentType, Product, Service
 from node.service.products.bulk.api_orders import DecideBatchKind, SubmitBatchKind
-from node.service.products.bulk.batches import TERMS, Batches
+from node.service.products.bulk.batches import Batches
+from node.service.products.bulk.engine import TERMS, Engine
 from node.service.products.bulk.servicer import BULK, BulkServicer
 from node.service.rpc.roles import ALL_METHODS, APPROVERS
 
@@ -28,7 +29,9 @@ PRODUCT = Product(
         }
     },
     api_orders=lambda parts: {
-        "submit_batch": SubmitBatchKind(parts.view, parts.pipeline, parts.operations, parts.keys),
+        "submit_batch": SubmitBatchKind(
+            parts.view, Engine(parts.view.store, parts.pipeline, parts.admission), parts.operations, parts.keys
+        ),
         "decide_batch": DecideBatchKind(parts.operations),
     },
 )

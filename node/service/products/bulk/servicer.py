@@ -28,12 +28,11 @@ from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import Batches, Stored, find_batch, list_batches
 from node.service.products.bulk.documents import decision_command
-from node.service.products.bulk.fast_path import PlainRows
+from node.service.products.bulk.engine import Engine
 from node.service.products.bulk.paying import Paying
 from node.service.products.bulk.repeats import repeats_of
 from node.service.products.bulk.showing import Showing
 from node.service.products.bulk.submitting import Submissions
-from node.service.products.bulk.time_slices import Turns
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import page_size
@@ -84,10 +83,11 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
-        self._turns = Turns(lambda: pipeline.queue_length)
+        engine = Engine(view.store, pipeline, admission)
+        self._view, self._turns = view, engine.turns
         self._submissions = Submissions(view, bulk, self._put, self._turns)
-        self._paying = Paying(bulk, view, pipeline, admission, self._turns, time_ns)
-        self._showing = Showing(bulk, view, PlainRows(bulk, view, pipeline, self._turns), self._turns, time_ns)
+        self._paying = Paying(bulk, view, engine, admission, time_ns)
+        self._showing = Showing(bulk, view, engine, time_ns)
         self._rules = MakerChecker(view.store, admission, time_ns)
         self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
 
@@ -140,7 +140,11 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
             return []
         await self._barrier()
-        return await asyncio.to_thread(repeats_of, self._bulk, stored)
+        found = await asyncio.to_thread(repeats_of, self._view, self._bulk, stored)
+        return [
+            bulk_pb2.Repeat(row=self._bulk.message(stored, one.row), batch_id=one.batch_id, its_row=one.its_row)
+            for one in found
+        ]
 
     async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:  # noqa: N802
         async with self._guard.call("PayRows", context, leader_only=True):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from kibubu.bulk.v1 import bulk_pb2
 
@@ -13,22 +14,15 @@ from node.service.limits import BULK_SLICE_ROWS_MAX
 from node.service.payments.stages.outcome import STATUS_NAMES
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import Batches, Stored, Tries
-from node.service.products.bulk.fast_path import PlainRows
+from node.service.products.bulk.engine import Engine
 from node.service.products.bulk.paying import judged
-from node.service.products.bulk.time_slices import Turns
 
 _OK = STATUS_NAMES[PaymentStatus.OK]
 
 
 class Showing:
-    def __init__(
-        self, bulk: Batches, view: LedgerView, plain: PlainRows, turns: Turns, time_ns: Callable[[], int]
-    ) -> None:
-        self._plain = plain
-        self._bulk = bulk
-        self._view = view
-        self._turns = turns
-        self._time_ns = time_ns
+    def __init__(self, bulk: Batches, view: LedgerView, engine: Engine, time_ns: Callable[[], int]) -> None:
+        self._bulk, self._view, self._engine, self._turns, self._time_ns = bulk, view, engine, engine.turns, time_ns
 
     async def rows(self, stored: Stored, numbers: Sequence[int], *, with_prospects: bool) -> list[bulk_pb2.RowOutcome]:
         rows = await self._of_plain(stored, numbers) if with_prospects else {}
@@ -44,7 +38,8 @@ class Showing:
         return [rows[number] for number in numbers]
 
     async def _of_plain(self, stored: Stored, numbers: Sequence[int]) -> dict[int, bulk_pb2.RowOutcome]:
-        if (plain := await self._plain.among(stored, numbers)) is None:
+        plain = await self._engine.validate(stored.batch.currency, numbers, partial(self._bulk.first_tries, stored))
+        if plain is None:
             return {}
         names, figures = plain.batch.payee_names, plain.batch.rows[:, [PAYEE, FEE]].tolist()
         rows = {}

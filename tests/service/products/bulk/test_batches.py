@@ -38,7 +38,7 @@ def test_a_row_is_stored_as_it_always_was(reference: str, amount_minor: int, cor
     assert lines_of([row], "KES") == [json.dumps(values).encode()]
 
 
-async def test_orders_by_a_pattern_are_those_of_each_row(books: Books) -> None:  # noqa: F811
+async def test_orders_of_many_rows_are_those_of_each_row(books: Books) -> None:  # noqa: F811
     made = rows(8)
     made[0].payee = made[3].payee = "254799999999"  # nobody's
     made[4].payee = "254799999998"  # the payer's own

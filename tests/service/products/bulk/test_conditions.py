@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +18,7 @@ from node.ledger.entry import encode_entry
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.payments import pipeline
 from node.service.products.bulk.batches import row_id
-from node.service.products.bulk.fast_path import Plain, PlainRows
-from node.service.products.bulk.time_slices import Turns
+from node.service.products.bulk.engine import Plain
 from tests.service.payments.fast_path.ways import HEADER
 from tests.service.products.bulk.test_fast_path import Firm
 
@@ -31,8 +31,7 @@ async def firm(tmp_path: Path) -> AsyncIterator[Firm]:
 
 
 async def plain_of(firm: Firm) -> Plain | None:
-    rows = PlainRows(firm.bulk, firm.leader.view, firm.leader.pipeline, Turns(lambda: 0))
-    return await rows.among(firm.stored, firm.numbers)
+    return await firm.engine.validate("KES", firm.numbers, partial(firm.bulk.first_tries, firm.stored))
 
 
 async def read(firm: Firm) -> list[int]:

@@ -6,6 +6,7 @@ import asyncio
 import dataclasses
 import random
 from collections import Counter
+from functools import partial
 
 import pytest
 from kibubu.bulk.v1 import bulk_pb2
@@ -15,12 +16,12 @@ from node.ledger.statuses import PaymentKind
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_PAY_ROWS_MAX
 from node.service.payments.fast_path.batch import FastBatch
+from node.service.products.bulk import engine
 from node.service.products.bulk.batches import Batches, row_id
 from node.service.products.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
-from node.service.products.bulk.fast_path import PlainRows
+from node.service.products.bulk.engine import Engine
 from node.service.products.bulk.paying import Paying
 from node.service.products.bulk.showing import Showing
-from node.service.products.bulk.time_slices import Turns
 from tests.service.payments.fast_path.twins import TIERS, PickyPayee
 from tests.service.town import CURRENCY, KES, MINOR, UGX, Town
 
@@ -39,9 +40,9 @@ class Firm:
         self.leader = leader = self.town.leader()
         leader.pipeline.fast_path_from = 1 if by_column else BULK_PAY_ROWS_MAX + 1
         self.bulk = bulk = Batches(self.town.node.store, leader.view)
-        view, turns = leader.view, Turns(lambda: 0)
-        self.paying = Paying(bulk, view, leader.pipeline, leader.admission, turns, view.time_ns)
-        self.showing = Showing(bulk, view, PlainRows(bulk, view, leader.pipeline, turns), turns, view.time_ns)
+        view, self.engine = leader.view, Engine(bulk.store, leader.pipeline, leader.admission)
+        self.paying = Paying(bulk, view, self.engine, leader.admission, view.time_ns)
+        self.showing = Showing(bulk, view, self.engine, view.time_ns)
 
     def submit(self, lines) -> None:
         rows = [bulk_pb2.Row(payee=phone, amount_minor=minor, reference=text) for phone, minor, text in lines]
@@ -142,15 +143,15 @@ async def test_rows_that_another_runner_paid_while_they_were_read_are_not_propos
 
 async def test_rows_that_were_new_in_another_term_are_not_proposed(tmp_path, monkeypatch) -> None:
     firm = Firm(tmp_path, by_column=True)
-    staff, unused = firm.hire(5), firm.bulk.unused
+    staff, unused = firm.hire(5), engine.unused
 
-    def before_an_election(ids):
-        found = unused(ids)
+    def before_an_election(store, ids):
+        found = unused(store, ids)
         firm.town.node.term += 1
         return found
 
     with monkeypatch.context() as patch:
-        patch.setattr(firm.bulk, "unused", before_an_election)
+        patch.setattr(engine, "unused", before_an_election)
         assert not any(one.decided for one in await firm.pay())
     assert {firm.town.balance(one.account) for one in staff} == {0}
     assert [one.outcome.status_name for one in await firm.pay()] == ["ok"] * 5
@@ -174,7 +175,7 @@ async def test_the_fraud_lists_stop_rows_until_their_entries_are_removed(tmp_pat
         return [one.outcome.status_name for one in await firm.pay()]
 
     if by_column:  # only rows that were never tried go by column, so these must stay untried
-        plain = await firm.paying._plain.among(firm.stored, firm.numbers)
+        plain = await firm.engine.validate("KES", firm.numbers, partial(firm.bulk.first_tries, firm.stored))
         assert plain.ids == {}
     else:
         assert await statuses() == ["refused_by_fraud_check"] * 5

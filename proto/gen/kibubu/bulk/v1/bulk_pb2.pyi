@@ -187,6 +187,7 @@ class Repeat(_message.Message):
     BATCH_ID_FIELD_NUMBER: _builtins.int
     ITS_ROW_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
+    """begins with "api:" if the batch came through the HTTP API"""
     its_row: _builtins.int
     @_builtins.property
     def row(self) -> Global___Row: ...

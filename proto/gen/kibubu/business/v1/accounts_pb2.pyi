@@ -1386,11 +1386,13 @@ class GetPayoutBatchRequest(_message.Message):
     WITH_PAID_FIELD_NUMBER: _builtins.int
     WITH_REJECTED_FIELD_NUMBER: _builtins.int
     WITH_WAITING_FIELD_NUMBER: _builtins.int
+    WITH_REPEATS_FIELD_NUMBER: _builtins.int
     WINDOW_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
     with_paid: _builtins.bool
     with_rejected: _builtins.bool
     with_waiting: _builtins.bool
+    with_repeats: _builtins.bool
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
@@ -1403,11 +1405,12 @@ class GetPayoutBatchRequest(_message.Message):
         with_paid: _builtins.bool = ...,
         with_rejected: _builtins.bool = ...,
         with_waiting: _builtins.bool = ...,
+        with_repeats: _builtins.bool = ...,
         window: Global___Window | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "window", b"window"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "credential", b"credential", "window", b"window", "with_paid", b"with_paid", "with_rejected", b"with_rejected", "with_waiting", b"with_waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "credential", b"credential", "window", b"window", "with_paid", b"with_paid", "with_rejected", b"with_rejected", "with_repeats", b"with_repeats", "with_waiting", b"with_waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1417,11 +1420,39 @@ Global___GetPayoutBatchRequest: _TypeAlias = GetPayoutBatchRequest  # noqa: Y015
 class GetPayoutBatchResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Repeat(_message.Message):
+        """A row that another approved batch of the payer also pays. It is a warning for the approver, and rejects nothing."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        ROW_FIELD_NUMBER: _builtins.int
+        BATCH_ID_FIELD_NUMBER: _builtins.int
+        ITS_ROW_FIELD_NUMBER: _builtins.int
+        row: _builtins.int
+        """from 1, counting rejected rows too"""
+        batch_id: _builtins.str
+        """"api:" followed by the ID for a batch of this API, else the ID of an operator's batch"""
+        its_row: _builtins.int
+        def __init__(
+            self,
+            *,
+            row: _builtins.int = ...,
+            batch_id: _builtins.str = ...,
+            its_row: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "its_row", b"its_row", "row", b"row"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     REFUSAL_FIELD_NUMBER: _builtins.int
     BATCH_FIELD_NUMBER: _builtins.int
     ROWS_FIELD_NUMBER: _builtins.int
     AVAILABLE_FIELD_NUMBER: _builtins.int
     IS_COUNT_CUT_FIELD_NUMBER: _builtins.int
+    REPEATS_FIELD_NUMBER: _builtins.int
     available: _builtins.int
     is_count_cut: _builtins.bool
     @_builtins.property
@@ -1430,6 +1461,10 @@ class GetPayoutBatchResponse(_message.Message):
     def batch(self) -> Global___PayoutBatch: ...
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___BatchRow]: ...
+    @_builtins.property
+    def repeats(self) -> _containers.RepeatedCompositeFieldContainer[Global___GetPayoutBatchResponse.Repeat]:
+        """the first 20, if with_repeats is set and the batch waits for approval"""
+
     def __init__(
         self,
         *,
@@ -1438,10 +1473,11 @@ class GetPayoutBatchResponse(_message.Message):
         rows: _abc.Iterable[Global___BatchRow] | None = ...,
         available: _builtins.int = ...,
         is_count_cut: _builtins.bool = ...,
+        repeats: _abc.Iterable[Global___GetPayoutBatchResponse.Repeat] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "batch", b"batch", "is_count_cut", b"is_count_cut", "refusal", b"refusal", "rows", b"rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "batch", b"batch", "is_count_cut", b"is_count_cut", "refusal", b"refusal", "repeats", b"repeats", "rows", b"rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
