@@ -43,9 +43,11 @@ from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 CUSTOMER_AUTHOR = "customer"  # the author of a label that an answer made
 _LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR)  # TOML, as analysts write it through ConfigService
-_MILD = frozenset({
-    FraudDecision.NOT_SCORED, FraudDecision.ALLOW, FraudDecision.ALLOW_UNSCORED, FraudDecision.CHALLENGE,
-})  # fmt: skip
+OLD_NS = relations.YOUNG_H * HOUR_NS
+SPARES_ANYBODY_H = 1  # so long a proof also spares mild questions about other payees
+_ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
+_MILD = (_ALLOW, FraudDecision.ALLOW_UNSCORED, _CHALLENGE)
+_ALLOWED_BY_RIGHT_ANSWER = (FraudDecision.NOT_SCORED, *_MILD)
 
 
 def choose(view: LedgerView, order: Order, reasons: tuple[int, ...]) -> Question:
@@ -97,7 +99,7 @@ def decided(answer: Answer, decision: FraudDecision, thresholds: Thresholds) -> 
     if decision is FraudDecision.REFUSE:
         return decision
     if answer is Answer.RIGHT:
-        return FraudDecision.ALLOW_ANSWERED if decision in _MILD else decision
+        return FraudDecision.ALLOW_ANSWERED if decision in _ALLOWED_BY_RIGHT_ANSWER else decision
     refuses = answer is not Answer.WAIT and thresholds.refuses(answer)
     return FraudDecision.REFUSE_ANSWERED if refuses else FraudDecision.HOLD_ANSWERED
 
@@ -113,9 +115,6 @@ def fraud_report(order: Order) -> raft_pb2.Command:
 def _form(question: Question) -> str:
     yes_or_no = question in (Question.STRANGER, Question.MONEY_BACK)
     return "1 for yes or 2 for no" if yes_or_no else f"the last {DIGITS} digits of the number"
-
-
-OLD_NS = relations.YOUNG_H * HOUR_NS
 
 
 class Proof(NamedTuple):
@@ -188,11 +187,6 @@ def _is_shown_by_name(view: LedgerView, transfer: StoredTransfer) -> bool:
 def _has_moved(view: LedgerView, transfer: StoredTransfer) -> bool:
     stored = view.past.payment_of(transfer)
     return stored is not None and view.past.moved(stored)
-
-
-SPARES_ANYBODY_H = 1  # so long a proof also spares mild questions about other payees
-_ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
-_MILD = (_ALLOW, FraudDecision.ALLOW_UNSCORED, _CHALLENGE)
 
 
 class ChallengePolicy:

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from kibubu.payments.v1 import payments_pb2
-from kibubu.payments.v1.payments_pb2 import QuotePaymentResponse
 
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus, TransferCode
@@ -22,6 +21,8 @@ from node.service.payments.stages.pricing import priced
 from node.service.payments.stages.validation import refusal_before_pin
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
+
+_ID_BYTES = 16
 
 
 def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
@@ -93,15 +94,18 @@ def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_n
     return table.nearest_minor(order.amount_minor) if table is not None else 0
 
 
-_ID_BYTES = 16
-
-
 class FirstQuotes:
+    """Remembers, in memory only, the first quote under each payment ID if it was a refusal or a duplicate warning.
+
+    USSD edges share no state. This tells an edge whether another edge asked for the PIN, a correction or a
+    confirmation. A new quote could differ, for example because an agent has received float since then.
+    """
+
     def __init__(self, time_ns: Callable[[], int], quotes_max: int = QUOTES_REMEMBERED_MAX) -> None:
         self._time_ns, self._quotes_max = time_ns, quotes_max
         self._kept: OrderedDict[bytes, tuple[int, bytes]] = OrderedDict()  # until when, and the quote or b""
 
-    def note(self, quote_id: bytes, quote: QuotePaymentResponse) -> None:
+    def note(self, quote_id: bytes, quote: payments_pb2.QuotePaymentResponse) -> None:
         if len(quote_id) != _ID_BYTES or self._first(quote_id) is not None:
             return
         first = quote.SerializeToString() if quote.status or quote.HasField("earlier") else b""
@@ -110,9 +114,9 @@ class FirstQuotes:
         if len(self._kept) > self._quotes_max:
             self._kept.popitem(last=False)
 
-    def of(self, quote_id: bytes) -> QuotePaymentResponse | None:
+    def of(self, quote_id: bytes) -> payments_pb2.QuotePaymentResponse | None:
         first = self._first(quote_id)
-        return QuotePaymentResponse.FromString(first) if first else None
+        return payments_pb2.QuotePaymentResponse.FromString(first) if first else None
 
     def _first(self, quote_id: bytes) -> bytes | None:
         kept = self._kept.get(quote_id)

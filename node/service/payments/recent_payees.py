@@ -31,6 +31,7 @@ from node.service.payments.view import LedgerView, moment_ns
 from node.storage.books.debits import Step
 from node.storage.books.ledger_store import StoredPayment
 
+ListKey = tuple[int, int]  # account and kind of payment
 REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
 _CODES = frozenset(KINDS[kind].code for kind in REPEATABLE)
 
@@ -127,9 +128,6 @@ class RecentPayees:
         return end == layout.ACTIVE or (past.moved(stored) and not 0 < past.asked_back_ns(stored) <= self._as_of_ns)
 
 
-ListKey = tuple[int, int]  # account and kind of payment
-
-
 class HistoryCache:
     """From any thread. Only places in the history are kept: whether a payment still stands is read each time."""
 
@@ -152,6 +150,8 @@ class HistoryCache:
 
 
 class CpuBudget:
+    """Limits the leader's time for these lists while payments wait. One list costs as much as many payments."""
+
     def __init__(self, payments_waiting: Callable[[], int], monotonic: Callable[[], float] = time.monotonic) -> None:
         self._payments_waiting = payments_waiting
         self._monotonic = monotonic

@@ -40,6 +40,10 @@ same GSMA code and is never recorded otherwise."""
 _CUSTOMER, _REFUND = int(AccountKind.CUSTOMER), PaymentKind.REFUND
 # These cannot be made twice, or have a guard of their own and nobody who could say "again".
 _NOT_CHECKED = frozenset({PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.BULK_PAYOUT})
+SLOT_BITS = 21  # 24 MB; at 2,000 payments a second, five minutes fill a quarter
+CATCH_UP_ENTRIES_MAX, CATCH_UP_BYTES_MAX = 128, 4 << 20  # at one question, for the event loop waits
+_WORD = (1 << 64) - 1
+_MIX = 0x9E37_79B9_7F4A_7C15
 
 
 def bill_account(reference: str) -> str:
@@ -160,12 +164,6 @@ class Repeats:
 def _is_between(transfer: StoredTransfer, order: Order) -> bool:
     sides = int(transfer.record["debit_account"]), int(transfer.record["credit_account"])
     return sides == (order.payer_account, order.payee_account)
-
-
-SLOT_BITS = 21  # 24 MB; at 2,000 payments a second, five minutes fill a quarter
-CATCH_UP_ENTRIES_MAX, CATCH_UP_BYTES_MAX = 128, 4 << 20  # at one question, for the event loop waits
-_WORD = (1 << 64) - 1
-_MIX = 0x9E37_79B9_7F4A_7C15
 
 
 def _slot(payer: Any, payee: Any, amount_minor: Any) -> Any:

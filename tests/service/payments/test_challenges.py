@@ -103,6 +103,13 @@ def money(node: OneNode, people: dict[str, int]) -> list[int]:
 BEFORE, AFTER = [1_000_000, 1_000_000, 0, 0], [949_300, 1_050_000, 609, 91]
 
 
+async def test_right_answer_is_recorded_after_scoring_was_switched_off(node: OneNode, leader: Asking) -> None:
+    assert (await leader.pay(1)).status_name == "payment_challenged"
+    leader.pipeline = Leader(node).pipeline
+    paid = await leader.answer(1, "2")
+    assert (paid.status_name, paid.decision) == ("ok", FraudDecision.ALLOW_ANSWERED)
+
+
 async def test_asked_first_then_paid_under_the_same_id(node: OneNode, people: dict[str, int], leader: Asking) -> None:
     asked = await leader.pay(1)
     assert (asked.status_name, asked.decision, asked.question) == (

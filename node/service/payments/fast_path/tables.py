@@ -21,7 +21,7 @@ from node.payments.tariffs import Tariff
 from node.service.limits import REPEAT_WINDOW_S
 from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.order import Posting
-from node.service.payments.plain_orders import RESERVED_AIRTIME
+from node.service.payments.plain_orders import RESERVED_AIRTIME, buy_airtime
 from node.service.payments.stages.validation import rules_of
 from node.service.payments.view import LedgerView
 
@@ -64,8 +64,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
 
     def __missing__(self, key: tuple[int, str, str]) -> KindTable | None:
         kind, currency, bearer = key
-        # A product that makes a kind's orders may add checks. `add` copies the one thing that the airtime product does.
-        is_plain = kind in EVERYDAY and (kind not in ORDER_MAKERS or kind == _K.BUY_AIRTIME)
+        # A product that makes a kind's orders may add checks. `add` does the same as `buy_airtime`.
+        is_plain = kind in EVERYDAY and ORDER_MAKERS.get(kind) in (None, buy_airtime)
         table = self[key] = self.add(KINDS[kind], currency, bearer) if is_plain else None
         return table
 
