@@ -1,9 +1,10 @@
-"""Payments that wait for an answer: which question is asked, whether an answer comes in time, what follows from it.
+"""Step-up challenges: whether a payer is challenged, which question is asked, and what follows from the answer.
 
-The question is a record under the payment's id, without transfers: nothing moved, nothing is reserved, and nothing has
-to be undone where nobody answers. What follows is a record and transfers under another id that follows from it
-(records.answered_id), so of many answers the ledger takes one. The PIN is not asked again: it was right under this very
-id minutes ago, as the log says, and PINs are kept nowhere; whether the account was blocked meanwhile is.
+A challenge is a record under the payment's ID without transfers, so nothing must be undone if nobody answers. The
+answered payment has an ID derived from the first (records.answered_id), so the ledger accepts only one answer. The PIN
+is not asked again, because the log shows that it was right minutes ago. A block since then still stops the payment.
+
+A proof is a challenge for digits that the owner knows and that a thief with the phone and the PIN cannot look up.
 """
 
 from __future__ import annotations
@@ -41,10 +42,10 @@ from node.service.records.record_type import RecordType
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
-CUSTOMER_AUTHOR = "customer"  # the author of a label that an answer made
-_LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR)  # TOML, as analysts write it through ConfigService
+CUSTOMER_AUTHOR = "customer"  # The author of a fraud label that comes from a customer's answer.
+_LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR)  # TOML, like the labels that analysts write.
 OLD_NS = relations.YOUNG_H * HOUR_NS
-SPARES_ANYBODY_H = 1  # so long a proof also spares mild questions about other payees
+SPARES_ANYBODY_H = 1  # For this long, a right proof also spares the payer mild challenges about other payees.
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
 _MILD = (_ALLOW, FraudDecision.ALLOW_UNSCORED, _CHALLENGE)
 _ALLOWED_BY_RIGHT_ANSWER = (FraudDecision.NOT_SCORED, *_MILD)
@@ -59,12 +60,12 @@ def is_late(view: LedgerView, stored: StoredPayment) -> bool:
 
 
 def earlier_answer(view: LedgerView, stored: StoredPayment) -> Answer:
-    """For a retry. Once the time for answers is over, it needs the PIN like any other."""
+    """Return the stored answer for a retry, or NONE once the time to answer is over, so that the PIN is needed."""
     return Answer.NONE if is_late(view, stored) else Answer(int(stored.record["answer"]))
 
 
 def with_answer(view: LedgerView, order: Order, challenged: StoredPayment, text: str) -> Order:
-    """Raises InvalidRequestError."""
+    """Return the order with the graded answer. Raises InvalidRequestError if the answer is malformed."""
     question = Question(int(challenged.record["question"]))
     if not is_well_formed(question, text):
         raise InvalidRequestError(f"answer: must be {_form(question)}, or 9 to have it checked")
@@ -78,8 +79,10 @@ def with_answer(view: LedgerView, order: Order, challenged: StoredPayment, text:
 
 
 def without_second_guess(view: LedgerView, order: Order, now_ns: int) -> Order:
-    """In the order's turn. After a wrong proof, digits count as no answer: if right ones ended otherwise than wrong
-    ones in any way, a thief would try them all on questions that were left open."""
+    """Treat digits as no answer if the account has already failed a proof. Call this under the account lock.
+
+    If right and wrong digits ended differently in any way, a thief could try them all on unanswered challenges.
+    """
     signing = order.signing
     is_guess = signing.question in doubts.PROOFS and signing.answer in (Answer.RIGHT, Answer.WRONG)
     if is_guess and doubts.standing(view.store.columns[order.payer_account], now_ns) == doubts.Standing.FAILED:
@@ -94,8 +97,10 @@ def _receiver(view: LedgerView, order: Order) -> str:
 
 
 def decided(answer: Answer, decision: FraudDecision, thresholds: Thresholds) -> FraudDecision:
-    """What follows from an answer, given what would be decided now without one: it never makes a hold or a refusal
-    milder, for what was learned since the question counts."""
+    """Return the decision after an answer, given the decision that the payment would get now without one.
+
+    A right answer never lifts a hold or a refusal, because these may rest on something learnt since the challenge.
+    """
     if decision is FraudDecision.REFUSE:
         return decision
     if answer is Answer.RIGHT:
@@ -105,7 +110,7 @@ def decided(answer: Answer, decision: FraudDecision, thresholds: Thresholds) -> 
 
 
 def fraud_report(order: Order) -> raft_pb2.Command:
-    """The customer's word that it was fraud, unless somebody has labelled the payment before."""
+    """Return the command that labels the payment as fraud on the customer's word, unless it already has a label."""
     payment_id, question = answered_id(order.payment_id), order.signing.question
     rows = {"label": "fraud", "source": "customer_report", "comment": f"yes to the question {question.name.lower()}"}
     body = "".join(f"{name} = {json.dumps(text)}\n" for name, text in rows.items())
@@ -123,8 +128,11 @@ class Proof(NamedTuple):
 
 
 def proof_for(view: LedgerView, order: Order, now_ns: int) -> Proof:
-    """The ID comes first, since the phone's contacts and receipts do not have it. But it also resets a PIN, so in the
-    week after a reset it proves little."""
+    """Choose the proof to ask this payer for.
+
+    The ID number is preferred, because the phone's contacts and receipts do not contain it. The ID number also resets a
+    PIN, so it proves little in the week after a reset.
+    """
     created_ns = view.store.columns[order.payer_account, Column.CREATED_NS]
     was_reset = last_reset_ns(view.store, order.payer_account) > max(created_ns + FIRST_PIN_NS, now_ns - OLD_NS)
     has_id = order.question_max >= Question.ID_DIGITS and view.store.rules >= RELATIONS and id_endings(view, order)
@@ -143,12 +151,14 @@ def id_endings(view: LedgerView, order: Order) -> list[str]:
 
 class Endings(NamedTuple):
     secret: list[str]
-    shown: set[str]  # by some screen within the last week, or typed by whoever paid then
+    shown: set[str]  # Endings that a screen may have shown, or that were typed, within the last week.
 
 
 def payee_endings(view: LedgerView, order: Order, now_ns: int) -> Endings:
-    """Of the numbers that the payer has paid. A whole week counts, or a thief would read the menu's last payees and
-    then push them off the list."""
+    """Return the last digits of the phone numbers that the payer has paid, divided into secret and shown ones.
+
+    A number counts as shown for a week. Otherwise a thief could read the recent payees and then push them off the list.
+    """
     account, parties, old_ns = order.payer_account, view.parties, now_ns - OLD_NS
     least_minor = relations.usual_minor(view.store.columns[account], relations.OUT_WORD) // 2
     old, shown = [], [parties.handle_of(one, "msisdn") for one in (account, order.payee_account)]
@@ -178,7 +188,7 @@ def _number_paid(view: LedgerView, transfer: StoredTransfer) -> str:
 
 
 def _is_shown_by_name(view: LedgerView, transfer: StoredTransfer) -> bool:
-    """The mini statement has the number where a name is missing or phones may lack its letters."""
+    """The mini statement shows the number instead if the name is missing or a phone may lack its letters."""
     payee = int(transfer.record["credit_account"])
     name = view.parties.name_of(payee)
     return view.parties.kind_of(payee) == AccountKind.CUSTOMER and name.isascii() and name[:1].isalpha()
@@ -190,7 +200,10 @@ def _has_moved(view: LedgerView, transfer: StoredTransfer) -> bool:
 
 
 class ChallengePolicy:
-    """Of one payment. For one that comes with its answer, CHALLENGE means that the answer decides."""
+    """Decides whether one payment is challenged, from the model's decision and the account's earlier challenges.
+
+    For a payment that already has an answer, CHALLENGE means that the answer decides.
+    """
 
     def __init__(self, view: LedgerView, order: Order, thresholds: Thresholds, now_ns: int) -> None:
         self._view, self._order, self._thresholds, self._now_ns = view, order, thresholds, now_ns
@@ -208,7 +221,7 @@ class ChallengePolicy:
         return proof
 
     def instead_of(self, decision: FraudDecision) -> FraudDecision:
-        """Where the model would rather ask than decide so. A question that anybody can answer replaces no hold."""
+        """Return the decision when the model prefers a challenge to `decision`. Only a strong proof replaces a hold."""
         if not self._order.terms.may_be_asked or not (decision is _ALLOW or self.proof.lifts_hold):
             return decision
         if self._order.signing.is_authorised and (decision is not _ALLOW or self._is_by_key()):
@@ -219,8 +232,11 @@ class ChallengePolicy:
         return _ALLOW if self._is_proven(spares_h) else _CHALLENGE
 
     def in_doubt(self, decision: FraudDecision) -> FraudDecision:
-        """Neither a smaller amount, nor another guess, nor waiting gets round a proof. Where it cannot be asked for,
-        it stops payments for some days only."""
+        """Return the decision for an account with an unanswered or failed proof.
+
+        A smaller amount, another guess or waiting does not avoid the proof. If no proof can be asked for, payments are
+        held for a few days only.
+        """
         if self._standing < Standing.OPEN or decision not in _MILD or self._is_harmless() or self._is_by_key():
             return decision
         if self._standing == Standing.OVERDUE:
@@ -229,8 +245,11 @@ class ChallengePolicy:
         return _CHALLENGE if self._standing == Standing.OPEN and self.proof.question else _HOLD
 
     def in_cool_down(self, decision: FraudDecision, rules: FraudRules, *, is_scored: bool) -> FraudDecision:
-        """After a new PIN, of a payment that would not be held otherwise. Where a model that decides has let it pass,
-        an old acquaintance needs no question, and for others the ID is enough: many owners have no other proof."""
+        """Return the decision, soon after a PIN change, for a payment that would not be held otherwise.
+
+        If an enforcing model has allowed the payment, a long-known payee needs no challenge. For other payees the ID
+        number is then enough, because many owners have no other proof.
+        """
         if not self._thresholds.asks_in_cool_down(rules):
             return _HOLD
         is_vouched = is_scored and not self._thresholds.is_watching
@@ -242,7 +261,9 @@ class ChallengePolicy:
         return decision if is_right or self._is_proven(self._thresholds.challenge_spares_h) else _CHALLENGE
 
     def _is_proven(self, within_h: int) -> bool:
-        """Lately, and with the PIN and the SIM of today."""
+        """Return whether the owner gave a right proof within these hours, and after the last PIN change and SIM
+        swap.
+        """
         since_ns = max(
             self._now_ns - within_h * HOUR_NS + NS,
             int(self._row[Column.PIN_SET_NS]),
@@ -251,14 +272,17 @@ class ChallengePolicy:
         return bool(self._standing == Standing.PROVEN and doubts.changed_ns(self._row) > since_ns)
 
     def _is_to_old_acquaintance(self) -> bool:
-        """A person who was first paid at least a week before the new PIN."""
+        """Return whether this is a send to somebody who was first paid at least a week before the PIN change."""
         age_h = relations.age_h(relations.find(self._row, self._order.payee_account), self._now_ns)
         pin_age_h = (self._now_ns - int(self._row[Column.PIN_SET_NS])) // HOUR_NS
         return self._order.terms.kind is PaymentKind.SEND_MONEY and bool(age_h >= pin_age_h + relations.YOUNG_H)
 
     def _was_paid_as_much(self) -> bool:
-        """At least half: a thief must not ride on the owner's answer to a mule that got ten shillings, to cash, or to
-        an account behind which the reference says who gets the money."""
+        """Return whether the payee has received at least half this amount in one earlier payment.
+
+        Otherwise a thief could use the owner's recent proof to pay an accomplice who once got ten shillings.
+        Withdrawals never count, nor do payments whose reference says who gets the money.
+        """
         terms = self._order.terms
         if terms.kind is PaymentKind.CASH_OUT or terms.reference_needed or terms.reference_is_payee:
             return False
@@ -266,13 +290,15 @@ class ChallengePolicy:
         return bool(2 * relations.largest_minor(relation) >= self._order.amount_minor)
 
     def _is_by_key(self) -> bool:
-        """Questions are about who holds the PIN. A business's key has nothing to do with it, but a customer's mandate
-        or code was allowed with it."""
+        """Return whether a business pays with its API key, which a challenge about the PIN's holder cannot concern.
+
+        A customer's mandate or payment code does not count, because it was approved with the PIN.
+        """
         order = self._order
         return order.signing.is_authorised and self._view.parties.kind_of(order.payer_account) != AccountKind.CUSTOMER
 
     def _is_harmless(self) -> bool:
-        """An agent's deposit, or airtime for the own phone, with which to call for help."""
+        """Return whether this is an agent's deposit, or airtime for the payer's own phone to call for help with."""
         order = self._order
         is_own = order.reference.decode() == self._view.parties.handle_of(order.payer_account, "msisdn")
         return order.terms.is_only_watched or (order.terms.kind is PaymentKind.BUY_AIRTIME and is_own)

@@ -1,13 +1,12 @@
-"""What an agent earns for a deposit. In pieces it must not earn more than in one: else an agent and a customer would
-live on splitting, for the money costs its fee once, when it leaves again.
+"""Limits an agent's commission, so that a deposit made in pieces earns no more than one deposit.
 
-So all that one agent deposits to one account within a local day earns the commission of the largest piece. That of
-their sum would not do: a small piece that lifts the sum into the next band keeps its reward when the large one is
-given back.
+Splitting would otherwise pay, because the customer is charged only once, on withdrawal. So all deposits by one agent to
+one account in a local day together earn the commission of the largest. The commission of their sum would not work: a
+small piece that lifts the sum into the next band would keep its reward after the large piece is reversed.
 
-An agent could split a deposit over many SIM cards instead, and collect the money again by free sends. So where the
-`customers` document sets `pool_deposit_commissions`, the accounts that an agent can create at will count as one
-account: those whose ID nobody has seen, and those that this agent has registered in the last NEW_CUSTOMER_DAYS days.
+An agent could instead split a deposit over many SIM cards and collect the money by free sends. If the `customers`
+document sets `pool_deposit_commissions`, the accounts that an agent can create at will count as one account. These are
+accounts whose ID nobody has seen, and accounts that this agent registered in the last NEW_CUSTOMER_DAYS days.
 """
 
 from __future__ import annotations
@@ -25,12 +24,12 @@ from node.service.payments.history import payment_id_of
 from node.service.payments.order import Order
 from node.service.payments.view import LedgerView
 
-WALK_MAX = 200  # of one account's transfers of the day: each takes the leader a tenth of a millisecond
+WALK_MAX = 200  # Transfers read from one account's day. Each takes the leader a tenth of a millisecond.
 NEW_CUSTOMER_DAYS = 30
 
 
 def paid_as_one(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns: int) -> Fee:
-    """The fee with the commission that is left for this piece."""
+    """Return the fee with its commission reduced by what today's earlier deposits have earned."""
     agent, payee, since_ns = order.payer_account, order.payee_account, tariff.clock.midnight_ns(now_ns)
     settings = view.customer_settings[BY_NUMBER[order.ledger].letters]()
     is_pooled = partial(_is_unproven, view, agent, now_ns)
@@ -45,9 +44,9 @@ def paid_as_one(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns
 
 
 def _is_unproven(view: LedgerView, agent: int, now_ns: int, account: int) -> bool:
-    """Returns whether this agent could have made the account's holder up."""
+    """Return whether this agent could have invented the account's holder."""
     customer = CUSTOMER.read(view.store, account)
-    if customer is None:  # an operator has opened it
+    if customer is None:  # An operator opened the account.
         return False
     is_new = now_ns < customer.register_time_ns + NEW_CUSTOMER_DAYS * DAY_S * NS
     return not customer.id_was_seen or (is_new and customer.agent_account == agent)
@@ -56,10 +55,10 @@ def _is_unproven(view: LedgerView, agent: int, now_ns: int, account: int) -> boo
 def _largest_since(
     view: LedgerView, order: Order, since_ns: int, walked_account: int, counts: Callable[[int], bool]
 ) -> int:
-    """Returns the agent's largest earlier deposit to an account that `counts`, up to the order's own amount.
+    """Return the agent's largest earlier deposit to an account that `counts`, up to the order's own amount.
 
-    A deposit that has gone back whole is left out. Beyond WALK_MAX transfers of `walked_account` one is assumed, or
-    pieces could be hidden behind other transfers.
+    A fully reversed deposit is left out. If `walked_account` has more than WALK_MAX transfers, a deposit of the full
+    amount is assumed, because pieces could be hidden behind other transfers.
     """
     largest_minor = 0
     for walked, transfer in enumerate(view.past.transfers(walked_account)):

@@ -21,16 +21,16 @@ class MerchantNotes(Protocol):
     """Writes a product's records in the same log entry as a payment to a paybill."""
 
     def concerns(self, payee_account: int) -> bool:
-        """Returns whether payments to this account may need a record. They then leave the fast path."""
+        """Return whether payments to this account may need a record. They then take the staged path."""
 
     def of(self, order: Order) -> list[raft_pb2.Command]:
-        """Returns the commands to log with this order's transfers."""
+        """Return the commands to log with this order's transfers."""
 
 
 ORDER_MAKERS: dict[int, OrderMaker] = {}
-"""By payment kind. A kind without an entry is described in full by its terms."""
+"""Builds the orders of each payment kind. A kind without an entry uses `plain_orders.pay`."""
 ORIGINAL_FINDERS: dict[int, OriginalFinder] = {}
-"""By payment kind: finds the ID of what a stored payment answers, if its record has no room for that ID."""
+"""For each kind, finds the ID of the request that a stored payment pays, if its record has no field for that ID."""
 PRODUCT_RULES: list[PaymentRule] = []
 """These run together with the rules in stages/validation.py."""
 MERCHANT_NOTES: list[Callable[[LedgerStore], MerchantNotes]] = []

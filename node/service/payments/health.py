@@ -1,4 +1,4 @@
-"""Do payments succeed? One sentence for operators, from a look at what each of them needs; none is made for it."""
+"""Tells operators in one sentence whether the node accepts payments. It inspects state and makes no test payment."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class PaymentsHealth:
         self._tariffs, self._fraud, self._time_ns = tariffs, fraud, time_ns
 
     def __call__(self) -> str:
-        """Begins with TAKEN or REFUSED; of several troubles the first one is told that stops most."""
+        """Return a sentence that begins with TAKEN or REFUSED and names the most serious problem."""
         now_ns = self._time_ns()
         currencies = {self._tariffs.currency_of(ledger): ledger for ledger in sorted(self._tariffs.ledgers)}
         unpriced = [name for name, ledger in currencies.items() if self._tariffs.in_force(ledger, now_ns) is None]

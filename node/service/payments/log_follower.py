@@ -1,5 +1,7 @@
-"""What the leader's background work has to do, without looking through all that waits again and again: once what waited
-when this node took over the lead, and from then on what is applied. So a look costs what is new."""
+"""Finds payments with reserved money for the leader's background jobs, without scanning all reservations each time.
+
+A new leader reads the open reservations once, and from then on only the newly applied log entries.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +13,14 @@ from node.ledger.records import OFFSET_BITS, Records
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
 
-BATCHES_IN_LOOK_MAX = 1_000  # of the log; the next look goes on
+BATCHES_IN_LOOK_MAX = 1_000  # Log entries per read.
 BATCHES_BYTES_MAX = 8 << 20
 
 
 class Reserved(NamedTuple):
-    """A payment whose money was reserved, and may have ended since."""
+    """A payment whose money was reserved. The reservation may have ended since."""
 
-    reference: int  # of its first leg
+    reference: int  # The log reference of its first leg.
     timestamp_ns: int
     record: Any
 
@@ -32,21 +34,23 @@ class LogFollower:
         self, store: LedgerStore, codes: Sequence[int], wanted: Callable[[Records], Any], *, timed: bool | None = None,
         on_commands: Callable[[bytes], None] = lambda commands: None, older_in_look_max: int = BATCHES_IN_LOOK_MAX,
     ) -> None:  # fmt: skip
-        """`codes` and `timed`: of the first legs, as waiting_references has them; `wanted`: which payments, as a mask.
-        `on_commands`: hears of those that are applied from now on."""
+        """`codes` and `timed` select first legs, as in `waiting_references`, and `wanted` masks payment records.
+
+        `on_commands` receives the commands of each newly applied entry.
+        """
         self._store, self._wanted, self._on_commands = store, wanted, on_commands
         self._codes, self._timed = codes, timed
         self._older_in_look_max = older_in_look_max
-        self._read_to = -1  # the last position whose payments were told; -1 = this node has not led since
-        self._older: list[int] = []  # positions before that of which something waits
-        self._waiting: Collection[int] = ()  # references of what waited there
+        self._read_to = -1  # The last position read, or -1 before the first read as leader.
+        self._older: list[int] = []  # Earlier positions with open reservations that are still to be read.
+        self._waiting: Collection[int] = ()  # The references of those reservations.
 
     def forget(self) -> None:
-        """This node does not lead."""
+        """Reset the follower. Call this when the node is not the leader."""
         self._read_to, self._older, self._waiting = -1, [], ()
 
     async def look(self) -> list[Reserved]:
-        """What was not told yet: of older ones a part, and all that is new."""
+        """Return all newly reserved payments, and the next part of those from before this node became the leader."""
         if self._read_to < 0:
             await self._begin()
         found: list[Reserved] = []
@@ -77,7 +81,7 @@ class LogFollower:
     def _opened(self, first: int, last: int) -> Iterator[OpenBatch]:
         for batch in self._store.export(first, min(last, first + BATCHES_IN_LOOK_MAX - 1), BATCHES_BYTES_MAX):
             self._read_to = max(self._read_to, batch.position)
-            if batch.entry:  # else it is a new leader's no-op
+            if batch.entry:  # A new leader's no-op entry is empty.
                 yield open_batch(batch)
 
     def _reserved(self, opened: OpenBatch) -> Iterator[Reserved]:
@@ -86,5 +90,5 @@ class LogFollower:
             return
         for record in payments[self._wanted(payments)]:
             leg = int(record["first_transfer"])
-            if int(record["legs"]) and not int(batch.outcomes[leg, 0]) & 0xFFFFFFFF:  # else refused, or told before
+            if int(record["legs"]) and not int(batch.outcomes[leg, 0]) & 0xFFFFFFFF:  # Neither refused nor a retry.
                 yield Reserved(batch.position << OFFSET_BITS | leg, batch.timestamp_ns, record)

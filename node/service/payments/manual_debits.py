@@ -1,10 +1,10 @@
 """Manual debits: transfers by which an operator takes money out of a customer's, an agent's or a business's account.
 
 They are not payments, but they get a receipt, and both parties get an SMS. Their receipts continue the numbering of the
-entry's payments, and the leader leaves ticks of the ledger's time free for them (writing.py). A transfer without an
-audit record is no manual debit, so old statements stay as they were.
+entry's payments, and the leader advances the entry's timestamp far enough to keep these receipts unique. A transfer
+without an audit record is not a manual debit, so old statements do not change.
 
-The proposer chooses a transfer's code, so an approved debit is reported whatever its code. Only the code 1001 gets a
+The proposer chooses a transfer's code, so an approved debit is reported whatever its code. Only code 1001 gets a
 receipt, because statements would otherwise have to read the whole entry of every raw transfer.
 """
 
@@ -32,16 +32,16 @@ from node.storage.books.replies import stored_transfer
 _HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
 _NUMBERS = ("till", "paybill", "agent", "msisdn")
 _RESERVES_OR_ENDS = int(TransferFlag.PENDING | TransferFlag.POST | TransferFlag.VOID)
-_STATUS_AND_FLAGS = 0xFFFF_FFFF  # of an outcome's first word: zero unless it was refused, held or a retry
+_STATUS_AND_FLAGS = 0xFFFF_FFFF  # These bits of an outcome are zero unless the transfer was refused, held or a retry.
 
 
 class ManualDebit(NamedTuple):
     transfer: StoredTransfer
-    receipt: str  # empty for another code, or if the entry has no receipt left to give
+    receipt: str  # Empty for another code, or if the entry has no receipt number left.
 
 
 def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
-    """Returns the manual debits of one entry that moved money, in order."""
+    """Return the manual debits of one entry that moved money, in order."""
     entry, batch = opened.entry, opened.batch
     codes, is_manual = entry.transfers["code"], np.zeros(len(entry.transfers), np.bool_)
     for record in raft_pb2.Commands.FromString(entry.commands).audit:
@@ -55,7 +55,7 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
     kinds = store.columns[entry.transfers["debit_account"][offsets].astype(np.int64), Column.KIND]
     previous_ns = store.timestamp_at(store.stored_up_to(batch.position - 1))
     end = min(batch.timestamp_ns // PAYMENT_TICK_NS - previous_ns // PAYMENT_TICK_NS, BATCH_PAYMENTS_MAX)
-    is_float = (codes[offsets] == TransferCode.ISSUE) & (kinds != AccountKind.CUSTOMER)  # as MoveFloat redeems it
+    is_float = (codes[offsets] == TransferCode.ISSUE) & (kinds != AccountKind.CUSTOMER)  # Redeemed by MoveFloat.
     debits, number = [], len(entry.payments)
     for offset in offsets[np.isin(kinds, _HOLDERS) & ~is_float].tolist():
         ledger, receipt = int(entry.transfers["ledger"][offset]), ""
@@ -72,14 +72,14 @@ def _debits_at(store: LedgerStore, position: int) -> list[ManualDebit]:
 
 
 class ManualReceipts:
-    """Looks up the receipts of transfers, and keeps those of the last entry that it has read."""
+    """Looks up the receipts of manual debits, and caches those of the last entry that it read."""
 
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
         self._position, self._receipts = 0, dict[int, str]()
 
     def at(self, code: int, position: int, offset: int) -> str:
-        """Empty unless the transfer is a manual debit."""
+        """Return the receipt of a transfer, or an empty string if it is not a manual debit."""
         if code != MANUAL_CODE or not position:
             return ""
         if position != self._position:
@@ -92,7 +92,9 @@ class ManualReceipts:
 
 
 def lookup_receipt(view: LedgerView, place: Place, receipt: str) -> payments_pb2.LookupPaymentResponse:
-    """Finds the manual debit that has this receipt, keyed or not, and describes it as a payment without a kind."""
+    """Find the manual debit with this receipt, in either receipt format, and describe it as a payment without a
+    kind.
+    """
     store = view.store
     first, end = (store.position_at(time_ns) for time_ns in place.span_ns)
     positions = [*range(place.first_position_from(max(first, 1)), end, POSITIONS)]

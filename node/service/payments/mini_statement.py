@@ -1,5 +1,7 @@
-"""The last payments of an account, newest first: when, with whom, and what each moved in all, its fee included. An
-agent's commission stands apart, so that the amounts are those of the paper book."""
+"""The mini statement: an account's latest payments, each with its time, counterparty and total including fees.
+
+An agent's commission is shown separately, so that the amounts match the agent's paper logbook.
+"""
 
 from __future__ import annotations
 
@@ -22,20 +24,20 @@ _PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(
 
 class _Move(NamedTuple):
     transfer: StoredTransfer
-    leg: StoredTransfer  # says what it was for: of a post the reservation, else the transfer itself
+    leg: StoredTransfer  # The reservation if `transfer` posts one, or else `transfer` itself.
 
 
 def recent_payments(
     view: LedgerView, account: int, count: int, *, with_reserved: bool
 ) -> list[payments_pb2.RecentPayment]:
-    """A look back ends after RECENT_WALK_MAX transfers."""
+    """Return the latest payments, newest first. At most RECENT_WALK_MAX transfers are read."""
     moves = _moves(view, account, with_reserved=with_reserved)
     groups = groupby(moves, lambda move: payment_id_of(move.leg) or (move.leg.position, move.leg.offset))
     return [_line(view, account, list(group)) for _, group in islice(groups, count)]
 
 
 def _moves(view: LedgerView, account: int, *, with_reserved: bool) -> Iterator[_Move]:
-    """Money that is reserved for an account is not its own yet, and is left out."""
+    """Yield the transfers to show. Incoming money that is only reserved is left out."""
     for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
         flags = int(transfer.record["flags"])
         if flags & _POST:
@@ -49,7 +51,7 @@ def _moves(view: LedgerView, account: int, *, with_reserved: bool) -> Iterator[_
 
 
 def _line(view: LedgerView, account: int, moves: list[_Move]) -> payments_pb2.RecentPayment:
-    """Legs come last first, so the principal is the last of them."""
+    """Build one line from a payment's legs. They come in reverse order, so the principal is the last."""
     principal, stored = moves[-1].transfer.record, view.past.payment_of(moves[-1].leg)
     waits = bool(int(principal["flags"]) & _PENDING)
     line = payments_pb2.RecentPayment(timestamp_ns=moves[0].transfer.timestamp_ns, waits=waits)
@@ -69,9 +71,9 @@ def _line(view: LedgerView, account: int, moves: list[_Move]) -> payments_pb2.Re
 
 
 def _other(view: LedgerView, account: int, stored: StoredPayment) -> tuple[str, str]:
-    """Name and number of the person behind the operator's accounts that a payment goes through."""
+    """Return the counterparty's name and number, also for a payment that passes through an operator's account."""
     terms, sent = terms_of(int(stored.record["kind"]), int(stored.record["signer"])), view.past.paid_by(stored)
-    if sent is not stored and terms.hands_over_at_once:  # an agent paid a voucher out
+    if sent is not stored and terms.hands_over_at_once:  # An agent redeemed a voucher.
         return reference_text(sent), reference_text(sent)
     if int(stored.record["payer_account"]) != account:
         return view.parties.shown(int(sent.record["payer_account"]))

@@ -1,8 +1,8 @@
 """Limits how many people's names a payer can see in quotes without paying them.
 
-Each node shows a payer one name after each payment, and once a day, from memory alone. That covers nearly every honest
-quote. Any further name needs the leader, which records it in the log, so the daily limit holds whichever node or edge
-answers and across restarts. Beyond the limit a quote still succeeds, but without the name.
+Each node shows a payer one name after each payment, and one a day, without recording it. That covers nearly every
+honest quote. Any further name needs the leader, which records it in the log, so the daily limit holds whichever node or
+edge answers and across restarts. Beyond the limit a quote still succeeds, but without the name.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from node.storage.books.ledger_store import LedgerStore
 # For each payer, the time of each look-up by phone number.
 _LOOKUPS = RecordType("name-lookups", NUMBER_KEY, plain_json(dict[str, int]))
 _DAY_NS = DAY_S * NS
-_GROWTH = 1 << 16  # accounts
+_GROWTH = 1 << 16  # The array grows by this many accounts.
 
 
 def names_a_person(terms: KindTerms) -> bool:
-    """Whether a quote of this kind shows who holds a phone number. Names of businesses are public."""
+    """Return whether a quote of this kind shows who holds a phone number. Names of businesses are public."""
     return terms.payee_is_number and (terms.ends_abroad or not terms.reference_is_payee)
 
 
@@ -43,11 +43,11 @@ class NameLookups:
         self, store: LedgerStore, tariffs: Tariffs, parties: PaymentParties, time_ns: Callable[[], int]
     ) -> None:
         self._store, self._tariffs, self._parties, self._time_ns = store, tariffs, parties, time_ns
-        # By payer: 32 bits that change with each payment and each day, and 32 of the number that was looked up.
+        # For each payer: 32 bits that change with each payment and each day, and a 32-bit hash of the number looked up.
         self._free = array("Q")
 
     def is_free(self, payer: int, number: str, last_paid_ns: int) -> bool:
-        """Whether this is the one name that the payer may see from this node without a record. Uses that chance up."""
+        """Return whether this is the payer's one unrecorded look-up on this node, and use it up if so."""
         if payer >= len(self._free):
             self._free.frombytes(bytes(8 * (payer + _GROWTH - len(self._free))))
         period = hash((last_paid_ns, HOME.day_number(self._time_ns()))) & 0xFFFF_FFFF
@@ -57,7 +57,7 @@ class NameLookups:
         return before == lookup
 
     def needs_no_record(self, payment: payments_pb2.Payment) -> bool:
-        """Whether any node may show the payee's name in the quote of this payment."""
+        """Return whether any node may show the payee's name in the quote of this payment."""
         terms = KINDS[payment.kind]
         if not names_a_person(terms):
             return True

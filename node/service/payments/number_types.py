@@ -1,4 +1,4 @@
-"""What a typed number is. People mix up phones, tills, paybills and agents, and should hear so before the amount."""
+"""Identifies a typed number as a phone, till, paybill or agent, so that the menu can point out a mix-up early."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _CALLING_CODES = {currency: str(country_code_for_region(region)) for currency, r
 
 
 def is_abroad(msisdn: str, currency: str) -> bool:
-    """Dollars and euros are at home in any country."""
+    """Return whether the number is outside the currency's country. Dollars and euros have no such country."""
     return bool(msisdn) and not msisdn.startswith(_CALLING_CODES.get(currency, ""))
 
 

@@ -1,5 +1,8 @@
-"""An order: who pays whom how much, with the accounts looked up. Kinds make orders; the later stages know no kind by
-name. msgspec's structs, because each payment makes several and a frozen dataclass is slow to make."""
+"""An Order says who pays whom how much, with the accounts already looked up.
+
+Each payment kind builds its own orders. `Promise`, `Signing` and `Posting` tell the later stages what is special about
+one. They are msgspec structs, because a frozen dataclass is slow to create.
+"""
 
 from __future__ import annotations
 
@@ -16,61 +19,62 @@ from node.payments.plan import Leg
 from node.payments.rates import Quote
 
 OK = PaymentStatus.OK
-Incoming = tuple[payments_pb2.MakePaymentRequest, payments_pb2.Payment]  # Each read of a field makes a new object.
-NOT_PRICED = -1  # the fee of a quote that is being made
+Incoming = tuple[payments_pb2.MakePaymentRequest, payments_pb2.Payment]  # Reading `.payment` again is slow.
+NOT_PRICED = -1  # The fee in a remittance quote that is not priced yet.
 
 
 def first_broken(status: PaymentStatus, other: PaymentStatus) -> PaymentStatus:
-    """Of two broken rules the caller hears the one that stands first in PaymentStatus."""
+    """Return the refusal that comes first in PaymentStatus, or OK if there is none."""
     return min(status, other) if status and other else status or other
 
 
 class Request(Struct, frozen=True, gc=False):
-    """What a kind makes an order of."""
+    """The input from which a payment kind builds an Order."""
 
     payment_id: int
     terms: KindTerms
     payment: payments_pb2.Payment
-    secret: str = ""  # of a voucher
+    secret: str = ""  # The secret code of a voucher.
     is_quote: bool = False
 
 
 class Promise(Struct, frozen=True, gc=False):
-    """What the payer was shown, or gets with the outcome."""
+    """The terms that the payer was quoted, and extra details for the quote or the outcome."""
 
     fee_max_minor: int | None = None
-    quote: Quote | None = None  # of a remittance: the rate and the exact fee
+    quote: Quote | None = None  # A remittance's rate and exact fee.
     voucher_secret: str = ""
-    rate: str = ""  # the exchange rate as people read it; only in a quote
-    requester: tuple[str, str] = ("", "")  # the name and number of a business that asks on behalf of the payee
+    rate: str = ""  # The formatted exchange rate. It is set only for quotes.
+    requester: tuple[str, str] = ("", "")  # The name and number of a business that requests the payment for the payee.
 
 
 class Signing(Struct, frozen=True, gc=False):
-    """What depends on the signer's PIN."""
+    """How an order is authorised, and what depends on the signer's PIN."""
 
-    refusal: PaymentStatus = OK  # revealed only when the PIN is right
-    with_refusal: Callable[[], Sequence[raft_pb2.Command]] | None = None  # logged when `refusal` is revealed
-    if_right: raft_pb2.Command | None = None  # logged with the payment
-    if_wrong: raft_pb2.Command | None = None  # logged instead of counting the try against the account
-    alone_on: int = 0  # while this order is being decided, no other with the same number is
+    refusal: PaymentStatus = OK  # It is returned only if the PIN is right.
+    with_refusal: Callable[[], Sequence[raft_pb2.Command]] | None = None  # Commands to log with `refusal`.
+    if_right: raft_pb2.Command | None = None  # It is logged if the PIN is right.
+    if_wrong: raft_pb2.Command | None = None  # It is logged for a wrong PIN, which then does not count for the account.
+    alone_on: int = 0  # A claim: no other order with this number is queued at the same time.
     question: Question = Question.NONE
-    answer: Answer = Answer.NONE  # stands in for the PIN, which was right when the question was asked
-    is_authorised: bool = False  # by a business's key or a customer's consent: no PIN and no question is asked
-    last_look: Callable[[], PaymentStatus] | None = None  # may refuse it once its turn has come
-    if_refused: Callable[[PaymentStatus], raft_pb2.Command | None] | None = None  # logged with a refusal
-    on_validation: Callable[[], None] | None = None  # it has given up its turn, and waits for its payee
+    answer: Answer = Answer.NONE  # It replaces the PIN, which was right when the challenge was asked.
+    is_authorised: bool = False  # An API key or a customer's consent replaces the PIN and any challenge.
+    last_look: Callable[[], PaymentStatus] | None = None  # A check that runs under the account lock.
+    # Builds a command to log with a refusal.
+    if_refused: Callable[[PaymentStatus], raft_pb2.Command | None] | None = None
+    on_validation: Callable[[], None] | None = None  # Called when the order releases its lock to ask the payee.
 
 
 class Posting(Struct, frozen=True, gc=False):
-    """How the legs differ from principal, fee and duty that move at once."""
+    """How an order's legs differ from the default, which posts principal, fee and excise duty at once."""
 
-    legs: Sequence[Leg] = ()  # instead of the usual ones
-    more_legs: Sequence[Leg] = ()  # behind the usual ones
-    first_id: int = 0  # of the first leg, instead of the payment's own
-    waits_s: int = 0  # reserve for so long; another command ends it
-    waits_as: PaymentStatus = OK  # the status until then
-    is_covered: bool = False  # the money is reserved already: nothing needs to be available
-    command: raft_pb2.Command | None = None  # logged with the legs, where there are any
+    legs: Sequence[Leg] = ()  # These replace the default legs.
+    more_legs: Sequence[Leg] = ()  # These follow the default legs.
+    first_id: int = 0  # The ID of the first leg, if it is not the payment's ID.
+    waits_s: int = 0  # Reserve the money for this long instead of posting it.
+    waits_as: PaymentStatus = OK  # The payment's status while the money is reserved.
+    is_covered: bool = False  # The money is already reserved, so the funds check is skipped.
+    command: raft_pb2.Command | None = None  # It is logged if the payment has legs.
 
 
 class Order(Struct, frozen=True, gc=False):
@@ -78,21 +82,21 @@ class Order(Struct, frozen=True, gc=False):
     terms: KindTerms
     ledger: int
     content_hash: int
-    signer_account: int  # who enters the PIN, or stands for it: one payment of theirs is decided at a time
+    signer_account: int  # The account whose PIN or key authorises the order, and whose lock it takes.
     payer_account: int
-    payee_account: int = 0  # 0 = not found, or no money moves
+    payee_account: int = 0  # It is 0 if the payee was not found or no money moves.
     payee_name: str = ""
     amount_minor: int = 0
-    reference: bytes = b""  # bill account, the number that gets the airtime, or the payment that this one is about
+    reference: bytes = b""  # A bill account, the phone number that gets airtime, or another payment's ID.
     refusal: PaymentStatus = OK
     promise: Promise = Promise()
     signing: Signing = Signing()
     posting: Posting = Posting()
-    question_max: int = 0  # the last Question that the caller says it can show
-    refuses_repeat: bool = False  # also without a rule of the payer's (repeats.py)
-    known_until_ns: int = 0  # the payer knows of the same payments up to then, and wants this one too
-    whole_reference: str = ""  # where `reference` may hold only its beginning
-    shown_as: int = 0  # the PaymentKind of the original, where screens must speak of that: a voucher that is taken back
+    question_max: int = 0  # The highest Question that the caller can show.
+    refuses_repeat: bool = False  # Refuse a duplicate even if the payer has no duplicate rule (repeats.py).
+    known_until_ns: int = 0  # The payer has confirmed this payment despite identical ones up to this time.
+    whole_reference: str = ""  # Set if `reference` may hold only the beginning.
+    shown_as: int = 0  # The original's PaymentKind if screens must name it, as for a cancelled voucher.
 
     def refused(self, status: PaymentStatus) -> Order:
         return replace(self, refusal=first_broken(self.refusal, status))

@@ -1,4 +1,4 @@
-"""Who is meant: accounts by handle, names by account, the operator's accounts; remembered, since each payment asks."""
+"""Cached look-ups that every payment needs: accounts by handle, names by account, and the operator's accounts."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ class PaymentParties:
     def __init__(self, store: LedgerStore, tariffs: Tariffs) -> None:
         self._store = store
         self._tariffs = tariffs
-        self._operators: dict[int, tuple[int, int]] = {}  # ledger -> accounts of fees and of excise duty
-        self._profiles: dict[int, Profile | None] = {}  # for as long as no profile has changed
+        self._operators: dict[int, tuple[int, int]] = {}  # The fee and excise duty accounts of each ledger.
+        self._profiles: dict[int, Profile | None] = {}  # Valid until any profile changes.
         self._profiles_version = -1
-        self._bearers: dict[int, str] = {}  # of the charge, by payee, for as long as no biller has changed
+        self._bearers: dict[int, str] = {}  # Valid until any biller or profile changes.
         self._bearers_version = (-1, -1)
-        self._handles: dict[tuple[int, str, str], int] = {}  # for as long as no handle has left its account
+        self._handles: dict[tuple[int, str, str], int] = {}  # Valid until any handle is removed.
         self._handles_version = -1
 
     def account(self, ledger: int, key: str, value: str) -> int:
-        """0 = there is none."""
+        """Return the account with this handle, or 0."""
         if not value:
             return 0
         handle = (ledger, key, value)
@@ -52,22 +52,22 @@ class PaymentParties:
         return next((number for key in keys if (number := self.account(ledger, key, value))), 0)
 
     def customer(self, currency: str, msisdn: str) -> int:
-        """The account of a phone number in any of its forms, 0 = none."""
+        """Return the account of a phone number in any format, or 0."""
         return self.account(self._tariffs.ledger_of(currency), "msisdn", normalised(msisdn, currency))
 
     def by_phone(self, ledger: int, number: str) -> int:
-        """As it is stored, or else in any of its forms."""
+        """Return the account of a phone number, trying it first exactly as given."""
         return self.account(ledger, "msisdn", number) or self.customer(self._tariffs.currency_of(ledger), number)
 
     def caller(self, ledger: int, keys: Sequence[str], payment: payments_pb2.Payment) -> tuple[str, int]:
-        """Who makes the payment, by a handle of one of these keys or by phone: the handle, and the account."""
+        """Return the payer's handle and account. The payer is named by one of these keys, or else by phone number."""
         if keys and payment.payer:
             return payment.payer, self.by_keys(ledger, keys, payment.payer)
         msisdn = normalised(payment.payer_msisdn, payment.currency)
         return msisdn, self.account(ledger, "msisdn", msisdn)
 
     def system(self, ledger: int, name: str) -> int:
-        """An account of the operator: `KES/fees` and the like."""
+        """Return an account of the operator, such as `KES/fees`."""
         return self.account(ledger, "system", f"{self._tariffs.currency_of(ledger)}/{name}")
 
     def payee(self, ledger: int, terms: KindTerms, payee: str) -> int:
@@ -76,7 +76,7 @@ class PaymentParties:
         return self.account(ledger, terms.payee_key, payee)
 
     def operators(self, ledger: int) -> tuple[int, int]:
-        """Accounts of fees and of excise duty; 0 = the operator has none."""
+        """Return the accounts for fees and for excise duty. A missing account is 0."""
         return self._operators.get(ledger) or self._find_operators(ledger)
 
     def _find_operators(self, ledger: int) -> tuple[int, int]:
@@ -86,7 +86,7 @@ class PaymentParties:
         return fees, excise
 
     def bearer(self, account: int) -> str:
-        """Whom a biller or shop has chosen to bear the charge; "" = none."""
+        """Return who pays the fee on payments to this merchant, or an empty string if the merchant has not chosen."""
         version = self._store.kind_version(billers.KIND), self._store.profiles_version
         if self._bearers_version != version or len(self._bearers) >= NAMES_REMEMBERED_MAX:
             self._bearers_version = version
@@ -110,7 +110,7 @@ class PaymentParties:
         return self.system(ledger, "commissions") > 0
 
     def listed(self, lists: Sequence[Listed]) -> dict[int, list[Listed]]:
-        """The entries of lists by account, in every currency that has a tariff."""
+        """Group fraud list entries by account, in every currency that has a tariff."""
         found: dict[int, list[Listed]] = {}
         for entry in lists:
             for ledger in self._tariffs.ledgers:
@@ -123,7 +123,7 @@ class PaymentParties:
         return int(self._store.columns.item(account, Column.KIND))
 
     def profile_of(self, account: int) -> Profile | None:
-        """From any thread: what another thread read before a change goes into the dictionary of before."""
+        """Return an account's profile. Safe on any thread: a read from before a change goes into the old cache."""
         version = self._store.profiles_version
         if self._profiles_version != version or len(self._profiles) >= NAMES_REMEMBERED_MAX:
             self._profiles, self._profiles_version = {}, version
@@ -137,7 +137,7 @@ class PaymentParties:
         return profile.name if profile is not None else ""
 
     def shown(self, account: int) -> tuple[str, str]:
-        """Name and number as a customer is told them: not a business's phone, nothing of the operator's accounts."""
+        """Return the name and number to show a customer. A business's phone and the operator's accounts stay hidden."""
         if self.kind_of(account) in _INTERNAL or self.handle_of(account, "system"):
             return "", ""
         number = self.handle_of(account, *BUSINESS_KEYS) or self.handle_of(account, "msisdn")
@@ -148,7 +148,7 @@ class PaymentParties:
         return profile.language if profile is not None else ""
 
     def handle_of(self, account: int, *keys: str) -> str:
-        """The first handle of one of these keys."""
+        """Return the account's first handle with one of these keys, or an empty string."""
         profile = self.profile_of(account)
         for name, value in profile.handles if profile is not None else ():
             if name in keys:

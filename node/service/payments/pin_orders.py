@@ -1,5 +1,7 @@
-"""Orders that move no money and need a PIN: a balance check, a new PIN, blocking one's account. They take the same way
-as payments, so that each PIN is compared, counted and logged alike."""
+"""Orders that need a PIN but move no money: a balance check, a PIN change, and blocking one's own account.
+
+They take the same path as payments, so that every PIN is compared, counted and logged in the same way.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +38,7 @@ def check_balance(view: LedgerView, request_id: int, msisdn: str, currency: str)
 
 
 def pin_of_retry(view: LedgerView, order: Order, pin: str) -> Order:
-    """The PIN that came with a payment which was decided before. The id follows from both, so the same PIN again is
-    the same try."""
+    """Return an order that checks a retry's PIN. Its ID depends on the PIN, so the same wrong PIN counts only once."""
     signer = order.signer_account
     number = view.key_ring.try_id(
         lambda key: derived_id(order.payment_id, f"again {pin_rules.verifier(key, signer, pin).hex()}")
@@ -54,7 +55,7 @@ def pin_change(request: payments_pb2.ChangePinRequest, account: int, key: bytes)
 def change(
     view: LedgerView, request_id: int, msisdn: str, currency: str, command: raft_pb2.Command, refusal: PaymentStatus
 ) -> Order | PaymentStatus:
-    """A command of an account's owner: logged where the PIN is right and there is no `refusal`."""
+    """Return an order that logs the account owner's `command` if the PIN is right and there is no `refusal`."""
     order = check_balance(view, request_id, msisdn, currency)
     if isinstance(order, PaymentStatus):
         return order
@@ -69,10 +70,10 @@ def change(
 
 
 def from_other_phone(view: LedgerView, order: Order, caller: str) -> Order:
-    """Counts wrong PINs against the calling phone when it tries to block another phone's account.
+    """Count wrong PINs against the calling phone when it tries to block another phone's account.
 
-    They must not count against the account, or a stranger could lock its PIN or use up its owner's tries. A caller has
-    a few tries a day, for all accounts together. A right guess blocks the account and so makes that PIN useless.
+    They must not count against the account, or a stranger could lock its PIN or use up its owner's attempts. A caller
+    has a few attempts a day, for all accounts together. A right guess blocks the account and so makes that PIN useless.
     """
     ids = _try_ids(view, order.ledger, caller)
     number = PIN_TRIES_MAX - callers_tries_left(view, order.ledger, caller)
@@ -80,7 +81,7 @@ def from_other_phone(view: LedgerView, order: Order, caller: str) -> Order:
         return order.refused(PaymentStatus.PIN_LOCKED)
     note = raft_pb2.NoteWrongSecret(payment_id=order.signer_account.to_bytes(16, "big"), number=number)
     command = raft_pb2.Command(request_id=ids[number], note_wrong_secret=note)
-    # One try of a caller is decided at a time, or two would be compared under one number.
+    # The claim stops two concurrent attempts by this caller from sharing one attempt number.
     return replace(order, signing=replace(order.signing, if_wrong=command, alone_on=derived_id(0, f"caller {caller}")))
 
 
@@ -89,14 +90,14 @@ def callers_tries_left(view: LedgerView, ledger: int, caller: str) -> int:
 
 
 def warnings_to_owner(view: LedgerView, order: Order) -> list[raft_pb2.Command]:
-    """Returns the command for an SMS about a wrong PIN from another phone, at most once a day for an account."""
+    """Return the command for an SMS about a wrong PIN from another phone, at most once a day for an account."""
     number = derived_id(order.signer_account, "block-tried", _today(view, order.ledger))
     command = notice_command(number, ACCOUNT_CHANGE_BLOCK_TRIED, order.signer_account, order.ledger)
     return [command] if view.store.remembered(command.request_id) is None else []
 
 
 def _try_ids(view: LedgerView, ledger: int, caller: str) -> list[bytes]:
-    """Returns the request IDs under which today's wrong PINs of this caller are logged."""
+    """Return the request IDs under which today's wrong PINs of this caller are logged."""
     first = _today(view, ledger) * PIN_TRIES_MAX
     return [derived_id(0, f"caller {caller}", first + number).to_bytes(16, "big") for number in range(PIN_TRIES_MAX)]
 

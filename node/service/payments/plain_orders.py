@@ -1,4 +1,4 @@
-"""Kinds that their terms describe in full: sends, tills, bills, deposits, withdrawals, float and pay-outs."""
+"""Builds the orders of kinds that need no product: sends, tills, bills, airtime, cash in and out, float and payouts."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def reference_is_well_formed(terms: KindTerms, reference: str) -> bool:
 
 
 def buy_airtime(view: LedgerView, request: Request) -> Order | PaymentStatus:
-    """Returns the order for airtime. If a provider is configured, the money is reserved until the provider answers."""
+    """Return the order for airtime. If a provider is configured, the money is reserved until the provider answers."""
     order = pay(view, request)
     if isinstance(order, PaymentStatus) or not view.airtime_waits:
         return order

@@ -1,4 +1,4 @@
-"""A quote: what the first three stages find before a PIN is asked for. Nothing is logged."""
+"""Quotes: the payee, the fee and any refusal that can be shown before the PIN is asked for. Nothing is logged."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
 
 
 def _payee_number(view: LedgerView, order: Order, payment: payments_pb2.Payment) -> str:
-    """The one that was typed, where one was: an account may have others, which are not the payer's business."""
+    """Return the payee's number as typed, if one was typed. The account's other numbers must stay private."""
     if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST and not order.terms.ends_abroad:
         return view.parties.shown(order.payee_account)[1]
     if order.terms.payee_is_number:
@@ -83,8 +83,9 @@ def _payee_number(view: LedgerView, order: Order, payment: payments_pb2.Payment)
 
 
 def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_ns: int) -> int:
-    """Instead of an amount that was refused: an agent's float, or the least or most that has a price; 0 = something
-    else was wrong."""
+    """Return the nearest amount that would be accepted, from the agent's float or the tariff, or 0 for other
+    refusals.
+    """
     if status is PaymentStatus.AGENT_HAS_NOT_ENOUGH_FLOAT:
         return max(view.past.available_minor(order.payer_account), 0)
     if status is not PaymentStatus.AMOUNT_OUTSIDE_TARIFF:
@@ -103,7 +104,7 @@ class FirstQuotes:
 
     def __init__(self, time_ns: Callable[[], int], quotes_max: int = QUOTES_REMEMBERED_MAX) -> None:
         self._time_ns, self._quotes_max = time_ns, quotes_max
-        self._kept: OrderedDict[bytes, tuple[int, bytes]] = OrderedDict()  # until when, and the quote or b""
+        self._kept: OrderedDict[bytes, tuple[int, bytes]] = OrderedDict()  # Expiry time, and the quote or b"".
 
     def note(self, quote_id: bytes, quote: payments_pb2.QuotePaymentResponse) -> None:
         if len(quote_id) != _ID_BYTES or self._first(quote_id) is not None:

@@ -1,5 +1,8 @@
-"""Whom an account pays often, as of a moment: the menu reads the lists anew at each step, and a key must not come to
-mean somebody else meanwhile. All hangs on accounts, so a number's next holder neither sees nor gets anything."""
+"""The recent payees, tills and billers that the USSD menu offers as shortcuts.
+
+The menu reads the lists again at each step, so they are computed as of a fixed time, and a menu key keeps its meaning.
+They are based on accounts, so the next holder of a phone number neither sees a list nor receives a payment from one.
+"""
 
 from __future__ import annotations
 
@@ -31,21 +34,21 @@ from node.service.payments.view import LedgerView, moment_ns
 from node.storage.books.debits import Step
 from node.storage.books.ledger_store import StoredPayment
 
-ListKey = tuple[int, int]  # account and kind of payment
+ListKey = tuple[int, int]  # An account and a payment kind.
 REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
 _CODES = frozenset(KINDS[kind].code for kind in REPEATABLE)
 
 
 class RecentPayees:
     def __init__(self, view: LedgerView, account: int, as_of_ns: int, trails: HistoryCache) -> None:
-        """`as_of_ns`: 0 = now."""
+        """An `as_of_ns` of 0 means now."""
         self._view, self._account, self._as_of_ns = view, account, as_of_ns or moment_ns(view)
-        self._trails = HistoryCache() if as_of_ns else trails  # they lead back from now
-        self._voided_since: set[int] = set()  # ids of payments
+        self._trails = HistoryCache() if as_of_ns else trails  # The cache is valid only for the present.
+        self._voided_since: set[int] = set()  # IDs of the payments voided after `as_of_ns`.
         self._newest = self._newest_then() if as_of_ns else view.store.newest_move(account)[1]
 
     def _newest_then(self) -> int:
-        """The reference of the account's last transfer up to that moment."""
+        """Return the reference of the account's last transfer up to `as_of_ns`."""
         for transfer in islice(self._view.past.transfers(self._account), RECENT_WALK_MAX):
             if transfer.timestamp_ns <= self._as_of_ns:
                 return reference_of(transfer.position, transfer.offset)
@@ -54,7 +57,7 @@ class RecentPayees:
         return 0
 
     def habits(self, only: int = 0) -> payments_pb2.Habits:
-        if blocks.is_locked(self._view.store, self._account):  # the phone may be in a thief's hands
+        if blocks.is_locked(self._view.store, self._account):  # A thief may have the phone.
             return payments_pb2.Habits()
         if only == PaymentKind.PAY_BILL:
             return payments_pb2.Habits(billers=self._billers())
@@ -82,13 +85,16 @@ class RecentPayees:
         return list(filter(None, map(self._offered, payments)))
 
     def _newest_to_each(self, wanted: set[int], trails: HistoryCache) -> Iterator[StoredPayment]:
-        """The newest payment to a payee decides: a wrong number may have been paid twice, and asked back once."""
+        """Yield the newest payment to each payee.
+
+        Only it counts: a wrong number may be paid twice and reversed once.
+        """
         view, seen, key = self._view, {}, (self._account, min(wanted))
         for debit in trails.shortened(key, view.store.debits(self._account, self._newest, RECENT_WALK_MAX)):
             if debit.code not in _CODES or debit.payee in seen:
                 continue
             if not any(self._may_be(kind, debit.code, debit.payee) for kind in wanted):
-                continue  # a payment is costly to read
+                continue  # Reading the payment would be costly.
             stored = view.past.payment_of(view.store.transfer_at(debit.reference))
             if stored is not None and int(stored.record["kind"]) in REPEATABLE:
                 seen[debit.payee] = debit
@@ -96,7 +102,10 @@ class RecentPayees:
         trails.keep(key, self._newest, list(seen.values()))
 
     def _may_be(self, kind: int, code: int, payee: int) -> bool:
-        """Sends, tills and bills are paid under one code."""
+        """Return whether a debit may be of this kind.
+
+        Sends, till payments and bill payments share one transfer code.
+        """
         is_other = kind == PaymentKind.PAY_TILL and self._view.parties.kind_of(payee) != AccountKind.TILL
         return KINDS[kind].code == code and not is_other
 
@@ -118,7 +127,9 @@ class RecentPayees:
         )
 
     def _stood(self, stored: StoredPayment) -> bool:
-        """At that moment it was neither refused, stopped, out of time nor asked back."""
+        """Return whether, at `as_of_ns`, the payment was neither refused, stopped, expired nor subject to a
+        reversal.
+        """
         past = self._view.past
         end = past.end(stored)
         if end == layout.VOIDED:
@@ -129,7 +140,11 @@ class RecentPayees:
 
 
 class HistoryCache:
-    """From any thread. Only places in the history are kept: whether a payment still stands is read each time."""
+    """Remembers what the last scan of an account's history found, so that the next scan stops where that one began.
+
+    Most people have fewer payees than a list holds, so their scans would read the whole window. Only log references are
+    kept, and each payment's state is read again. It is safe on any thread.
+    """
 
     def __init__(self) -> None:
         self._kept: dict[ListKey, tuple[int, tuple[Step, ...]]] = {}
@@ -155,14 +170,14 @@ class CpuBudget:
     def __init__(self, payments_waiting: Callable[[], int], monotonic: Callable[[], float] = time.monotonic) -> None:
         self._payments_waiting = payments_waiting
         self._monotonic = monotonic
-        self._paid_off_s = 0.0  # when the share will have made up for what was spent
+        self._paid_off_s = 0.0  # The time by which the allowed share covers the CPU time spent.
 
     def is_spent(self) -> bool:
         owed_s = (self._paid_off_s - self._monotonic()) * HABITS_SHARE
         return owed_s > HABITS_BURST_S and self._payments_waiting() > 0
 
     def spend(self, cpu_s: float) -> None:
-        """A leader without payments may go beyond its share, and is not kept paying for that for long."""
+        """Record CPU time. The debt is capped, because an idle leader may spend far more than the share."""
         now_s = self._monotonic()
         latest_s = now_s + 2 * HABITS_BURST_S / HABITS_SHARE
         self._paid_off_s = min(max(self._paid_off_s, now_s) + cpu_s / HABITS_SHARE, latest_s)

@@ -1,7 +1,7 @@
-"""The same payment twice: same payer, payee and amount within minutes, under another id.
+"""Detects duplicate payments: the same payer, payee and amount within minutes, under another ID.
 
-Accounts are compared, so the form of a number does not matter. The second of two that come together waits for the
-first (lineup.py): a customer's payments all take the customer's turn, and those of a business have a RepeatKey.
+Accounts are compared, so the format of a phone number does not matter. Of two concurrent duplicates, the second waits
+for the first (scheduling.py): a customer's payments share the account lock, and those of a business share a RepeatKey.
 """
 
 from __future__ import annotations
@@ -31,23 +31,25 @@ from node.service.records.record_type import RecordType
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
-RepeatKey = tuple[int, int, int]  # payer, payee and amount
-REPEAT_RULE = RecordType("repeat-rule", NUMBER_KEY, DECIMAL)  # an account's duplicate window, in seconds
+RepeatKey = tuple[int, int, int]  # Payer, payee and amount.
+REPEAT_RULE = RecordType("repeat-rule", NUMBER_KEY, DECIMAL)  # An account's duplicate window, in seconds.
 REPEATED = PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE
 RECORDED_AS = PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
-"""What the log has for REPEATED. Nodes of earlier releases read the same records, and know this refusal, which has the
-same GSMA code and is never recorded otherwise."""
+"""The log stores REPEATED as this status, which nodes of earlier releases can read.
+
+It has the same GSMA code, and is never logged for another reason.
+"""
 _CUSTOMER, _REFUND = int(AccountKind.CUSTOMER), PaymentKind.REFUND
-# These cannot be made twice, or have a guard of their own and nobody who could say "again".
+# These kinds cannot be paid twice, or have their own duplicate check and nobody who could confirm a repeat.
 _NOT_CHECKED = frozenset({PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.BULK_PAYOUT})
-SLOT_BITS = 21  # 24 MB; at 2,000 payments a second, five minutes fill a quarter
-CATCH_UP_ENTRIES_MAX, CATCH_UP_BYTES_MAX = 128, 4 << 20  # at one question, for the event loop waits
+SLOT_BITS = 21  # The index takes 24 MB. At 2,000 payments a second, five minutes fill a quarter of it.
+CATCH_UP_ENTRIES_MAX, CATCH_UP_BYTES_MAX = 128, 4 << 20  # For each look-up, which blocks the event loop.
 _WORD = (1 << 64) - 1
 _MIX = 0x9E37_79B9_7F4A_7C15
 
 
 def bill_account(reference: str) -> str:
-    """In the one form in which two are compared."""
+    """Normalise a bill account for comparison."""
     return "".join(reference.split()).casefold()
 
 
@@ -55,7 +57,7 @@ class Repeats:
     def __init__(self, store: LedgerStore, past: PaymentHistory) -> None:
         self._store = store
         self._past = past
-        self._rules_s: dict[int, int] = {}  # by account, for as long as no rule has changed
+        self._rules_s: dict[int, int] = {}  # Cached by account until any rule changes.
         self._rules_version = -1
 
     @cached_property
@@ -63,7 +65,7 @@ class Repeats:
         return RepeatIndex(self._store)
 
     def rule_s(self, account: int, account_kind: int) -> int:
-        """For how long a business has its repeats refused; 0 = it has no rule."""
+        """Return the duplicate window that a business has set, or 0 if it has none."""
         if account_kind == _CUSTOMER:
             return 0
         if (
@@ -76,7 +78,7 @@ class Repeats:
         return self._rules_s[account]
 
     def key_of(self, order: Order) -> RepeatKey | None:
-        """Return what a business's order has in common with its repeats, or None if they need not be kept apart."""
+        """Return the key that a business's order shares with its duplicates, or None if they may run concurrently."""
         kind = self._store.columns.item(order.payer_account, Column.KIND)
         if kind == _CUSTOMER or not order.terms.moves_money or not self._window_s(order, kind):
             return None
@@ -95,7 +97,7 @@ class Repeats:
         return self._index.newest(payer, payee, amount_minor, since_ns) == 0
 
     def to_quote(self, order: Order, payment: payments_pb2.Payment, now_ns: int) -> payments_pb2.EarlierPayment | None:
-        """Not the quoted payment itself, where that is asked about again under its id."""
+        """Return an earlier identical payment for a quote to warn about. The quoted payment itself does not count."""
         if order.terms.kind in _NOT_CHECKED:
             return None
         payer, as_of_ns = order.payer_account, payment.as_of_ns
@@ -108,7 +110,7 @@ class Repeats:
         return None
 
     def add_earlier(self, outcome: payments_pb2.Outcome, order: Order) -> None:
-        """To the refusal of a repeat: which payment it repeats."""
+        """Add the earlier payment to the refusal of its duplicate."""
         for stored in self._same(order, outcome.timestamp_ns - REPEAT_WINDOW_S_MAX * NS):
             if stored.position < outcome.position:
                 outcome.earlier.CopyFrom(self._described(stored))
@@ -119,9 +121,9 @@ class Repeats:
         return payments_pb2.EarlierPayment(receipt=receipt, pay_time_ns=stored.timestamp_ns, waits=waits)
 
     def _same(self, order: Order, since_ns: int, known_until_ns: int = 0) -> Iterator[StoredPayment]:
-        """Newest first."""
+        """Yield the earlier payments that this order duplicates, newest first."""
         first_ns = max(since_ns, known_until_ns + 1)
-        # The row knows when its account last paid; a refund is not counted there.
+        # The account's row holds the time of its last outgoing payment, except for refunds.
         if self._store.columns.item(order.payer_account, LAST_OUT) < first_ns and order.terms.kind is not _REFUND:
             return
         newest = self._index.newest(order.payer_account, order.payee_account, order.amount_minor, since_ns)
@@ -135,7 +137,7 @@ class Repeats:
                 yield stored
 
     def _history(self, order: Order, newest: int | None) -> Iterator[StoredTransfer]:
-        """A payment is in the history of both its sides: that of the quieter one, from where the index points."""
+        """Return the transfers of the less active party, starting at the index's hit if it matches."""
         sides = (order.payer_account, order.payee_account)
         account = min(sides, key=lambda one: int(self._store.columns[one, [OUT + COUNT_1H, IN + COUNT_1H]].sum()))
         if newest:
@@ -155,7 +157,7 @@ class Repeats:
         return earlier == reference or not (terms.reference_is_payee or terms.reference_is_payment)
 
     def _counts(self, stored: StoredPayment) -> bool:
-        """Its money is reserved, or has moved and not all come back."""
+        """Return whether the payment's money is reserved, or was posted and not fully reversed."""
         if not self._past.moved(stored):
             return self._past.end(stored) == layout.ACTIVE
         return self._past.returned_minor(id_of(stored)) < self._past.received(stored).amount_minor
@@ -167,23 +169,29 @@ def _is_between(transfer: StoredTransfer, order: Order) -> bool:
 
 
 def _slot(payer: Any, payee: Any, amount_minor: Any) -> Any:
-    """Of numbers, or of arrays of uint64."""
+    """Hash integers or uint64 arrays to slots."""
     return (((payer * _MIX + payee) * _MIX + amount_minor) * _MIX & _WORD) >> (64 - SLOT_BITS)
 
 
 class RepeatIndex:
-    """For one thread."""
+    """A fixed-size hash table of the newest payment by payer, payee and amount, for use on one thread.
+
+    It saves nearly every quote a scan of the payer's history, which is needed only if the index is unsure. It fills
+    itself from the log on demand, so a new leader needs nothing from the old one.
+    """
 
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
         self._seconds = np.zeros(1 << SLOT_BITS, np.uint32)
         self._references = np.zeros(1 << SLOT_BITS, np.int64)
         self._next_position = 0
-        self._from_ns = self._until_ns = 0  # all payments of this time are in it
+        self._from_ns = self._until_ns = 0  # The index holds all payments between these times.
 
     def newest(self, payer: int, payee: int, amount_minor: int, since_ns: int) -> int | None:
-        """0 = surely no such payment was made since then; None = not known. Else the reference of a payment's first
-        leg: the newest such one, or a later one that shares its slot."""
+        """Return 0 if there was certainly no such payment since `since_ns`, or None if that is unknown.
+
+        Otherwise return the reference of the first leg of the newest such payment, or of a later one in the same slot.
+        """
         if not self._catch_up(since_ns):
             return None
         slot = _slot(payer, payee, amount_minor)

@@ -1,5 +1,7 @@
-"""A customer's saved billers. School fees are paid three times a year, further back than a look at the history goes,
-so the list is a document, one for each account. It is written with the payment that brings a new biller."""
+"""A customer's saved billers, in one record for each account. It is written with the first payment to a new biller.
+
+The history is not enough, because school fees, for example, are paid only three times a year.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ from node.service.records.codecs import NUMBER_KEY, plain_proto
 from node.service.records.record_type import RecordType
 
 _SAVED = RecordType("saved-billers", NUMBER_KEY, plain_proto(payments_pb2.SavedBillers), author="payments")
-_VERSIONS_LOOKED_AT = 2 * SAVED_BILLERS_MAX  # more than a session writes
+_VERSIONS_LOOKED_AT = 2 * SAVED_BILLERS_MAX  # More than one USSD session can write.
 Biller = payments_pb2.SavedBillers.Biller
 
 
@@ -28,7 +30,7 @@ def saved(view: LedgerView, account: int, as_of_ns: int) -> list[Biller]:
 
 
 def saving(view: LedgerView, order: Order) -> Order:
-    """The order of a bill, with the command that saves its biller. A full list loses the one saved first."""
+    """Return the order with a command that saves its biller. A full list drops its oldest biller."""
     billers, reference = _SAVED.read_or_empty(view.store, order.payer_account).billers, order.reference.decode()
     same = [one for one in billers if _is(one, order.payee_account, reference)]
     if same and _was_paid(view, same[0]):
@@ -40,14 +42,14 @@ def saving(view: LedgerView, order: Order) -> Order:
 
 
 def forgetting(view: LedgerView, account: int, biller_account: int, reference: str) -> raft_pb2.Command | None:
-    """None = it is not on the list."""
+    """Return the command that removes a biller, or None if it is not on the list."""
     billers = list(_SAVED.read_or_empty(view.store, account).billers)
     others = [one for one in billers if not _is(one, biller_account, reference)]
     return _put(view, account, others) if others != billers else None
 
 
 def _was_paid(view: LedgerView, biller: Biller) -> bool:
-    """Else it is not offered, and the next payment saves it anew."""
+    """Return whether the biller's payment stands. If not, the biller is not offered until it is paid again."""
     stored = view.past.named(biller.payment_id)
     return stored is not None and view.past.moved(stored) and not view.past.asked_back_ns(stored)
 

@@ -1,10 +1,11 @@
-"""Posts the sends that nobody stopped, as soon as their time is over: the leader's work, found in the replicated state
-alone. Who takes over finds what waits among the pending transfers, and from then on follows what is applied; so late is
-possible, twice or never is not: the ids of a post follow from the payment's (plan.pack_stop_end), and what is refused
-because they are used is tried under the next ones for as long as the send waits.
+"""The leader's job that posts each reserved send when its stop window has ended.
 
-The time of a send is counted from when this leader saw it, by a clock that does not jump; the log's time says only how
-much of it had passed by then. So a leader whose wall clock was an hour ahead leaves nothing that waits for an hour.
+It works from the replicated state alone, so after a failover a send may be posted late, but never twice or not at all.
+The IDs of a post are derived from the payment's ID (plan.pack_stop_end). If they are taken, the next ones are tried for
+as long as the send is reserved.
+
+The window runs on the monotonic clock from when this leader saw the send. The log's timestamp only says how much of it
+had passed by then. So a former leader whose clock was an hour ahead does not delay a send by an hour.
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2
-POSTS_IN_ENTRY_MAX = 500  # payments, of three legs at most
-_Due = tuple[int, int, int, int]  # when, of the clock that does not jump; payment id, legs, how often it was refused
+POSTS_IN_ENTRY_MAX = 500  # Each payment has at most three legs.
+_Due = tuple[int, int, int, int]  # Monotonic due time, payment ID, number of legs, and refused attempts.
 _USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
 
 
@@ -48,13 +49,13 @@ class StopWindowJob:
         self._admission = admission
         self._time_ns = time_ns
         self._monotonic_ns = monotonic_ns
-        self._due: list[_Due] = []  # a heap
+        self._due: list[_Due] = []  # A heap.
 
     async def run(self) -> None:
         await repeat(self.look, POLL_S)
 
     async def look(self) -> int:
-        """Post what is due; how many were."""
+        """Post the sends that are due, and return how many were posted."""
         if not self._consensus.status().ready:
             self._log.forget()
             self._due.clear()
@@ -87,7 +88,8 @@ class StopWindowJob:
         for when, payment_id, legs, tries in due:
             leg_statuses, at = statuses[at : at + legs], at + legs
             posted += not leg_statuses[0]
-            if any(status in _USED for status in leg_statuses) and self._still_waits(payment_id):  # else it was stopped
+            # Else it was stopped.
+            if any(status in _USED for status in leg_statuses) and self._still_waits(payment_id):
                 heapq.heappush(self._due, (when, payment_id, legs, tries + 1))
         return posted
 

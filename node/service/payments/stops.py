@@ -1,8 +1,8 @@
-"""Sends that their payer may still stop: which ones there are, and stopping one.
+"""Lists and stops the sends that are still in their stop window.
 
-Under a tariff with `stop_s` the money of a send is reserved, without a time-out: a stop voids it, or runners/stops.py
-posts it once the time is over. Both end the same transfers under the same ids, so the log lets one of them win and
-tells the other that it came second. As long as nothing is posted a stop is taken, also when its time was over.
+Under a tariff with `stop_s`, a send reserves its money without a time-out. A stop voids it, or stop_window_job.py posts
+it when the window ends. Both use the same transfer IDs, so the ledger accepts only the first. A stop is accepted until
+the send is posted, even after the window has ended.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from node.service.rpc.errors import NotAppliedError
 from node.storage.books.ledger_store import StoredPayment
 
 _Response = payments_pb2.StopPaymentResponse
-_NUMBERS = 900  # of three digits
-LOOKED_AT_MAX = 100  # of what a payer has waiting without a time-out, as others may, too; and of what ended last
+_NUMBERS = 900  # There are this many three-digit numbers.
+LOOKED_AT_MAX = 100  # The most open reservations, and the most recent transfers, that are read for one payer.
 
 
 class PaymentStops:
@@ -35,7 +35,7 @@ class PaymentStops:
         self._time_ns = view.time_ns
 
     async def stop(self, request: payments_pb2.StopPaymentRequest, admission: Admission) -> _Response:
-        """`request` names the payment by id or number. Raises a ServiceError where there is no answer."""
+        """Stop the payment that the request names by ID or by short number. Raises a ServiceError."""
         account = self._parties.customer(request.currency, request.payer_msisdn)
         if not account:
             return _response(PaymentStatus.PAYER_NOT_FOUND)
@@ -65,25 +65,23 @@ class PaymentStops:
                 return _response(PaymentStatus.OK, position=int(replies["position"][0]), duplicate=duplicate)
         end = self._past.end(stored)
         if end == layout.ACTIVE:
-            raise NotAppliedError("the ledger refused the stop; ask again")  # it has another id then
+            raise NotAppliedError("the ledger refused the stop; ask again")  # The next attempt gets another ID.
         if end == layout.POSTED:
             return _response(PaymentStatus.TOO_LATE_TO_STOP)
         ended_by = self._store.lookup_transfer(stop_end_id(payment_id, tries))
         return _response(PaymentStatus.OK, position=ended_by.position if ended_by is not None else 0, duplicate=True)
-
-    # --- what there is ------------------------------------------------------------------------------------------------
 
     def of_customer(self, currency: str, msisdn: str) -> list[payments_pb2.Stoppable]:
         account = self._parties.customer(currency, msisdn)
         return [self.described(stored) for stored in self._waiting(account)] if account else []
 
     def left_ms(self, stored: StoredPayment) -> int:
-        """0 = it cannot be stopped, or will be posted any moment."""
+        """Return the time left to stop the payment, or 0 if it cannot be stopped or is about to be posted."""
         if not is_stoppable(stored) or self._past.end(stored) != layout.ACTIVE:
             return 0
         stop_ns = int(stored.record["stop_s"]) * 1_000_000_000
         left_ns = stored.timestamp_ns + stop_ns - self._time_ns()
-        return min(max(left_ns, 0), stop_ns) // 1_000_000  # the log's clock may be ahead of this node's
+        return min(max(left_ns, 0), stop_ns) // 1_000_000  # The log's clock may be ahead of this node's.
 
     def described(self, stored: StoredPayment) -> payments_pb2.Stoppable:
         record, payment_id = stored.record, id_of(stored)
@@ -102,8 +100,7 @@ class PaymentStops:
         return next(waits, None) or self._ended_just_now(account, number)
 
     def _ended_just_now(self, account: int, number: int) -> StoredPayment | None:
-        """Where nothing waits by that number, a stop comes again whose answer was lost, or comes too late: the payer's
-        history says which."""
+        """Find a recently ended send by its short number, for a stop that is a retry or comes too late."""
         for transfer in self._store.statement(account, 0, LOOKED_AT_MAX):
             if int(transfer.record["code"]) == TransferCode.STOP_END:
                 payment_id = payment_id_of(transfer)
@@ -112,7 +109,7 @@ class PaymentStops:
         return None
 
     def _waiting(self, account: int) -> list[StoredPayment]:
-        """Of this payer, newest first."""
+        """Return the payer's stoppable sends, newest first."""
         found: list[StoredPayment] = []
         references = self._store.waiting_references((TransferCode.PRINCIPAL,), debit_account=account, timed=False)
         for reference in references[: -LOOKED_AT_MAX - 1 : -1]:
@@ -126,13 +123,16 @@ class PaymentStops:
 
 
 def is_stoppable(stored: StoredPayment) -> bool:
-    """It was so when it was made, whatever became of it since."""
+    """Return whether the payment was made with a stop window, whatever has happened to it since."""
     return int(stored.record["stop_s"]) > 0 and len(stored.legs) > 0 and not any(stored.legs["status"].tolist())
 
 
 def number_of(payment_id: int) -> int:
-    """Short enough to be typed in time. Where two of a payer's have the same, the newer one is meant: whichever is
-    stopped, the money is the payer's again, and the other is still there."""
+    """Return a three-digit number for a send, short enough to be typed within the stop window.
+
+    If two sends of a payer share a number, it means the newer one. That is safe, because a stop only returns money to
+    the payer, and the other send can still be stopped.
+    """
     return 1_000 - _NUMBERS + payment_id % _NUMBERS
 
 

@@ -1,5 +1,4 @@
-"""What is told of payments that are in the ledger: the outcome of an id that is asked about again, look-ups by id and
-by receipt, and how what was reserved has ended."""
+"""Describes payments that are already in the ledger: the outcome for a retry, and look-ups by ID or receipt."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ _ENDS = {
     layout.EXPIRED: payments_pb2.PAYMENT_END_EXPIRED,
 }
 
-_SOMEBODY_WAS_PAID = {  # by a payment of which kind; None = by ending a reservation
+_SOMEBODY_WAS_PAID = {  # The kind of the payment that came first, or None if it ended a reservation.
     PaymentStatus.VOUCHER_ALREADY_REDEEMED: None,
     PaymentStatus.REQUEST_ALREADY_PAID: PaymentKind.PAY_REQUEST,
 }
@@ -62,13 +61,13 @@ class StoredPayments:
         self._view = view
 
     def known(self, orders: Iterable[Order]) -> set[int]:
-        """The ids that were used before."""
+        """Return the IDs of these orders that the ledger already has."""
         ids = [order.payment_id for order in orders]
         references = self._store.payment_references(ids)
         return {number for number, reference in zip(ids, references, strict=True) if reference}
 
     def outcome_of(self, order: Order) -> payments_pb2.Outcome | None:
-        """The first outcome of this id, or that it was used for something else; None = a new id."""
+        """Return the original outcome of the order's ID, a refusal if its details differ, or None for a new ID."""
         stored = self._store.lookup_payment(order.payment_id)
         if stored is None:
             return None
@@ -81,7 +80,10 @@ class StoredPayments:
         return outcome
 
     def explain_refusal(self, outcome: payments_pb2.Outcome, order: Order) -> None:
-        """For the payer alone, as of now. An answer to a question comes without the PIN, so it is told no balance."""
+        """Add the earlier duplicate or the payer's current balance.
+
+        An answer to a challenge has no PIN, so gets no balance.
+        """
         has_shown_pin = order.terms.signer is Signer.PAYER and not order.signing.answer
         if outcome.status == REPEATED:
             self._repeats.add_earlier(outcome, order)
@@ -89,7 +91,7 @@ class StoredPayments:
             outcome.payer_has_minor = max(self._past.available_minor(order.payer_account), 0)
 
     def outcome_in(self, stored: StoredPayment) -> payments_pb2.Outcome:
-        """Returns the outcome that the payment's record and legs show."""
+        """Return the outcome that the payment's record and legs show."""
         record = stored.record
         terms = terms_of(int(record["kind"]), int(record["signer"]))
         payer_account, payee_account = int(record["payer_account"]), int(record["payee_account"])
@@ -107,7 +109,7 @@ class StoredPayments:
             pin_tries_left=self._tries_left(signer_account),
         )
         if len(stored.legs):
-            if terms.agent is not Agent.NEITHER:  # a reversal's goes back to the operator
+            if terms.agent is not Agent.NEITHER:  # A reversal's commission leg goes back to the operator.
                 outcome.commission_minor = _sum_minor(stored.transfers, TransferCode.COMMISSION)
             outcome.payee_fee_minor = _payee_fee_minor(stored.transfers, outcome.excise_minor, terms)
             if terms.ends_abroad:
@@ -128,13 +130,13 @@ class StoredPayments:
         return outcome
 
     def correct_already_paid(self, outcome: payments_pb2.Outcome, payment_id: int) -> None:
-        """That an id was used, or a reservation had ended, does not say that somebody else was paid."""
+        """Correct an "already paid" status if the transfer that came first was refused, or returned the money."""
         stored = self._store.lookup_payment(payment_id) if outcome.status in _SOMEBODY_WAS_PAID else None
         if stored is None:
             return
         first = self._past.who_was_first(stored)
         if first is not None and not self._past.succeeded(first, _SOMEBODY_WAS_PAID[PaymentStatus(outcome.status)]):
-            status = PaymentStatus.REFUSED_BY_LEDGER  # both were: it may be tried again
+            status = PaymentStatus.REFUSED_BY_LEDGER  # Both were refused, so it can be tried again.
         elif outcome.transfer_status in _WENT_BACK or (first is not None and int(first.record["flags"]) & _VOID):
             status = PaymentStatus.VOUCHER_EXPIRED
         else:
@@ -149,12 +151,12 @@ class StoredPayments:
         return payments_pb2.LookupPaymentResponse(found=False) if stored is None else self.described(stored)
 
     def parties_of(self, payment_id: bytes) -> tuple[int, int]:
-        """The accounts of payer and payee, 0 = none."""
+        """Return the accounts of the payer and the payee, or zeros for an unknown payment."""
         stored = self._store.lookup_payment(int.from_bytes(payment_id, "big"))
         return (int(stored.record["payer_account"]), int(stored.record["payee_account"])) if stored else (0, 0)
 
     def lookup_receipt(self, place: Place, receipt: str) -> payments_pb2.LookupPaymentResponse:
-        """Of the payments that the receipt may mean, the one that has it."""
+        """Find the payment with this receipt among the candidates at `place`."""
         for stored in self._store.payments_at(place):
             found = self.described(stored)
             if found.outcome.receipt == receipt:
@@ -165,7 +167,7 @@ class StoredPayments:
         record = stored.record
         payment_id = asked_id(record)
         kind, payer_account = int(record["kind"]), int(record["payer_account"])
-        ledger = int(record["ledger"])  # a remittance is reversed in the receiver's currency, which may have no tariff
+        ledger = int(record["ledger"])  # A remittance is reversed in the payee's currency, which may have no tariff.
         terms, reference = KINDS.get(kind), whole_reference(self._store, stored)
         if (find_original := ORIGINAL_FINDERS.get(kind)) is not None:
             original = find_original(self._view, stored)
@@ -200,7 +202,7 @@ def _sum_minor(transfers: Records, code: TransferCode) -> int:
 
 
 def _payee_fee_minor(transfers: Records, excise_minor: int, terms: KindTerms) -> int:
-    """The duty leg holds the payer's and the payee's."""
+    """Return the payee's fee including its excise duty. The excise leg holds both parties' duty."""
     if terms.kind not in (PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST):
         return 0
     excise_of_both = _sum_minor(transfers, TransferCode.EXCISE_DUTY)

@@ -1,4 +1,4 @@
-"""The leader's part of a payment's trail (kibubu_process/trail.py). Nothing here is called while the trail is off."""
+"""The leader's spans in a payment's trace (kibubu_process/trail.py). Nothing here runs while tracing is off."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from node.service.payments.order import Order
 from node.service.rpc.errors import ServiceError
 
 Origins = Mapping[int, tuple[bytes, int]]
-"""By an order's id: the id that its caller knows, which differs for the answer to a question, and the caller's span."""
+"""Maps an order's ID to the caller's payment ID and span. The two IDs differ for the answer to a challenge."""
 _DECIDE, _COMMIT = "decide", "commit"
 _ID_BYTES = 16
 
 
 class Spans:
     def __init__(self) -> None:
-        self._open: dict[int, Step] = {}  # by order; of several calls with one id, the first
+        self._open: dict[int, Step] = {}  # By order ID. If several calls have one ID, the first is kept.
 
     def begin(self, orders: Iterable[Order], origins: Origins) -> list[tuple[Order, Step]]:
         begun = [(order, TRAIL.begin(*origins.get(order.payment_id) or (_id(order), 0))) for order in orders]
@@ -32,11 +32,11 @@ class Spans:
         for (order, step), result in zip(begun, results, strict=True):
             if self._open.get(order.payment_id) is step:
                 del self._open[order.payment_id]
-            if order.terms.kind in KINDS:  # the others only check a PIN
+            if order.terms.kind in KINDS:  # Other orders only check a PIN.
                 TRAIL.end(_DECIDE, step, {"kind": order.terms.kind.name.lower(), **_fields(result)})
 
     def of(self, orders: Iterable[Order]) -> list[Step]:
-        """An order whose caller has given up keeps its id, and has no span."""
+        """Return each order's step. If its caller has cancelled, the step has the payment ID but no span."""
         return [self._open.get(order.payment_id) or Step(_id(order), 0, 0) for order in orders]
 
     def note_commit(self, orders: Iterable[Order], started_ns: int) -> None:
@@ -46,7 +46,7 @@ class Spans:
 
 
 def origins_of(requests: Sequence[MakePaymentRequest], orders: Sequence[Order | Result]) -> Origins:
-    """The trail of a request that was refused before it became an order ends here."""
+    """Return the origins of the orders, and end the trace of each request that did not become an order."""
     origins = {}
     for request, order in zip(requests, orders, strict=True):
         payment_id = request.payment.payment_id

@@ -1,4 +1,4 @@
-"""What an account has used of its tier's limits, as operators, screens and receipts tell it."""
+"""Reports how much of its KYC tier's limits an account has used, for operators, screens and receipts."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ _LIMITS = {
     int(PaymentStatus.WEEK_LIMIT_EXCEEDED): usage.WEEK,
     int(PaymentStatus.MONTH_LIMIT_EXCEEDED): usage.MONTH,
 }
-"""The limits that are the payer's own; what a receiver holds is told to nobody else."""
+"""The payer's own limits. The payee's balance cap is missing, because it would reveal the payee's balance."""
 
 
 def usage_of(row: Any, tiers: Tiers, now_ns: int) -> ledger_pb2.Usage | None:
-    """Of an account's row; None = it has no tier."""
+    """Return the usage in an account's row, or None if the account has no tier."""
     word = int(row[usage.TIER])
     tier = tiers.by_number.get(word & usage.TIER_MASK)
     if tier is None:
@@ -49,8 +49,9 @@ def usage_of(row: Any, tiers: Tiers, now_ns: int) -> ledger_pb2.Usage | None:
 def add_limit(
     response: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse, row: Any, tiers: Tiers, now_ns: int
 ) -> None:
-    """Where a limit of the payer's tier refused it: which number, and what the payer can still pay on that day. `row`:
-    the payer's."""
+    """If a KYC limit of the payer refused the payment, add that limit and what the payer (`row`) can still pay
+    today.
+    """
     limit = _LIMITS.get(response.status)
     used = usage_of(row, tiers, now_ns) if limit is not None else None
     if limit is None or used is None:

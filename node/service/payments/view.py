@@ -1,4 +1,4 @@
-"""What payments are judged by: the applied ledger, the tariffs, the PIN key and the leader's clock. It only reads."""
+"""Read-only access to what payments are decided by: the applied ledger, the tariffs, the PIN key and the clock."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 
 class LedgerView:
-    """`airtime_waits`: a purchase of airtime is reserved until its provider answers (runners/airtime.py)."""
+    """If `airtime_waits` is set, an airtime purchase is reserved until its provider answers."""
 
     def __init__(
         self, store: LedgerStore, tariffs: Tariffs, pin_key: KeySource | bytes,
@@ -31,7 +31,7 @@ class LedgerView:
         self.key_ring = KeyRing(store, pin_key)
         self.time_ns = time_ns
         self.airtime_waits = airtime_waits
-        self.voucher_needs_number = voucher_needs_number  # an agent must give the receiver's number
+        self.voucher_needs_number = voucher_needs_number  # An agent must enter the recipient's phone number.
         self.parties = PaymentParties(store, tariffs)
         self.past = PaymentHistory(store)
         self.name_lookups = NameLookups(store, tariffs, self.parties, time_ns)
@@ -44,10 +44,10 @@ class LedgerView:
 
     @property
     def pin_key(self) -> bytes:
-        """For what is made now. What was made earlier is checked by the ring."""
+        """The key for new verifiers and signatures. Use `key_ring` to check existing ones."""
         return self.key_ring.current
 
 
 def moment_ns(view: LedgerView) -> int:
-    """A time that no applied entry is after, and every entry still to be made is."""
+    """Return a time that is not before any applied entry, and is before every future entry."""
     return max(view.time_ns() - 1, view.store.last_timestamp_ns)

@@ -1,6 +1,6 @@
-"""Stage 1, who: a request becomes an order, by the rules of its kind.
+"""Intake: turns a request into an Order, by the rules of its payment kind.
 
-A status comes instead of an order where there is no account with which the refusal could be recorded.
+A status is returned instead if there is no account under which the refusal could be logged.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _FOR_EVER_NS = 1 << 63
 def order_or_result(
     view: LedgerView, request: payments_pb2.MakePaymentRequest, payment: payments_pb2.Payment
 ) -> Order | payments_pb2.Outcome | InvalidRequestError:
-    """Or the reason why there is none."""
+    """Return the request's order, or the refusal or error that explains why it has none."""
     try:
         payment_id = id_from_bytes(payment.payment_id, "payment.payment_id")
         order = order_of(view, payment_id, payment, request.secret, request.answer)
@@ -38,13 +38,13 @@ def order_or_result(
 def order_of(
     view: LedgerView, payment_id: int, payment: payments_pb2.Payment, secret: str = "", answer: str = ""
 ) -> Order | PaymentStatus:
-    """`answer`: to the question that was asked about this payment. Raises InvalidRequestError."""
+    """Build an order. `answer` answers a step-up challenge for this payment. Raises InvalidRequestError."""
     order = _answered(view, payment_id, payment, answer) if answer else _by_kind(view, payment_id, payment, secret)
     if isinstance(order, PaymentStatus):
         return order
     if payment.HasField("quoted_fee_minor"):
         order = replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
-    if payment.quoted_payee_account not in (0, order.payee_account):  # the number has changed hands
+    if payment.quoted_payee_account not in (0, order.payee_account):  # The number has changed hands since the quote.
         order = order.refused(PaymentStatus.QUOTE_HAS_EXPIRED)
     if payment.question_max > order.question_max:
         order = replace(order, question_max=payment.question_max)
@@ -57,7 +57,7 @@ def order_of(
 
 
 def order_to_quote(view: LedgerView, payment: payments_pb2.Payment) -> Order | PaymentStatus:
-    """It is never logged, so any id will do."""
+    """Build the order for a quote. It is never logged, so its ID does not matter."""
     return _by_kind(view, 1, payment, is_quote=True)
 
 
@@ -75,7 +75,7 @@ def _by_kind(
 
 
 def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, answer: str) -> Order | PaymentStatus:
-    """The order that follows from the answer. A repeated answer finds the first one's outcome under the same id."""
+    """Build the order for an answer to a challenge. A repeated answer gets the same ID, and so the first outcome."""
     stored = view.store.lookup_payment(payment_id)
     if stored is None:
         return PaymentStatus.QUESTION_NOT_ASKED

@@ -1,4 +1,4 @@
-"""Stage 6, outcome: what the caller hears once the entry is applied. `stored.py` builds the same from a record."""
+"""Outcome: builds a payment's response after its entry is applied. stored.py builds the same from a stored record."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from node.service.rpc.codec import status_name
 STATUS_NAMES = {status: status.name.lower() for status in PaymentStatus}
 _OK, _CHAIN_FAILED, _NO_FUNDS = int(Status.OK), int(Status.LINKED_CHAIN_FAILED), int(Status.DEBITS_EXCEED_CREDITS)
 _PAYER, _STATUS_OK, _STOPPABLE = Signer.PAYER, PaymentStatus.OK, PaymentStatus.MAY_STILL_BE_STOPPED
-# Somebody else was there first: the id is taken, or what the leg was to end has ended.
+# Another transfer came first: the ID is taken, or the reservation has already ended.
 _USED = frozenset({
     int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN),
     int(Status.PENDING_TRANSFER_ALREADY_POSTED), int(Status.PENDING_TRANSFER_ALREADY_VOIDED),
@@ -43,7 +43,7 @@ _DUPLICATE = int(OutcomeFlag.DUPLICATE)
 
 @dataclass(frozen=True, slots=True)
 class Legs:
-    """Transfers and the replies to them, what nearly every payment needs as plain lists: taken out of numpy once."""
+    """Transfers and the ledger's replies. The fields that most payments need are converted from NumPy once."""
 
     statuses: list[int]
     flags: list[int]
@@ -51,7 +51,7 @@ class Legs:
     debit_available_minor: list[int]
     replies: Records
     transfers: Records
-    accounts: Callable[[Records], list[tuple[int, int]]]  # see PaymentPast.accounts
+    accounts: Callable[[Records], list[tuple[int, int]]]  # PaymentHistory.accounts
 
     @classmethod
     def of(cls, replies: Records, transfers: Records, past: PaymentHistory) -> Legs:
@@ -98,20 +98,20 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
 
 
 def add_question(outcome: payments_pb2.Outcome, question: int) -> None:
-    """Only as long as it waits for its answer."""
+    """Add the step-up challenge, if the payment still waits for the answer."""
     if question and outcome.status == PaymentStatus.PAYMENT_CHALLENGED:
         outcome.question = payments_pb2.Question.ValueType(question)
         outcome.answer_by_time_ns = outcome.timestamp_ns + ANSWER_S * 1_000_000_000
 
 
 def add_receipt(outcome: payments_pb2.Outcome, receipts: Receipts, offset: int, ledger: int) -> None:
-    """What was refused gets none, and what moved no money."""
+    """Add the receipt code. Refused payments and orders that move no money get none."""
     if outcome.amount_minor and not outcome.gsma_code and not outcome.duplicate:
         outcome.receipt = receipts.of(outcome.position, offset, outcome.timestamp_ns, ledger)
 
 
 def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:
-    """What only some kinds have. A payment that was refused has none of it but the kind."""
+    """Add the fields that only some kinds have. A refused payment gets only those that describe its request."""
     if order.shown_as:
         outcome.request_kind, outcome.payee_name = payments_pb2.PaymentKind.ValueType(order.shown_as), order.payee_name
     if order.posting.first_id:
@@ -143,7 +143,7 @@ def judge_by_legs(
     outcome: payments_pb2.Outcome, status: PaymentStatus, legs: Legs, part: slice, terms: KindTerms, payer: int,
     signer: int,
 ) -> None:  # fmt: skip
-    """Set the status: the leader's, unless a leg broke a rule of the ledger. payer, signer: their accounts."""
+    """Set the outcome's status and balance. The leader's `status` stands unless the ledger refused a leg."""
     if part.start < part.stop:
         outcome.duplicate = bool(legs.flags[part.start] & _DUPLICATE)
         broken = _broken(legs.statuses[part])
@@ -163,16 +163,16 @@ def judge_by_legs(
 def _of_broken_leg(legs: Legs, part: slice, broken: int, terms: KindTerms, payer: int) -> PaymentStatus:
     if broken == _NO_FUNDS:
         return _lacking(legs, part, terms, payer)
-    if broken in _OF_SHUT_ACCOUNT:  # it was frozen or closed after the leader's check
+    if broken in _OF_SHUT_ACCOUNT:  # An account was frozen or closed after validation.
         at = legs.statuses.index(broken, part.start)
         ((debit, _),) = legs.accounts(legs.transfers[at : at + 1])
-        if debit == payer and legs.transfers["code"][at] == terms.code:  # else the account is another party's
+        if debit == payer and legs.transfers["code"][at] == terms.code:  # Otherwise it is a third party's account.
             return _OF_SHUT_ACCOUNT[broken]
     return _refused_by_ledger(broken, terms)
 
 
 def _lacking(legs: Legs, part: slice, terms: KindTerms, payer: int) -> PaymentStatus:
-    """Whose money was missing: the payer hears of the own money alone."""
+    """Return the status for missing funds. The payer must not learn about another account's balance."""
     at = legs.statuses.index(_NO_FUNDS, part.start)
     if legs.accounts(legs.transfers[at : at + 1])[0][0] == payer:
         return terms.too_little
@@ -186,8 +186,7 @@ def _refused_by_ledger(broken: int, terms: KindTerms) -> PaymentStatus:
 
 
 def _add_signer_balance(outcome: payments_pb2.Outcome, legs: Legs, part: slice, signer: int) -> None:
-    """The balance after it of whoever entered the PIN, nobody else's business: as the last leg left it that took from
-    the signer's account, or gave to it."""
+    """Add the balance of the account whose PIN was entered, after the last leg that touched it. Others stay private."""
     for at, sides in reversed([*enumerate(legs.accounts(legs.transfers[part]), part.start)]):
         if signer in sides:
             side = "debit" if signer == sides[0] else "credit"
@@ -197,12 +196,12 @@ def _add_signer_balance(outcome: payments_pb2.Outcome, legs: Legs, part: slice, 
 
 
 def _broken(statuses: Sequence[int]) -> int:
-    """The rule that a leg broke, 0 = none; that the chain failed is told only where nothing else is."""
-    if not any(statuses):  # of nearly all
+    """Return the status of the refused leg, or 0. LINKED_CHAIN_FAILED is returned only if no leg has another cause."""
+    if not any(statuses):  # The usual case.
         return _OK
     return next((status for status in statuses if status not in (_OK, _CHAIN_FAILED)), statuses[0])
 
 
-@lru_cache(maxsize=64)  # models
+@lru_cache(maxsize=64)
 def model_name(version: int) -> str:
     return f"{version:08x}" if version else ""
