@@ -11,7 +11,7 @@ from kibubu_admin.layout import Layout
 FULL = "refused, the disk of data_dir is nearly full"
 
 
-def node(role: str = "follower", storage: str = "ok", payments: str = "refused, this node does not lead") -> object:
+def node(role: str = "follower", storage: str = "ok", payments: str = "refused, this node is not the leader") -> object:
     return admin_pb2.GetStatusResponse(role=role, storage=storage, payments=payments, term=3, voter=True)
 
 

@@ -61,7 +61,7 @@ class Call:
                 await self._future
             finally:
                 limit.cancel()
-        unknown = UnknownOutcomeError("no outcome in time; ask again with the same id")
+        unknown = UnknownOutcomeError("timed out and the outcome is unknown; retry with the same ID")
         return [reply if reply is not None else unknown for reply in self._replies]
 
 

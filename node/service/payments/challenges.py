@@ -68,7 +68,7 @@ def with_answer(view: LedgerView, order: Order, challenged: StoredPayment, text:
     """Return the order with the graded answer. Raises InvalidRequestError if the answer is malformed."""
     question = Question(int(challenged.record["question"]))
     if not is_well_formed(question, text):
-        raise InvalidRequestError(f"answer: must be {_form(question)}, or 9 to have it checked")
+        raise InvalidRequestError(f"answer: must be {_form(question)}, or 9 to ask for a review")
     if question is Question.RECENT_DIGITS:
         endings = payee_endings(view, order, view.time_ns())
         answer = worth(question, text, numbers=endings.secret, shown=endings.shown)

@@ -34,20 +34,20 @@ class PaymentsHealth:
         unpriced = [name for name, ledger in currencies.items() if self._tariffs.in_force(ledger, now_ns) is None]
         wrong_pins = self._pipeline.processor.last_pins.count(PinVerdict.WRONG)
         if not self._is_ready():
-            return f"{REFUSED}, this node does not lead"
+            return f"{REFUSED}, this node is not the leader"
         if self._room.room is not Room.OK:
             return f"{REFUSED}, {self._room.shortage}"
         if self._pipeline.queue_length >= QUEUED_PAYMENTS_MAX:
-            return f"{REFUSED}, {QUEUED_PAYMENTS_MAX:,} wait already"
+            return f"{REFUSED}, the queue is full with {QUEUED_PAYMENTS_MAX:,} payments"
         if len(unpriced) == len(currencies):
-            return f"{REFUSED}, no tariff is in force: `kibubu tariff load` puts one"
+            return f"{REFUSED}, no tariff is in force: load one with `kibubu tariff load`"
         if 2 * wrong_pins > PINS_LOOKED_AT:
             return (
-                f"{REFUSED} for the most part, {wrong_pins} of the last {PINS_LOOKED_AT} PINs were wrong: somebody "
-                "guesses, or pin.key_file is not the key that they were set with"
+                f"{REFUSED} for the most part, {wrong_pins} of the last {PINS_LOOKED_AT} PINs were wrong: "
+                "either somebody is guessing, or pin.key_file is not the key that the PINs were set with"
             )
         if unpriced:
             return f"{TAKEN}, but not in {', '.join(unpriced)}, which has no tariff in force"
         if self._fraud is not None and not self._fraud.answers:
-            return f"{TAKEN}, but the fraud sidecar does not answer: large ones are held until an analyst decides"
+            return f"{TAKEN}, but the fraud sidecar does not answer: large payments are held for review"
         return TAKEN

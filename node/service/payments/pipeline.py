@@ -50,7 +50,7 @@ from node.service.rpc.revocations import Watch
 from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
-_INTERNAL = "internal error; ask again with the same id"
+_INTERNAL = "internal error and the outcome is unknown; retry with the same ID"
 _SKIPPED = b""
 FAST_PATH_FROM = 4  # With fewer requests in a micro-batch, setting up the arrays costs more than it saves.
 
@@ -96,7 +96,7 @@ class PaymentPipeline:
         if not TRAIL.is_on:
             return await self._decide_all(signed)
         begun = self.processor.spans.begin((order for order, _ in signed), origins or {})
-        results: list[Result] = [UnknownOutcomeError("the caller has given up")] * len(signed)
+        results: list[Result] = [UnknownOutcomeError("the caller cancelled the request")] * len(signed)
         try:
             results = await self._decide_all(signed)
         finally:
@@ -313,7 +313,7 @@ class PaymentPipeline:
             return error
         if isinstance(error, STORAGE_FAILURES):
             self.on_storage_failure(error)
-        _log.error("a round of payments failed: %s", type(error).__name__)
+        _log.error("a micro-batch of payments failed: %s", type(error).__name__)
         return UnknownOutcomeError(_INTERNAL)
 
     def _accept_other_pins(self, decided: Sequence[QueuedPayment]) -> None:

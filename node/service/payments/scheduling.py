@@ -111,10 +111,10 @@ class PaymentQueue:
         """Add a payment that becomes ready once it has its lock. Raises QueueFullError."""
         if payment.claim in self.claims:
             raise self._metrics.queue_full(
-                "same_payment", "another payment of the same thing is being decided; nothing was applied"
+                "same_payment", "a conflicting payment is in progress; nothing was applied, so try again"
             )
         if len(self._locks.get(payment.lock_account, ())) >= WAITING_PER_ACCOUNT_MAX:
-            raise self._metrics.queue_full("pin", "too many payments under this PIN wait; nothing was applied")
+            raise self._metrics.queue_full("pin", "too many payments are queued for this account; nothing was applied")
         self.by_id[payment.payment_id] = payment
         if payment.claim:
             self.claims.add(payment.claim)

@@ -68,7 +68,9 @@ class StopWindowJob:
             try:
                 posted += await self._post(due)
             except ServiceError as error:
-                _log.warning("sends that are due wait on: %s", type(error).__name__)
+                _log.warning(
+                    "could not post sends whose stop window has ended, and will try again: %s", type(error).__name__
+                )
                 for one in due:
                     heapq.heappush(self._due, one)
                 break

@@ -65,7 +65,7 @@ class PaymentStops:
                 return _response(PaymentStatus.OK, position=int(replies["position"][0]), duplicate=duplicate)
         end = self._past.end(stored)
         if end == layout.ACTIVE:
-            raise NotAppliedError("the ledger refused the stop; ask again")  # The next attempt gets another ID.
+            raise NotAppliedError("the ledger refused the stop; try again")  # The next attempt gets another ID.
         if end == layout.POSTED:
             return _response(PaymentStatus.TOO_LATE_TO_STOP)
         ended_by = self._store.lookup_transfer(stop_end_id(payment_id, tries))

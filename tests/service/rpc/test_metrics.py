@@ -122,7 +122,7 @@ async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
     assert look() == "taken"
     fraud.answers = False
     assert look().startswith("taken, but the fraud sidecar does not answer")
-    assert look(now_ns=0) == "refused, no tariff is in force: `kibubu tariff load` puts one"
+    assert look(now_ns=0) == "refused, no tariff is in force: load one with `kibubu tariff load`"
     for number in range(1, 3):
         assert (await leader.pay(number, pin="1357")).status_name == "pin_wrong"
     assert (
@@ -134,7 +134,7 @@ async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
     room.room, room.shortage = Room.LOW, "the disk of data_dir is nearly full"
     assert look() == "refused, the disk of data_dir is nearly full"
     is_ready[0] = False
-    assert look() == "refused, this node does not lead"
+    assert look() == "refused, this node is not the leader"
     tariffs = DatedTariffs.of([])
     is_ready[0], room.room = True, Room.OK
     assert look().startswith("refused, no tariff")

@@ -128,7 +128,7 @@ async def test_two_at_once_are_compared_one_after_the_other(office: Office) -> N
     office.node.immediate = False
     first = asyncio.ensure_future(office.redeem(2, 1, "000001"))
     await asyncio.sleep(0)
-    with pytest.raises(QueueFullError, match="another payment of the same thing"):
+    with pytest.raises(QueueFullError, match="a conflicting payment is in progress"):
         await office.redeem(3, 1, sent.voucher_secret, payer="20002")
     while not office.node.waiting:
         await asyncio.sleep(0)
