@@ -1,4 +1,4 @@
-"""Step-up challenges: whether a payer is challenged, which question is asked, and what follows from the answer.
+"""Step-up challenges: whether a payer is challenged, which question is asked, and what the answer decides.
 
 A challenge is a record under the payment's ID without transfers, so nothing must be undone if nobody answers. The
 answered payment has an ID derived from the first (records.answered_id), so the ledger accepts only one answer. The PIN

@@ -188,7 +188,7 @@ class PaymentHistory:
         ]  # fmt: skip
 
     def end_narrative(self, stored: StoredPayment) -> bytes:
-        """Return the narrative that `ending_legs` gave the end of a reservation, or empty bytes if there is none."""
+        """Return the narrative that `ending_legs` gave the end of a reservation, or else empty bytes."""
         end = self.ending(stored)
         return bytes(end.record["narrative"]).rstrip(b"\0") if end is not None else b""
 

@@ -24,7 +24,7 @@ NOT_PRICED = -1  # The fee in a remittance quote that is not priced yet.
 
 
 def first_broken(status: PaymentStatus, other: PaymentStatus) -> PaymentStatus:
-    """Return the refusal that comes first in PaymentStatus, or OK if there is none."""
+    """Return the refusal that comes first in PaymentStatus, or OK if both are OK."""
     return min(status, other) if status and other else status or other
 
 

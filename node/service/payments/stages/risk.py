@@ -170,7 +170,7 @@ class RiskCheck:
         return replace(risk, decision=decision, question=Question.NONE)
 
     def conclude(self, payments: Sequence[StagedPayment]) -> None:
-        """Count the final decisions, and set the status that follows from each."""
+        """Count the final decisions, and set each payment's status accordingly."""
         for decision, count in Counter([one.risk.decision for one in payments]).items():
             if decision is not FraudDecision.NOT_SCORED:
                 self.metrics.fraud_decisions.labels(decision.name.lower()).inc(count)
