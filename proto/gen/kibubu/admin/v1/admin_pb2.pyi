@@ -20,15 +20,17 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class BeginRequest(_message.Message):
+    """The request of Begin."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     NODE_IDS_FIELD_NUMBER: _builtins.int
     TICKET_FIELD_NUMBER: _builtins.int
     ticket: _builtins.bytes
-    """empty = ask for it"""
+    """empty = request a ticket"""
     @_builtins.property
     def node_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """all that are asked for a ticket"""
+        """every node from which a ticket is requested"""
 
     def __init__(
         self,
@@ -46,11 +48,13 @@ Global___BeginRequest: _TypeAlias = BeginRequest  # noqa: Y015
 
 @_typing.final
 class BeginResponse(_message.Message):
+    """The response of Begin."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TICKET_FIELD_NUMBER: _builtins.int
     ticket: _builtins.bytes
-    """where it was asked for; empty = this node has a ledger"""
+    """the requested ticket; empty = this node already has a ledger"""
     def __init__(
         self,
         *,
@@ -66,6 +70,8 @@ Global___BeginResponse: _TypeAlias = BeginResponse  # noqa: Y015
 
 @_typing.final
 class GetStatusRequest(_message.Message):
+    """The request of GetStatus."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -81,6 +87,8 @@ Global___GetStatusRequest: _TypeAlias = GetStatusRequest  # noqa: Y015
 
 @_typing.final
 class GetStatusResponse(_message.Message):
+    """The response of GetStatus."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -133,7 +141,7 @@ class GetStatusResponse(_message.Message):
     node_id: _builtins.str
     cluster_id: _builtins.str
     role: _builtins.str
-    """leader, follower, candidate; stuck: its disk hangs"""
+    """leader, follower, candidate, or stuck if the node's disk does not respond"""
     term: _builtins.int
     leader_id: _builtins.str
     leader_address: _builtins.str
@@ -142,32 +150,32 @@ class GetStatusResponse(_message.Message):
     applied_position: _builtins.int
     durable_position: _builtins.int
     chain_hash: _builtins.bytes
-    """after applied_position"""
+    """the chain hash after applied_position"""
     transfers_total: _builtins.int
     accounts_total: _builtins.int
     transfers_per_second: _builtins.float
-    """over the last ten seconds"""
+    """averaged over the last ten seconds"""
     queue_length: _builtins.int
     peers_connected: _builtins.int
     uptime_ms: _builtins.int
     voter: _builtins.bool
-    """false: its disk was lost, and it has not caught up yet"""
+    """false while a node that lost its disk is catching up"""
     storage: _builtins.str
-    """ok, low (takes no new work), full (takes nothing)"""
+    """ok, low (accepts no new work) or full (accepts no writes at all)"""
     log_first_index: _builtins.int
-    """a node that lacks older entries needs a snapshot"""
+    """the oldest entry in the log; a node that lacks earlier entries needs a snapshot"""
     log_bytes: _builtins.int
     snapshot_bytes_received: _builtins.int
-    """0 = none is being received"""
+    """0 = no snapshot is being received"""
     snapshot_bytes_total: _builtins.int
     scrub_passes: _builtins.int
-    """how often everything stored was read again and found as it was written"""
+    """how many times the scrubber has reread all stored data and found it intact"""
     payments: _builtins.str
-    """What becomes of payments that come to this node now, in words: "taken", or "refused, ..." with the reason. Ask the
-    leader. Empty = the node is of release 0.1.0.
+    """Whether this node currently accepts payments: "taken", or "refused, ..." with the reason. Only the leader's value
+    is meaningful. Empty if the node runs release 0.1.0.
     """
     storage_free_bytes: _builtins.int
-    """of the disk"""
+    """free space on the node's disk"""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """A digest of each setting that must be the same on all nodes, by its name in the configuration file."""
@@ -213,6 +221,8 @@ Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
 
 @_typing.final
 class GetStateHashRequest(_message.Message):
+    """The request of GetStateHash."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     POSITION_FIELD_NUMBER: _builtins.int
@@ -232,6 +242,8 @@ Global___GetStateHashRequest: _TypeAlias = GetStateHashRequest  # noqa: Y015
 
 @_typing.final
 class GetStateHashResponse(_message.Message):
+    """The response of GetStateHash."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     POSITION_FIELD_NUMBER: _builtins.int
@@ -243,10 +255,10 @@ class GetStateHashResponse(_message.Message):
     chain_hash: _builtins.bytes
     found: _builtins.bool
     state_hash: _builtins.bytes
-    """of all account rows and waiting transfers at state_hash_position"""
+    """the hash of all account rows and pending transfers at state_hash_position"""
     state_hash_position: _builtins.int
-    """The newest position up to this one whose state hash is there: the applied one, or one of the last 4,096 that are
-    divisible by 1,000 and were applied since the node started. 0 = none.
+    """The latest position, up to the requested one, for which the node has a state hash, or 0. The node has
+    hashes for the applied position and for the last 4,096 multiples of 1,000 that it applied since it started.
     """
     def __init__(
         self,
@@ -267,7 +279,9 @@ Global___GetStateHashResponse: _TypeAlias = GetStateHashResponse  # noqa: Y015
 
 @_typing.final
 class ExportLogRequest(_message.Message):
-    """Positions from..to, both included; 0 = from the first, up to the applied one. Ends early at the applied position."""
+    """A range of log positions, both ends included. 0 means the first position or the last applied one. The export never
+    goes beyond the last applied position.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -291,12 +305,14 @@ Global___ExportLogRequest: _TypeAlias = ExportLogRequest  # noqa: Y015
 
 @_typing.final
 class ExportLogResponse(_message.Message):
+    """The response of ExportLog."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PREVIOUS_CHAIN_HASH_FIELD_NUMBER: _builtins.int
     ENTRIES_FIELD_NUMBER: _builtins.int
     previous_chain_hash: _builtins.bytes
-    """before the first of these entries; 32 zero bytes before position 1"""
+    """the chain hash before these entries; 32 zero bytes before position 1"""
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___ExportedEntry]: ...
     def __init__(
@@ -315,8 +331,8 @@ Global___ExportLogResponse: _TypeAlias = ExportLogResponse  # noqa: Y015
 
 @_typing.final
 class ExportedEntry(_message.Message):
-    """chain_hash = BLAKE3 over previous chain hash, position (8 bytes, little-endian), timestamp_ns (8), entry,
-    outcomes, and each expired reference (8).
+    """One applied log entry. chain_hash is BLAKE3 over the previous chain hash, position (8 bytes, little-endian),
+    timestamp_ns (8 bytes), entry, outcomes, and each value of expired (8 bytes).
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -336,7 +352,7 @@ class ExportedEntry(_message.Message):
     chain_hash: _builtins.bytes
     @_builtins.property
     def expired(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """position << 16 | offset of the pending transfers that timed out here"""
+        """position << 16 | offset of each pending transfer that this entry expired"""
 
     def __init__(
         self,
@@ -358,11 +374,13 @@ Global___ExportedEntry: _TypeAlias = ExportedEntry  # noqa: Y015
 
 @_typing.final
 class TransferLeadershipRequest(_message.Message):
+    """The request of TransferLeadership."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TARGET_NODE_ID_FIELD_NUMBER: _builtins.int
     target_node_id: _builtins.str
-    """empty = whichever has most of the log"""
+    """empty = the node with the longest log"""
     def __init__(
         self,
         *,
@@ -378,14 +396,16 @@ Global___TransferLeadershipRequest: _TypeAlias = TransferLeadershipRequest  # no
 
 @_typing.final
 class TransferLeadershipResponse(_message.Message):
+    """The response of TransferLeadership."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERRED_FIELD_NUMBER: _builtins.int
     LEADER_ID_FIELD_NUMBER: _builtins.int
     transferred: _builtins.bool
-    """false: this node does not lead, or the other did not take over in time"""
+    """false if this node is not the leader, or the target did not take over in time"""
     leader_id: _builtins.str
-    """as this node knows it"""
+    """the current leader, according to this node"""
     def __init__(
         self,
         *,
@@ -402,6 +422,8 @@ Global___TransferLeadershipResponse: _TypeAlias = TransferLeadershipResponse  # 
 
 @_typing.final
 class Archive(_message.Message):
+    """The state of a node's archive, which holds old history in files outside the ledger file."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOLDER_FIELD_NUMBER: _builtins.int
@@ -415,22 +437,22 @@ class Archive(_message.Message):
     PROBLEMS_FIELD_NUMBER: _builtins.int
     PROBLEMS_TOTAL_FIELD_NUMBER: _builtins.int
     folder: _builtins.str
-    """on the node's host"""
+    """a path on the node's host"""
     last_position: _builtins.int
-    """of the entries that have moved, 0 = none has"""
+    """the last archived log position; 0 = nothing is archived"""
     last_time_ns: _builtins.int
     files: _builtins.int
     files_bytes: _builtins.int
     ledger_bytes: _builtins.int
-    """of the ledger's own file, which never shrinks"""
+    """the size of the ledger file, which never shrinks"""
     ledger_used_bytes: _builtins.int
-    """the rest of it is used again"""
+    """the part of the ledger file that is in use; the rest is reused"""
     after_days: _builtins.int
     """the setting storage.archive_after_days"""
     problems_total: _builtins.int
     @_builtins.property
     def problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """the first 20"""
+        """the first 20 problems"""
 
     def __init__(
         self,
@@ -456,11 +478,13 @@ Global___Archive: _TypeAlias = Archive  # noqa: Y015
 
 @_typing.final
 class GetArchiveRequest(_message.Message):
+    """The request of GetArchive."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CHECK_FIELD_NUMBER: _builtins.int
     check: _builtins.bool
-    """read every file now; else the problems are those that the scrubber has found"""
+    """true = read every file now; false = report what the scrubber has found"""
     def __init__(
         self,
         *,
@@ -476,6 +500,8 @@ Global___GetArchiveRequest: _TypeAlias = GetArchiveRequest  # noqa: Y015
 
 @_typing.final
 class GetArchiveResponse(_message.Message):
+    """The response of GetArchive."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ARCHIVE_FIELD_NUMBER: _builtins.int
@@ -496,7 +522,7 @@ Global___GetArchiveResponse: _TypeAlias = GetArchiveResponse  # noqa: Y015
 
 @_typing.final
 class MoveToArchiveRequest(_message.Message):
-    """Entries move that are before both. Nodes that are asked the same write the same files."""
+    """Archives the entries that precede both the time and the position. Nodes given the same request write identical files."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -504,7 +530,7 @@ class MoveToArchiveRequest(_message.Message):
     BEFORE_POSITION_FIELD_NUMBER: _builtins.int
     before_time_ns: _builtins.int
     before_position: _builtins.int
-    """one that this node has applied"""
+    """must be a position that this node has applied"""
     def __init__(
         self,
         *,
@@ -521,6 +547,8 @@ Global___MoveToArchiveRequest: _TypeAlias = MoveToArchiveRequest  # noqa: Y015
 
 @_typing.final
 class MoveToArchiveResponse(_message.Message):
+    """The response of MoveToArchive."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ARCHIVE_FIELD_NUMBER: _builtins.int
@@ -528,7 +556,7 @@ class MoveToArchiveResponse(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     is_done: _builtins.bool
     refusal: _builtins.str
-    """why nothing more can move now"""
+    """why no more entries can be archived now"""
     @_builtins.property
     def archive(self) -> Global___Archive: ...
     def __init__(
@@ -548,6 +576,8 @@ Global___MoveToArchiveResponse: _TypeAlias = MoveToArchiveResponse  # noqa: Y015
 
 @_typing.final
 class VerifyRequest(_message.Message):
+    """The request of Verify."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -563,6 +593,8 @@ Global___VerifyRequest: _TypeAlias = VerifyRequest  # noqa: Y015
 
 @_typing.final
 class VerifyResponse(_message.Message):
+    """The response of Verify."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     OK_FIELD_NUMBER: _builtins.int

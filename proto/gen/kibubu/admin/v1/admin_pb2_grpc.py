@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class AdminServiceStub:
-    """For operators: what a node is and whether its books are right.
+    """Reports a node's state, verifies its ledger, and manages leadership and the archive. For operators.
     """
 
     def __init__(self, channel):
@@ -78,17 +78,18 @@ class AdminServiceStub:
 
 
 class AdminServiceServicer:
-    """For operators: what a node is and whether its books are right.
+    """Reports a node's state, verifies its ledger, and manages leadership and the archive. For operators.
     """
 
     def GetStatus(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns this node's Raft role, log positions, storage state and load.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetStateHash(self, request, context):
-        """The chain hash after a position, and the hash of the state where it is kept, to compare nodes while they run.
+        """Returns the chain hash after a log position and the nearest state hash. Use it to compare running nodes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -102,21 +103,21 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ExportLog(self, request, context):
-        """The history as it was applied, position by position, with the hash chain: for checkers and auditors.
+        """Streams the applied log entries in order, with their hash chain, for independent checkers and auditors.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there.
+        """Hands leadership to another node once that node has the whole log. Calls made meanwhile wait or are redirected.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetArchive(self, request, context):
-        """How much of this node's history lies in its archive, and what is wrong with the files.
+        """Returns how much of this node's history is archived, and any problems found in the archive files.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -130,8 +131,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Begin(self, request, context):
-        """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
-        hand each its own back. The node then votes.
+        """Bootstraps a new cluster, as `kibubu host begin` does. First request a ticket from every node. Only when all nodes
+        have returned one, send each node its own ticket. The node then starts to vote.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -189,7 +190,7 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService:
-    """For operators: what a node is and whether its books are right.
+    """Reports a node's state, verifies its ledger, and manages leadership and the archive. For operators.
     """
 
     @staticmethod

@@ -27,62 +27,65 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AdminServiceStub:
-    """For operators: what a node is and whether its books are right."""
+    """Reports a node's state, verifies its ledger, and manages leadership and the archive. For operators."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> AdminServiceAsyncStub: ...
     GetStatus: _grpc.UnaryUnaryMultiCallable[_admin_pb2.GetStatusRequest, _admin_pb2.GetStatusResponse]
+    """Returns this node's Raft role, log positions, storage state and load."""
     GetStateHash: _grpc.UnaryUnaryMultiCallable[_admin_pb2.GetStateHashRequest, _admin_pb2.GetStateHashResponse]
-    """The chain hash after a position, and the hash of the state where it is kept, to compare nodes while they run."""
+    """Returns the chain hash after a log position and the nearest state hash. Use it to compare running nodes."""
     Verify: _grpc.UnaryUnaryMultiCallable[_admin_pb2.VerifyRequest, _admin_pb2.VerifyResponse]
     """Recomputes every balance and the hash chain from the stored history."""
     ExportLog: _grpc.UnaryStreamMultiCallable[_admin_pb2.ExportLogRequest, _admin_pb2.ExportLogResponse]
-    """The history as it was applied, position by position, with the hash chain: for checkers and auditors."""
+    """Streams the applied log entries in order, with their hash chain, for independent checkers and auditors."""
     TransferLeadership: _grpc.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]
-    """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+    """Hands leadership to another node once that node has the whole log. Calls made meanwhile wait or are redirected."""
     GetArchive: _grpc.UnaryUnaryMultiCallable[_admin_pb2.GetArchiveRequest, _admin_pb2.GetArchiveResponse]
-    """How much of this node's history lies in its archive, and what is wrong with the files."""
+    """Returns how much of this node's history is archived, and any problems found in the archive files."""
     MoveToArchive: _grpc.UnaryUnaryMultiCallable[_admin_pb2.MoveToArchiveRequest, _admin_pb2.MoveToArchiveResponse]
     """Moves the oldest part of this node's history into its archive. Call it again until it is done."""
     Begin: _grpc.UnaryUnaryMultiCallable[_admin_pb2.BeginRequest, _admin_pb2.BeginResponse]
-    """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
-    hand each its own back. The node then votes.
+    """Bootstraps a new cluster, as `kibubu host begin` does. First request a ticket from every node. Only when all nodes
+    have returned one, send each node its own ticket. The node then starts to vote.
     """
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
-    """For operators: what a node is and whether its books are right."""
+    """Reports a node's state, verifies its ledger, and manages leadership and the archive. For operators."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetStatus: _aio.UnaryUnaryMultiCallable[_admin_pb2.GetStatusRequest, _admin_pb2.GetStatusResponse]  # type: ignore[assignment]
+    """Returns this node's Raft role, log positions, storage state and load."""
     GetStateHash: _aio.UnaryUnaryMultiCallable[_admin_pb2.GetStateHashRequest, _admin_pb2.GetStateHashResponse]  # type: ignore[assignment]
-    """The chain hash after a position, and the hash of the state where it is kept, to compare nodes while they run."""
+    """Returns the chain hash after a log position and the nearest state hash. Use it to compare running nodes."""
     Verify: _aio.UnaryUnaryMultiCallable[_admin_pb2.VerifyRequest, _admin_pb2.VerifyResponse]  # type: ignore[assignment]
     """Recomputes every balance and the hash chain from the stored history."""
     ExportLog: _aio.UnaryStreamMultiCallable[_admin_pb2.ExportLogRequest, _admin_pb2.ExportLogResponse]  # type: ignore[assignment]
-    """The history as it was applied, position by position, with the hash chain: for checkers and auditors."""
+    """Streams the applied log entries in order, with their hash chain, for independent checkers and auditors."""
     TransferLeadership: _aio.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]  # type: ignore[assignment]
-    """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+    """Hands leadership to another node once that node has the whole log. Calls made meanwhile wait or are redirected."""
     GetArchive: _aio.UnaryUnaryMultiCallable[_admin_pb2.GetArchiveRequest, _admin_pb2.GetArchiveResponse]  # type: ignore[assignment]
-    """How much of this node's history lies in its archive, and what is wrong with the files."""
+    """Returns how much of this node's history is archived, and any problems found in the archive files."""
     MoveToArchive: _aio.UnaryUnaryMultiCallable[_admin_pb2.MoveToArchiveRequest, _admin_pb2.MoveToArchiveResponse]  # type: ignore[assignment]
     """Moves the oldest part of this node's history into its archive. Call it again until it is done."""
     Begin: _aio.UnaryUnaryMultiCallable[_admin_pb2.BeginRequest, _admin_pb2.BeginResponse]  # type: ignore[assignment]
-    """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
-    hand each its own back. The node then votes.
+    """Bootstraps a new cluster, as `kibubu host begin` does. First request a ticket from every node. Only when all nodes
+    have returned one, send each node its own ticket. The node then starts to vote.
     """
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
-    """For operators: what a node is and whether its books are right."""
+    """Reports a node's state, verifies its ledger, and manages leadership and the archive. For operators."""
 
     @_abc_1.abstractmethod
     def GetStatus(
         self,
         request: _admin_pb2.GetStatusRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.GetStatusResponse, _abc.Awaitable[_admin_pb2.GetStatusResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.GetStatusResponse, _abc.Awaitable[_admin_pb2.GetStatusResponse]]:
+        """Returns this node's Raft role, log positions, storage state and load."""
 
     @_abc_1.abstractmethod
     def GetStateHash(
@@ -90,7 +93,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.GetStateHashRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.GetStateHashResponse, _abc.Awaitable[_admin_pb2.GetStateHashResponse]]:
-        """The chain hash after a position, and the hash of the state where it is kept, to compare nodes while they run."""
+        """Returns the chain hash after a log position and the nearest state hash. Use it to compare running nodes."""
 
     @_abc_1.abstractmethod
     def Verify(
@@ -106,7 +109,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.ExportLogRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_admin_pb2.ExportLogResponse], _abc.AsyncIterator[_admin_pb2.ExportLogResponse]]:
-        """The history as it was applied, position by position, with the hash chain: for checkers and auditors."""
+        """Streams the applied log entries in order, with their hash chain, for independent checkers and auditors."""
 
     @_abc_1.abstractmethod
     def TransferLeadership(
@@ -114,7 +117,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.TransferLeadershipRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.TransferLeadershipResponse, _abc.Awaitable[_admin_pb2.TransferLeadershipResponse]]:
-        """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+        """Hands leadership to another node once that node has the whole log. Calls made meanwhile wait or are redirected."""
 
     @_abc_1.abstractmethod
     def GetArchive(
@@ -122,7 +125,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.GetArchiveRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.GetArchiveResponse, _abc.Awaitable[_admin_pb2.GetArchiveResponse]]:
-        """How much of this node's history lies in its archive, and what is wrong with the files."""
+        """Returns how much of this node's history is archived, and any problems found in the archive files."""
 
     @_abc_1.abstractmethod
     def MoveToArchive(
@@ -138,8 +141,8 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.BeginRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.BeginResponse, _abc.Awaitable[_admin_pb2.BeginResponse]]:
-        """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
-        hand each its own back. The node then votes.
+        """Bootstraps a new cluster, as `kibubu host begin` does. First request a ticket from every node. Only when all nodes
+        have returned one, send each node its own ticket. The node then starts to vote.
         """
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

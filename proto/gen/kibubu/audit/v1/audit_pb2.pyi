@@ -20,6 +20,8 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class ListAuditRecordsRequest(_message.Message):
+    """The request of ListAuditRecords."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PERSON_FIELD_NUMBER: _builtins.int
@@ -59,6 +61,8 @@ Global___ListAuditRecordsRequest: _TypeAlias = ListAuditRecordsRequest  # noqa: 
 
 @_typing.final
 class ListAuditRecordsResponse(_message.Message):
+    """The response of ListAuditRecords."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     RECORDS_FIELD_NUMBER: _builtins.int
@@ -82,7 +86,7 @@ Global___ListAuditRecordsResponse: _TypeAlias = ListAuditRecordsResponse  # noqa
 
 @_typing.final
 class AuditRecord(_message.Message):
-    """What one person wrote into one log entry by one method and for one reason. Concurrent calls share a record."""
+    """The changes that one person made in one log entry, by one method and for one reason. Concurrent calls share a record."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -100,12 +104,12 @@ class AuditRecord(_message.Message):
     person: _builtins.str
     method: _builtins.str
     reason: _builtins.str
-    """empty = none was given"""
+    """empty = no reason was given"""
     change_count: _builtins.int
     """0 where the node merges the changes of several callers, as for business operations"""
     @_builtins.property
     def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___Change]:
-        """the first 20"""
+        """the first 20 changes"""
 
     def __init__(
         self,
@@ -129,6 +133,8 @@ Global___AuditRecord: _TypeAlias = AuditRecord  # noqa: Y015
 
 @_typing.final
 class Change(_message.Message):
+    """One transfer, payment or command in an audit record."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACTION_FIELD_NUMBER: _builtins.int
@@ -142,7 +148,7 @@ class Change(_message.Message):
     action: _builtins.str
     """transfer, payment, or a command such as set_flags or put_document"""
     id: _builtins.bytes
-    """of the transfer, payment or command"""
+    """the ID of the transfer, payment or command"""
     status_name: _builtins.str
     """refused changes are recorded too"""
     account_number: _builtins.int

@@ -34,16 +34,17 @@ class _BulkStatusEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BulkStatus
     BULK_STATUS_BATCH_NOT_FOUND: _BulkStatus.ValueType  # 4
     BULK_STATUS_CHECKER_IS_MAKER: _BulkStatus.ValueType  # 5
     BULK_STATUS_BATCH_WAS_DECIDED: _BulkStatus.ValueType  # 6
-    """otherwise, or by somebody else"""
+    """the batch already has a different decision, or somebody else decided it"""
     BULK_STATUS_BATCH_IS_NOT_APPROVED: _BulkStatus.ValueType  # 7
     BULK_STATUS_INSUFFICIENT_FUNDS: _BulkStatus.ValueType  # 8
-    """for these rows; none of them was tried: put money in and ask again"""
+    """none of these rows was attempted; fund the account and call again"""
     BULK_STATUS_DIGEST_DIFFERS: _BulkStatus.ValueType  # 9
-    """not the batch that was looked at"""
+    """the digest in the request is not this batch's digest"""
     BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: _BulkStatus.ValueType  # 10
     """see repeats; nothing was decided"""
 
-class BulkStatus(_BulkStatus, metaclass=_BulkStatusEnumTypeWrapper): ...
+class BulkStatus(_BulkStatus, metaclass=_BulkStatusEnumTypeWrapper):
+    """The result of a BulkService call."""
 
 BULK_STATUS_UNSPECIFIED: BulkStatus.ValueType  # 0
 BULK_STATUS_OK: BulkStatus.ValueType  # 1
@@ -53,12 +54,12 @@ BULK_STATUS_BATCH_ID_USED_FOR_ANOTHER_BATCH: BulkStatus.ValueType  # 3
 BULK_STATUS_BATCH_NOT_FOUND: BulkStatus.ValueType  # 4
 BULK_STATUS_CHECKER_IS_MAKER: BulkStatus.ValueType  # 5
 BULK_STATUS_BATCH_WAS_DECIDED: BulkStatus.ValueType  # 6
-"""otherwise, or by somebody else"""
+"""the batch already has a different decision, or somebody else decided it"""
 BULK_STATUS_BATCH_IS_NOT_APPROVED: BulkStatus.ValueType  # 7
 BULK_STATUS_INSUFFICIENT_FUNDS: BulkStatus.ValueType  # 8
-"""for these rows; none of them was tried: put money in and ask again"""
+"""none of these rows was attempted; fund the account and call again"""
 BULK_STATUS_DIGEST_DIFFERS: BulkStatus.ValueType  # 9
-"""not the batch that was looked at"""
+"""the digest in the request is not this batch's digest"""
 BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: BulkStatus.ValueType  # 10
 """see repeats; nothing was decided"""
 Global___BulkStatus: _TypeAlias = BulkStatus  # noqa: Y015
@@ -74,7 +75,8 @@ class _BatchStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BatchState
     BATCH_STATE_APPROVED: _BatchState.ValueType  # 2
     BATCH_STATE_REJECTED: _BatchState.ValueType  # 3
 
-class BatchState(_BatchState, metaclass=_BatchStateEnumTypeWrapper): ...
+class BatchState(_BatchState, metaclass=_BatchStateEnumTypeWrapper):
+    """Whether a batch awaits approval, is approved or is rejected."""
 
 BATCH_STATE_UNSPECIFIED: BatchState.ValueType  # 0
 BATCH_STATE_SUBMITTED: BatchState.ValueType  # 1
@@ -84,6 +86,8 @@ Global___BatchState: _TypeAlias = BatchState  # noqa: Y015
 
 @_typing.final
 class Row(_message.Message):
+    """One payment in a batch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ROW_FIELD_NUMBER: _builtins.int
@@ -92,15 +96,15 @@ class Row(_message.Message):
     REFERENCE_FIELD_NUMBER: _builtins.int
     CORRECTS_FIELD_NUMBER: _builtins.int
     row: _builtins.int
-    """from 1, without a gap"""
+    """the row number; rows count from 1 without gaps"""
     payee: _builtins.str
-    """a customer's number"""
+    """a customer's phone number"""
     amount_minor: _builtins.int
     reference: _builtins.str
     """at most 140 characters"""
     corrects: _builtins.str
-    """BATCH/row-7: a row of an earlier batch of this payer; BATCH/line-9: a line that was left out of it. Of a row and
-    all that correct it, only one is ever paid.
+    """The row that this row corrects. BATCH/row-7 names a row of an earlier batch of the same payer, and BATCH/line-9 a
+    line that was left out of that batch. At most one of a row and its corrections is ever paid.
     """
     def __init__(
         self,
@@ -121,6 +125,8 @@ Global___Row: _TypeAlias = Row  # noqa: Y015
 
 @_typing.final
 class Batch(_message.Message):
+    """A batch's totals and approval state, without its rows."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -144,14 +150,14 @@ class Batch(_message.Message):
     total_minor: _builtins.int
     """without fees"""
     digest: _builtins.str
-    """sha256 of the rows, in hexadecimal: what the checker approves"""
+    """SHA-256 of the rows, in hexadecimal; the approver sends it back in DecideBatch"""
     maker: _builtins.str
     checker: _builtins.str
     submit_time_ns: _builtins.int
     decide_time_ns: _builtins.int
     @_builtins.property
     def corrects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """the batches that its rows correct"""
+        """the IDs of the batches whose rows this batch corrects"""
 
     def __init__(
         self,
@@ -179,7 +185,7 @@ Global___Batch: _TypeAlias = Batch  # noqa: Y015
 
 @_typing.final
 class Repeat(_message.Message):
-    """A row that another approved batch of the payer has, too."""
+    """A possible duplicate: a row that also appears in another approved batch of the same payer."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -208,7 +214,7 @@ Global___Repeat: _TypeAlias = Repeat  # noqa: Y015
 
 @_typing.final
 class Prospect(_message.Message):
-    """What would become of a row if it alone were paid now."""
+    """A preview of a row's result if only that row were paid now."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -218,7 +224,7 @@ class Prospect(_message.Message):
     STATUS_NAME_FIELD_NUMBER: _builtins.int
     payee_name: _builtins.str
     payee_account: _builtins.int
-    """0 = the number has none"""
+    """0 = the phone number has no account"""
     fee_minor: _builtins.int
     status_name: _builtins.str
     def __init__(
@@ -239,13 +245,15 @@ Global___Prospect: _TypeAlias = Prospect  # noqa: Y015
 
 @_typing.final
 class Problem(_message.Message):
+    """A validation error: the row, the field and the rule that it breaks."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ROW_FIELD_NUMBER: _builtins.int
     FIELD_FIELD_NUMBER: _builtins.int
     RULE_FIELD_NUMBER: _builtins.int
     row: _builtins.int
-    """0 = the batch"""
+    """0 = the problem concerns the whole batch"""
     field: _builtins.str
     rule: _builtins.str
     def __init__(
@@ -265,6 +273,8 @@ Global___Problem: _TypeAlias = Problem  # noqa: Y015
 
 @_typing.final
 class SubmitBatchRequest(_message.Message):
+    """The request of SubmitBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -272,12 +282,12 @@ class SubmitBatchRequest(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     ROWS_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
-    """small letters, digits and -, at most 32: the idempotency key"""
+    """the idempotency key: at most 32 lowercase letters, digits and hyphens"""
     payer: _builtins.str
     currency: _builtins.str
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___Row]:
-        """1 to 10,000"""
+        """1 to 10,000 rows"""
 
     def __init__(
         self,
@@ -297,6 +307,8 @@ Global___SubmitBatchRequest: _TypeAlias = SubmitBatchRequest  # noqa: Y015
 
 @_typing.final
 class SubmitBatchResponse(_message.Message):
+    """The response of SubmitBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -307,7 +319,7 @@ class SubmitBatchResponse(_message.Message):
     def batch(self) -> Global___Batch: ...
     @_builtins.property
     def problems(self) -> _containers.RepeatedCompositeFieldContainer[Global___Problem]:
-        """the first twenty"""
+        """the first 20 problems"""
 
     def __init__(
         self,
@@ -326,6 +338,8 @@ Global___SubmitBatchResponse: _TypeAlias = SubmitBatchResponse  # noqa: Y015
 
 @_typing.final
 class SubmitBatchPageRequest(_message.Message):
+    """The request of SubmitBatchPage."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_FIELD_NUMBER: _builtins.int
@@ -333,13 +347,13 @@ class SubmitBatchPageRequest(_message.Message):
     IS_LAST_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     page_token: _builtins.str
-    """from the answer to the page before"""
+    """next_page_token from the response to the previous page"""
     is_last: _builtins.bool
     validate_only: _builtins.bool
-    """nothing is stored"""
+    """check the rows and store nothing"""
     @_builtins.property
     def page(self) -> Global___SubmitBatchRequest:
-        """its rows count on from the page before, up to 100,000"""
+        """row numbers continue from the previous page, up to 100,000"""
 
     def __init__(
         self,
@@ -359,6 +373,8 @@ Global___SubmitBatchPageRequest: _TypeAlias = SubmitBatchPageRequest  # noqa: Y0
 
 @_typing.final
 class SubmitBatchPageResponse(_message.Message):
+    """The response of SubmitBatchPage."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -369,11 +385,11 @@ class SubmitBatchPageResponse(_message.Message):
     next_page_token: _builtins.str
     @_builtins.property
     def batch(self) -> Global___Batch:
-        """with the last page"""
+        """set in the response to the last page"""
 
     @_builtins.property
     def problems(self) -> _containers.RepeatedCompositeFieldContainer[Global___Problem]:
-        """all of this page"""
+        """all problems on this page"""
 
     def __init__(
         self,
@@ -393,6 +409,8 @@ Global___SubmitBatchPageResponse: _TypeAlias = SubmitBatchPageResponse  # noqa: 
 
 @_typing.final
 class DecideBatchRequest(_message.Message):
+    """The request of DecideBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -402,9 +420,9 @@ class DecideBatchRequest(_message.Message):
     batch_id: _builtins.str
     approve: _builtins.bool
     digest: _builtins.str
-    """of what was looked at"""
+    """the digest of the batch that the approver reviewed"""
     refuse_repeats: _builtins.bool
-    """no approval where there is a Repeat"""
+    """do not approve if any row also appears in another approved batch"""
     def __init__(
         self,
         *,
@@ -423,6 +441,8 @@ Global___DecideBatchRequest: _TypeAlias = DecideBatchRequest  # noqa: Y015
 
 @_typing.final
 class DecideBatchResponse(_message.Message):
+    """The response of DecideBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -433,7 +453,7 @@ class DecideBatchResponse(_message.Message):
     def batch(self) -> Global___Batch: ...
     @_builtins.property
     def repeats(self) -> _containers.RepeatedCompositeFieldContainer[Global___Repeat]:
-        """the first twenty"""
+        """the first 20 repeated rows"""
 
     def __init__(
         self,
@@ -452,6 +472,8 @@ Global___DecideBatchResponse: _TypeAlias = DecideBatchResponse  # noqa: Y015
 
 @_typing.final
 class PayRowsRequest(_message.Message):
+    """The request of PayRows."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -460,7 +482,7 @@ class PayRowsRequest(_message.Message):
     batch_id: _builtins.str
     first_row: _builtins.int
     count: _builtins.int
-    """at most 1,000; a node of release 0.1.0 takes 200"""
+    """at most 1,000; a node of release 0.1.0 accepts 200"""
     def __init__(
         self,
         *,
@@ -478,7 +500,9 @@ Global___PayRowsRequest: _TypeAlias = PayRowsRequest  # noqa: Y015
 
 @_typing.final
 class RowOutcome(_message.Message):
-    """error_code is a gRPC code where the row has no outcome (14 = surely not paid, 4 = unknown: ask again), 0 otherwise."""
+    """The result of one row. If the row has no outcome, error_code is a gRPC code: 14 means that it was certainly not paid,
+    and 4 that the outcome is unknown, so call again. Otherwise error_code is 0.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -493,7 +517,7 @@ class RowOutcome(_message.Message):
     error_code: _builtins.int
     error_message: _builtins.str
     paid_elsewhere: _builtins.bool
-    """the outcome is that of its correction, or of what it corrects"""
+    """the outcome belongs to a correction of this row, or to the row that this row corrects"""
     @_builtins.property
     def row(self) -> Global___Row: ...
     @_builtins.property
@@ -521,6 +545,8 @@ Global___RowOutcome: _TypeAlias = RowOutcome  # noqa: Y015
 
 @_typing.final
 class PayRowsResponse(_message.Message):
+    """The response of PayRows."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -544,6 +570,8 @@ Global___PayRowsResponse: _TypeAlias = PayRowsResponse  # noqa: Y015
 
 @_typing.final
 class GetBatchRequest(_message.Message):
+    """The request of GetBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -553,12 +581,12 @@ class GetBatchRequest(_message.Message):
     WITH_REPEATS_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
     first_row: _builtins.int
-    """0 = no rows, the batch only"""
+    """0 = return the batch without rows"""
     count: _builtins.int
     """at most 500"""
     with_prospects: _builtins.bool
     with_repeats: _builtins.bool
-    """while it waits for approval"""
+    """list repeated rows; only while the batch awaits approval"""
     def __init__(
         self,
         *,
@@ -578,6 +606,8 @@ Global___GetBatchRequest: _TypeAlias = GetBatchRequest  # noqa: Y015
 
 @_typing.final
 class GetBatchResponse(_message.Message):
+    """The response of GetBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -591,7 +621,7 @@ class GetBatchResponse(_message.Message):
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___RowOutcome]: ...
     @_builtins.property
     def repeats(self) -> _containers.RepeatedCompositeFieldContainer[Global___Repeat]:
-        """the first twenty"""
+        """the first 20 repeated rows"""
 
     def __init__(
         self,
@@ -611,6 +641,8 @@ Global___GetBatchResponse: _TypeAlias = GetBatchResponse  # noqa: Y015
 
 @_typing.final
 class ListBatchesRequest(_message.Message):
+    """The request of ListBatches."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
@@ -634,6 +666,8 @@ Global___ListBatchesRequest: _TypeAlias = ListBatchesRequest  # noqa: Y015
 
 @_typing.final
 class ListBatchesResponse(_message.Message):
+    """The response of ListBatches."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCHES_FIELD_NUMBER: _builtins.int

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class BulkServiceStub:
-    """Many payments from one business, ordered by one person and approved by another: salaries, pensions, refunds of a
-    whole day. Who calls is in the certificate. Operators only.
+    """Bulk payments: many payments from one business, such as salaries, pensions or refunds. One person submits a batch and
+    another approves it (maker-checker). The caller's certificate identifies the person. Operators only.
     """
 
     def __init__(self, channel):
@@ -69,48 +69,48 @@ class BulkServiceStub:
 
 
 class BulkServiceServicer:
-    """Many payments from one business, ordered by one person and approved by another: salaries, pensions, refunds of a
-    whole day. Who calls is in the certificate. Operators only.
+    """Bulk payments: many payments from one business, such as salaries, pensions or refunds. One person submits a batch and
+    another approves it (maker-checker). The caller's certificate identifies the person. Operators only.
     """
 
     def SubmitBatch(self, request, context):
-        """The rows go into the log as documents; nothing is paid. The same again changes nothing.
+        """Stores a batch for approval and pays nothing. Submitting the same batch again changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SubmitBatchPage(self, request, context):
-        """The same for more rows than one call holds, page by page. The batch exists once its last page is there.
+        """Submits, page by page, a batch that is too large for one call. The batch exists once its last page is stored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DecideBatch(self, request, context):
-        """One decision for ever, by somebody else than who submitted it.
+        """Approves or rejects a batch. The decision is final, and the submitter cannot make it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PayRows(self, request, context):
-        """Pays some rows of an approved batch. Nothing is paid twice, whoever asks again and whenever; what was refused is
-        tried again.
+        """Pays a range of rows of an approved batch. Repeating the call never pays a row twice, but retries refused rows.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetBatch(self, request, context):
-        """What a batch is, and what became of some of its rows.
+        """Returns a batch and the outcomes of a range of its rows.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListBatches(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists bulk batches, one page at a time.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -157,8 +157,8 @@ def add_BulkServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class BulkService:
-    """Many payments from one business, ordered by one person and approved by another: salaries, pensions, refunds of a
-    whole day. Who calls is in the certificate. Operators only.
+    """Bulk payments: many payments from one business, such as salaries, pensions or refunds. One person submits a batch and
+    another approves it (maker-checker). The caller's certificate identifies the person. Operators only.
     """
 
     @staticmethod

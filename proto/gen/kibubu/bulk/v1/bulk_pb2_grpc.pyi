@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class BulkServiceStub:
-    """Many payments from one business, ordered by one person and approved by another: salaries, pensions, refunds of a
-    whole day. Who calls is in the certificate. Operators only.
+    """Bulk payments: many payments from one business, such as salaries, pensions or refunds. One person submits a batch and
+    another approves it (maker-checker). The caller's certificate identifies the person. Operators only.
     """
 
     @_typing.overload
@@ -36,43 +36,41 @@ class BulkServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> BulkServiceAsyncStub: ...
     SubmitBatch: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchRequest, _bulk_pb2.SubmitBatchResponse]
-    """The rows go into the log as documents; nothing is paid. The same again changes nothing."""
+    """Stores a batch for approval and pays nothing. Submitting the same batch again changes nothing."""
     SubmitBatchPage: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchPageRequest, _bulk_pb2.SubmitBatchPageResponse]
-    """The same for more rows than one call holds, page by page. The batch exists once its last page is there."""
+    """Submits, page by page, a batch that is too large for one call. The batch exists once its last page is stored."""
     DecideBatch: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.DecideBatchRequest, _bulk_pb2.DecideBatchResponse]
-    """One decision for ever, by somebody else than who submitted it."""
+    """Approves or rejects a batch. The decision is final, and the submitter cannot make it."""
     PayRows: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.PayRowsRequest, _bulk_pb2.PayRowsResponse]
-    """Pays some rows of an approved batch. Nothing is paid twice, whoever asks again and whenever; what was refused is
-    tried again.
-    """
+    """Pays a range of rows of an approved batch. Repeating the call never pays a row twice, but retries refused rows."""
     GetBatch: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.GetBatchRequest, _bulk_pb2.GetBatchResponse]
-    """What a batch is, and what became of some of its rows."""
+    """Returns a batch and the outcomes of a range of its rows."""
     ListBatches: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.ListBatchesRequest, _bulk_pb2.ListBatchesResponse]
+    """Lists bulk batches, one page at a time."""
 
 @_typing.type_check_only
 class BulkServiceAsyncStub(BulkServiceStub):
-    """Many payments from one business, ordered by one person and approved by another: salaries, pensions, refunds of a
-    whole day. Who calls is in the certificate. Operators only.
+    """Bulk payments: many payments from one business, such as salaries, pensions or refunds. One person submits a batch and
+    another approves it (maker-checker). The caller's certificate identifies the person. Operators only.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     SubmitBatch: _aio.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchRequest, _bulk_pb2.SubmitBatchResponse]  # type: ignore[assignment]
-    """The rows go into the log as documents; nothing is paid. The same again changes nothing."""
+    """Stores a batch for approval and pays nothing. Submitting the same batch again changes nothing."""
     SubmitBatchPage: _aio.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchPageRequest, _bulk_pb2.SubmitBatchPageResponse]  # type: ignore[assignment]
-    """The same for more rows than one call holds, page by page. The batch exists once its last page is there."""
+    """Submits, page by page, a batch that is too large for one call. The batch exists once its last page is stored."""
     DecideBatch: _aio.UnaryUnaryMultiCallable[_bulk_pb2.DecideBatchRequest, _bulk_pb2.DecideBatchResponse]  # type: ignore[assignment]
-    """One decision for ever, by somebody else than who submitted it."""
+    """Approves or rejects a batch. The decision is final, and the submitter cannot make it."""
     PayRows: _aio.UnaryUnaryMultiCallable[_bulk_pb2.PayRowsRequest, _bulk_pb2.PayRowsResponse]  # type: ignore[assignment]
-    """Pays some rows of an approved batch. Nothing is paid twice, whoever asks again and whenever; what was refused is
-    tried again.
-    """
+    """Pays a range of rows of an approved batch. Repeating the call never pays a row twice, but retries refused rows."""
     GetBatch: _aio.UnaryUnaryMultiCallable[_bulk_pb2.GetBatchRequest, _bulk_pb2.GetBatchResponse]  # type: ignore[assignment]
-    """What a batch is, and what became of some of its rows."""
+    """Returns a batch and the outcomes of a range of its rows."""
     ListBatches: _aio.UnaryUnaryMultiCallable[_bulk_pb2.ListBatchesRequest, _bulk_pb2.ListBatchesResponse]  # type: ignore[assignment]
+    """Lists bulk batches, one page at a time."""
 
 class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Many payments from one business, ordered by one person and approved by another: salaries, pensions, refunds of a
-    whole day. Who calls is in the certificate. Operators only.
+    """Bulk payments: many payments from one business, such as salaries, pensions or refunds. One person submits a batch and
+    another approves it (maker-checker). The caller's certificate identifies the person. Operators only.
     """
 
     @_abc_1.abstractmethod
@@ -81,7 +79,7 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.SubmitBatchRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.SubmitBatchResponse, _abc.Awaitable[_bulk_pb2.SubmitBatchResponse]]:
-        """The rows go into the log as documents; nothing is paid. The same again changes nothing."""
+        """Stores a batch for approval and pays nothing. Submitting the same batch again changes nothing."""
 
     @_abc_1.abstractmethod
     def SubmitBatchPage(
@@ -89,7 +87,7 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.SubmitBatchPageRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.SubmitBatchPageResponse, _abc.Awaitable[_bulk_pb2.SubmitBatchPageResponse]]:
-        """The same for more rows than one call holds, page by page. The batch exists once its last page is there."""
+        """Submits, page by page, a batch that is too large for one call. The batch exists once its last page is stored."""
 
     @_abc_1.abstractmethod
     def DecideBatch(
@@ -97,7 +95,7 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.DecideBatchRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.DecideBatchResponse, _abc.Awaitable[_bulk_pb2.DecideBatchResponse]]:
-        """One decision for ever, by somebody else than who submitted it."""
+        """Approves or rejects a batch. The decision is final, and the submitter cannot make it."""
 
     @_abc_1.abstractmethod
     def PayRows(
@@ -105,9 +103,7 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.PayRowsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.PayRowsResponse, _abc.Awaitable[_bulk_pb2.PayRowsResponse]]:
-        """Pays some rows of an approved batch. Nothing is paid twice, whoever asks again and whenever; what was refused is
-        tried again.
-        """
+        """Pays a range of rows of an approved batch. Repeating the call never pays a row twice, but retries refused rows."""
 
     @_abc_1.abstractmethod
     def GetBatch(
@@ -115,13 +111,14 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.GetBatchRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.GetBatchResponse, _abc.Awaitable[_bulk_pb2.GetBatchResponse]]:
-        """What a batch is, and what became of some of its rows."""
+        """Returns a batch and the outcomes of a range of its rows."""
 
     @_abc_1.abstractmethod
     def ListBatches(
         self,
         request: _bulk_pb2.ListBatchesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_bulk_pb2.ListBatchesResponse, _abc.Awaitable[_bulk_pb2.ListBatchesResponse]]: ...
+    ) -> _typing.Union[_bulk_pb2.ListBatchesResponse, _abc.Awaitable[_bulk_pb2.ListBatchesResponse]]:
+        """Lists bulk batches, one page at a time."""
 
 def add_BulkServiceServicer_to_server(servicer: BulkServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -35,17 +35,20 @@ class _AccountStatusEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Account
     ACCOUNT_STATUS_FROZEN: _AccountStatus.ValueType  # 2
     ACCOUNT_STATUS_CLOSED: _AccountStatus.ValueType  # 3
     ACCOUNT_STATUS_REGISTERED: _AccountStatus.ValueType  # 4
-    """it opens when its phone has chosen a PIN; only its agent sees it"""
+    """opens when the customer sets a PIN; visible only to the registering agent"""
 
 class AccountStatus(_AccountStatus, metaclass=_AccountStatusEnumTypeWrapper):
-    """--- accounts ---"""
+    """--- accounts ---
+
+    Whether an account can be used.
+    """
 
 ACCOUNT_STATUS_UNSPECIFIED: AccountStatus.ValueType  # 0
 ACCOUNT_STATUS_OPEN: AccountStatus.ValueType  # 1
 ACCOUNT_STATUS_FROZEN: AccountStatus.ValueType  # 2
 ACCOUNT_STATUS_CLOSED: AccountStatus.ValueType  # 3
 ACCOUNT_STATUS_REGISTERED: AccountStatus.ValueType  # 4
-"""it opens when its phone has chosen a PIN; only its agent sees it"""
+"""opens when the customer sets a PIN; visible only to the registering agent"""
 Global___AccountStatus: _TypeAlias = AccountStatus  # noqa: Y015
 
 class _IdCheck:
@@ -59,7 +62,8 @@ class _IdCheckEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_IdCheck.Value
     ID_CHECK_UNVERIFIED: _IdCheck.ValueType  # 2
     ID_CHECK_REJECTED: _IdCheck.ValueType  # 3
 
-class IdCheck(_IdCheck, metaclass=_IdCheckEnumTypeWrapper): ...
+class IdCheck(_IdCheck, metaclass=_IdCheckEnumTypeWrapper):
+    """The result of checking an account holder's identity document."""
 
 ID_CHECK_UNSPECIFIED: IdCheck.ValueType  # 0
 ID_CHECK_VERIFIED: IdCheck.ValueType  # 1
@@ -78,21 +82,22 @@ class _PayoutBatchStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Payo
     PAYOUT_BATCH_STATE_APPROVED: _PayoutBatchState.ValueType  # 2
     PAYOUT_BATCH_STATE_COMPLETED: _PayoutBatchState.ValueType  # 3
     PAYOUT_BATCH_STATE_REJECTED: _PayoutBatchState.ValueType  # 4
-    """by the second person, or nobody approved it in time"""
+    """the approver rejected it, or nobody approved it in time"""
 
-class PayoutBatchState(_PayoutBatchState, metaclass=_PayoutBatchStateEnumTypeWrapper): ...
+class PayoutBatchState(_PayoutBatchState, metaclass=_PayoutBatchStateEnumTypeWrapper):
+    """The progress of a payout batch."""
 
 PAYOUT_BATCH_STATE_UNSPECIFIED: PayoutBatchState.ValueType  # 0
 PAYOUT_BATCH_STATE_SUBMITTED: PayoutBatchState.ValueType  # 1
 PAYOUT_BATCH_STATE_APPROVED: PayoutBatchState.ValueType  # 2
 PAYOUT_BATCH_STATE_COMPLETED: PayoutBatchState.ValueType  # 3
 PAYOUT_BATCH_STATE_REJECTED: PayoutBatchState.ValueType  # 4
-"""by the second person, or nobody approved it in time"""
+"""the approver rejected it, or nobody approved it in time"""
 Global___PayoutBatchState: _TypeAlias = PayoutBatchState  # noqa: Y015
 
 @_typing.final
 class Window(_message.Message):
-    """A part of a list. Lists are newest first, but for billers and the rows of a batch."""
+    """Selects a page of a list. Lists are sorted newest first, except for billers and the rows of a batch."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -105,7 +110,7 @@ class Window(_message.Message):
     """0 = 50; at most 1,000"""
     from_time_ns: _builtins.int
     to_time_ns: _builtins.int
-    """the first moment that is left out; 0 = none"""
+    """exclusive; 0 = no upper bound"""
     def __init__(
         self,
         *,
@@ -124,6 +129,8 @@ Global___Window: _TypeAlias = Window  # noqa: Y015
 
 @_typing.final
 class Balance(_message.Message):
+    """An account's balance. The available amount is the current balance less the reserved amount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CURRENT_MINOR_FIELD_NUMBER: _builtins.int
@@ -149,7 +156,7 @@ Global___Balance: _TypeAlias = Balance  # noqa: Y015
 
 @_typing.final
 class Holder(_message.Message):
-    """Without the ID number and the date of birth: with those a PIN is reset."""
+    """The KYC details of an account holder. The ID number and date of birth are omitted because they can reset a PIN."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -182,6 +189,8 @@ Global___Holder: _TypeAlias = Holder  # noqa: Y015
 
 @_typing.final
 class Account(_message.Message):
+    """An account, with as much detail as the API key may read."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PARTY_FIELD_NUMBER: _builtins.int
@@ -199,7 +208,7 @@ class Account(_message.Message):
     status_note: _builtins.str
     create_time_ns: _builtins.int
     operation_id: _builtins.bytes
-    """that registered it, for that business"""
+    """the operation that registered the account; set only for the business that submitted it"""
     @_builtins.property
     def party(self) -> _common_pb2.Party: ...
     @_builtins.property
@@ -208,7 +217,7 @@ class Account(_message.Message):
 
     @_builtins.property
     def holder(self) -> Global___Holder:
-        """this and the rest: of the key's own, and of those that its agent registered"""
+        """this and the later fields are set only for the key's own accounts and those that its agent registered"""
 
     def __init__(
         self,
@@ -233,6 +242,8 @@ Global___Account: _TypeAlias = Account  # noqa: Y015
 
 @_typing.final
 class GetAccountRequest(_message.Message):
+    """The request of GetAccount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -240,9 +251,9 @@ class GetAccountRequest(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     NEEDS_BALANCE_FIELD_NUMBER: _builtins.int
     currency: _builtins.str
-    """here and below: empty = any, the key's own first"""
+    """in all requests of this service, empty = any currency, preferring the key's own"""
     needs_balance: _builtins.bool
-    """refuse instead of leaving it out"""
+    """refuse the request if the key may not read the balance"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
@@ -267,6 +278,8 @@ Global___GetAccountRequest: _TypeAlias = GetAccountRequest  # noqa: Y015
 
 @_typing.final
 class GetAccountResponse(_message.Message):
+    """The response of GetAccount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -291,7 +304,7 @@ Global___GetAccountResponse: _TypeAlias = GetAccountResponse  # noqa: Y015
 
 @_typing.final
 class RegisterCustomer(_message.Message):
-    """An order of a key with an agent's account, under the rules of registering at a counter."""
+    """An order to register a customer. The key needs an agent account, and the rules of in-person registration apply."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -322,7 +335,7 @@ Global___RegisterCustomer: _TypeAlias = RegisterCustomer  # noqa: Y015
 
 @_typing.final
 class ChangeAccount(_message.Message):
-    """An order about the key's own account, or one that its agent registered. What is unset stays."""
+    """An order to change the key's own account, or an account that its agent registered. Unset fields do not change."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -334,13 +347,13 @@ class ChangeAccount(_message.Message):
     TIER_FIELD_NUMBER: _builtins.int
     HOLDER_NOTE_FIELD_NUMBER: _builtins.int
     status: Global___AccountStatus.ValueType
-    """FROZEN; OPEN, if this business froze it; CLOSED, of a registration that waits"""
+    """FROZEN; OPEN if this business froze the account; or CLOSED for a pending registration"""
     status_note: _builtins.str
     id_check: Global___IdCheck.ValueType
-    """the tier follows from it; REJECTED freezes"""
+    """determines the KYC tier; REJECTED freezes the account"""
     checked_by: _builtins.str
     tier: _builtins.int
-    """that of the kind of ID, or that of people who register alone"""
+    """the KYC tier of the holder's kind of ID, or the tier of self-registered customers"""
     holder_note: _builtins.str
     @_builtins.property
     def account(self) -> _common_pb2.Party: ...
@@ -380,7 +393,7 @@ Global___ChangeAccount: _TypeAlias = ChangeAccount  # noqa: Y015
 
 @_typing.final
 class Entry(_message.Message):
-    """A payment as a line of a statement."""
+    """A payment as it appears on an account's statement."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -399,21 +412,21 @@ class Entry(_message.Message):
     OTHER_NAME_FIELD_NUMBER: _builtins.int
     OPERATION_ID_FIELD_NUMBER: _builtins.int
     entry_id: _builtins.str
-    """the receipt, or an id of its own for a transfer of the operator"""
+    """the receipt code; a manual transfer by the operator has a separate ID"""
     kind: _payments_pb2.PaymentKind.ValueType
-    """unspecified = a transfer of the operator"""
+    """unspecified = a manual transfer by the operator"""
     state: _ledger_pb2.LineState.ValueType
     amount_minor: _builtins.int
     currency: _builtins.str
     fee_minor: _builtins.int
-    """of this account"""
+    """the fee that this account paid"""
     description: _builtins.str
     reference: _builtins.str
     receipt: _builtins.str
     time_ns: _builtins.int
     other_name: _builtins.str
     operation_id: _builtins.bytes
-    """where this business ordered it"""
+    """set if this business ordered the payment"""
     @_builtins.property
     def payer(self) -> _common_pb2.Party:
         """empty = the operator, or a number that is not shown"""
@@ -448,6 +461,8 @@ Global___Entry: _TypeAlias = Entry  # noqa: Y015
 
 @_typing.final
 class ListEntriesRequest(_message.Message):
+    """The request of ListEntries."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -458,7 +473,7 @@ class ListEntriesRequest(_message.Message):
     KINDS_FIELD_NUMBER: _builtins.int
     currency: _builtins.str
     state: _ledger_pb2.LineState.ValueType
-    """only these"""
+    """list only entries in this state"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
@@ -487,6 +502,8 @@ Global___ListEntriesRequest: _TypeAlias = ListEntriesRequest  # noqa: Y015
 
 @_typing.final
 class ListEntriesResponse(_message.Message):
+    """The response of ListEntries and ListBillPayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -494,9 +511,9 @@ class ListEntriesResponse(_message.Message):
     AVAILABLE_FIELD_NUMBER: _builtins.int
     IS_COUNT_CUT_FIELD_NUMBER: _builtins.int
     available: _builtins.int
-    """here and below: all that match, but no more than 1,000 beyond the window are counted"""
+    """in all lists: the number of matches, counted up to 1,000 beyond the window"""
     is_count_cut: _builtins.bool
-    """there may be more; `available` then always reaches beyond the window"""
+    """counting stopped early; `available` then always extends beyond the window"""
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -519,6 +536,8 @@ Global___ListEntriesResponse: _TypeAlias = ListEntriesResponse  # noqa: Y015
 
 @_typing.final
 class GetEntryRequest(_message.Message):
+    """The request of GetEntry."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -542,6 +561,8 @@ Global___GetEntryRequest: _TypeAlias = GetEntryRequest  # noqa: Y015
 
 @_typing.final
 class GetEntryResponse(_message.Message):
+    """The response of GetEntry."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -568,7 +589,7 @@ Global___GetEntryResponse: _TypeAlias = GetEntryResponse  # noqa: Y015
 class AskConsent(_message.Message):
     """--- mandates, links and codes ---
 
-    An order. It ends when the phone has approved or declined, or after a day.
+    An order to request a customer's consent. It ends when the customer approves or declines, or after a day.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -585,17 +606,19 @@ class AskConsent(_message.Message):
     is_paused: _builtins.bool
     @_builtins.property
     def account(self) -> _common_pb2.Party:
-        """whose holder is asked"""
+        """the account whose holder is asked to consent"""
 
     @_builtins.property
     def payee(self) -> _common_pb2.Party:
-        """the key's account that gets the money, or is linked; unset = its first"""
+        """the key's account that is paid or linked; unset = the key's first account"""
 
     @_builtins.property
     def terms(self) -> _consents_pb2.Terms: ...
     @_builtins.property
     def redeemers(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.Party]:
-        """Of a code: who may be paid with it; a kind without a number = any of that kind; none = any business."""
+        """Who may redeem an authorisation code. A kind without a number allows any account of that kind, and an empty list
+        allows any business.
+        """
 
     def __init__(
         self,
@@ -618,7 +641,7 @@ Global___AskConsent: _TypeAlias = AskConsent  # noqa: Y015
 
 @_typing.final
 class ChangeConsent(_message.Message):
-    """An order. Terms that allow more than before wait for the PIN, and the old ones hold until then."""
+    """An order to change a consent. Wider terms need the customer's PIN, and the old terms apply until it is entered."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -630,16 +653,16 @@ class ChangeConsent(_message.Message):
     CHANGED_TERMS_FIELD_NUMBER: _builtins.int
     consent_id: _builtins.str
     code: _builtins.str
-    """instead of the id"""
+    """an authorisation code, instead of consent_id"""
     state: _consents_pb2.ConsentState.ValueType
-    """ACTIVE, PAUSED or CANCELLED; unspecified = it stays"""
+    """ACTIVE, PAUSED or CANCELLED; unspecified = unchanged"""
     @_builtins.property
     def account(self) -> _common_pb2.Party: ...
     @_builtins.property
     def terms(self) -> _consents_pb2.Terms: ...
     @_builtins.property
     def changed_terms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """the names of the fields of `terms` that count"""
+        """the names of the fields of `terms` to apply"""
 
     def __init__(
         self,
@@ -661,6 +684,8 @@ Global___ChangeConsent: _TypeAlias = ChangeConsent  # noqa: Y015
 
 @_typing.final
 class Consent(_message.Message):
+    """A debit mandate, account link or authorisation code, as the business sees it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CONSENT_ID_FIELD_NUMBER: _builtins.int
@@ -679,20 +704,20 @@ class Consent(_message.Message):
     CONTEXT_FIELD_NUMBER: _builtins.int
     DIALECT_FIELD_NUMBER: _builtins.int
     consent_id: _builtins.str
-    """the id of the operation that asked for it, in hexadecimal; hyphens do not matter"""
+    """the ID of the operation that requested it, in hexadecimal; hyphens are ignored"""
     kind: _consents_pb2.ConsentKind.ValueType
     state: _consents_pb2.ConsentState.ValueType
     currency: _builtins.str
     code: _builtins.str
-    """twelve digits, worth nothing until it is approved. It is stored nowhere"""
+    """the 12-digit authorisation code; never stored, and unusable until approved"""
     payments: _builtins.int
-    """made or held"""
+    """the number of payments made or held under this consent"""
     create_time_ns: _builtins.int
     update_time_ns: _builtins.int
     expire_time_ns: _builtins.int
     """0 = never"""
     context: _builtins.bytes
-    """of that operation"""
+    """the context of the operation that requested it"""
     dialect: _builtins.str
     @_builtins.property
     def terms(self) -> _consents_pb2.Terms: ...
@@ -731,6 +756,8 @@ Global___Consent: _TypeAlias = Consent  # noqa: Y015
 
 @_typing.final
 class GetConsentRequest(_message.Message):
+    """The request of GetConsent."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -739,12 +766,12 @@ class GetConsentRequest(_message.Message):
     CODE_FIELD_NUMBER: _builtins.int
     consent_id: _builtins.str
     code: _builtins.str
-    """instead of the id"""
+    """an authorisation code, instead of consent_id"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
     def account(self) -> _common_pb2.Party:
-        """if set, it must be this account's"""
+        """if set, the consent must belong to this account"""
 
     def __init__(
         self,
@@ -764,6 +791,8 @@ Global___GetConsentRequest: _TypeAlias = GetConsentRequest  # noqa: Y015
 
 @_typing.final
 class GetConsentResponse(_message.Message):
+    """The response of GetConsent."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -788,6 +817,8 @@ Global___GetConsentResponse: _TypeAlias = GetConsentResponse  # noqa: Y015
 
 @_typing.final
 class ListConsentsRequest(_message.Message):
+    """The request of ListConsents."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -796,14 +827,14 @@ class ListConsentsRequest(_message.Message):
     STATES_FIELD_NUMBER: _builtins.int
     WINDOW_FIELD_NUMBER: _builtins.int
     kind: _consents_pb2.ConsentKind.ValueType
-    """needed"""
+    """required"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
     def account(self) -> _common_pb2.Party: ...
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_consents_pb2.ConsentState.ValueType]:
-        """none = all"""
+        """empty = all states"""
 
     @_builtins.property
     def window(self) -> Global___Window: ...
@@ -826,6 +857,8 @@ Global___ListConsentsRequest: _TypeAlias = ListConsentsRequest  # noqa: Y015
 
 @_typing.final
 class ListConsentsResponse(_message.Message):
+    """The response of ListConsents."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -856,6 +889,8 @@ Global___ListConsentsResponse: _TypeAlias = ListConsentsResponse  # noqa: Y015
 
 @_typing.final
 class ListBusinessConsentsRequest(_message.Message):
+    """The request of ListBusinessConsents."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -866,13 +901,13 @@ class ListBusinessConsentsRequest(_message.Message):
     business: _builtins.str
     """instead of the credential, with an operator's certificate"""
     kind: _consents_pb2.ConsentKind.ValueType
-    """unspecified = all"""
+    """unspecified = all kinds"""
     page_token: _builtins.str
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_consents_pb2.ConsentState.ValueType]:
-        """none = all"""
+        """empty = all states"""
 
     def __init__(
         self,
@@ -893,18 +928,20 @@ Global___ListBusinessConsentsRequest: _TypeAlias = ListBusinessConsentsRequest  
 
 @_typing.final
 class ListBusinessConsentsResponse(_message.Message):
+    """The response of ListBusinessConsents."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
     CONSENTS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
-    """empty = the end"""
+    """empty on the last page"""
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
     def consents(self) -> _containers.RepeatedCompositeFieldContainer[Global___Consent]:
-        """without their codes; a page may be empty before the end"""
+        """without authorisation codes; a page before the last may be empty"""
 
     def __init__(
         self,
@@ -923,6 +960,8 @@ Global___ListBusinessConsentsResponse: _TypeAlias = ListBusinessConsentsResponse
 
 @_typing.final
 class CancelConsentRequest(_message.Message):
+    """The request of CancelConsent."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -950,6 +989,8 @@ Global___CancelConsentRequest: _TypeAlias = CancelConsentRequest  # noqa: Y015
 
 @_typing.final
 class CancelConsentResponse(_message.Message):
+    """The response of CancelConsent."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -974,9 +1015,9 @@ Global___CancelConsentResponse: _TypeAlias = CancelConsentResponse  # noqa: Y015
 
 @_typing.final
 class PresentBill(_message.Message):
-    """--- bills: any payment to the paybill with the bill's reference pays it ---
+    """--- bills: any payment to the paybill that carries a bill's reference counts towards that bill ---
 
-    An order. The same reference again corrects the bill; the amount 0 withdraws it.
+    An order to present a bill. Reusing a reference corrects that bill, and an amount of 0 cancels it.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -999,7 +1040,7 @@ class PresentBill(_message.Message):
     description: _builtins.str
     @_builtins.property
     def biller(self) -> _common_pb2.Party:
-        """a paybill of the key; unset = its first"""
+        """one of the key's paybills; unset = its first paybill"""
 
     @_builtins.property
     def customer(self) -> _common_pb2.Party: ...
@@ -1025,6 +1066,8 @@ Global___PresentBill: _TypeAlias = PresentBill  # noqa: Y015
 
 @_typing.final
 class Bill(_message.Message):
+    """A bill that a paybill has presented to a customer."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BILLER_FIELD_NUMBER: _builtins.int
@@ -1045,7 +1088,7 @@ class Bill(_message.Message):
     due_date: _builtins.str
     description: _builtins.str
     paid_minor: _builtins.int
-    """without what is held or went back"""
+    """excludes held and reversed payments"""
     create_time_ns: _builtins.int
     update_time_ns: _builtins.int
     @_builtins.property
@@ -1077,6 +1120,8 @@ Global___Bill: _TypeAlias = Bill  # noqa: Y015
 
 @_typing.final
 class ListBillersRequest(_message.Message):
+    """The request of ListBillers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -1084,12 +1129,12 @@ class ListBillersRequest(_message.Message):
     ACCOUNT_FIELD_NUMBER: _builtins.int
     WINDOW_FIELD_NUMBER: _builtins.int
     paybill: _builtins.str
-    """only this one"""
+    """list only this paybill"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
     def account(self) -> _common_pb2.Party:
-        """only those with a bill of this account"""
+        """list only billers that have a bill for this account"""
 
     @_builtins.property
     def window(self) -> Global___Window: ...
@@ -1111,6 +1156,8 @@ Global___ListBillersRequest: _TypeAlias = ListBillersRequest  # noqa: Y015
 
 @_typing.final
 class ListBillersResponse(_message.Message):
+    """The response of ListBillers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -1141,6 +1188,8 @@ Global___ListBillersResponse: _TypeAlias = ListBillersResponse  # noqa: Y015
 
 @_typing.final
 class ListBillsRequest(_message.Message):
+    """The request of ListBills and ListBillPayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -1148,7 +1197,7 @@ class ListBillsRequest(_message.Message):
     REFERENCE_FIELD_NUMBER: _builtins.int
     WINDOW_FIELD_NUMBER: _builtins.int
     reference: _builtins.str
-    """only this one"""
+    """list only the bill with this reference"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
@@ -1175,6 +1224,8 @@ Global___ListBillsRequest: _TypeAlias = ListBillsRequest  # noqa: Y015
 
 @_typing.final
 class ListBillsResponse(_message.Message):
+    """The response of ListBills."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -1205,7 +1256,10 @@ Global___ListBillsResponse: _TypeAlias = ListBillsResponse  # noqa: Y015
 
 @_typing.final
 class BatchRow(_message.Message):
-    """--- batches of pay-outs ---"""
+    """--- payout batches ---
+
+    One payout in a batch.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1222,14 +1276,14 @@ class BatchRow(_message.Message):
     amount_minor: _builtins.int
     currency: _builtins.str
     reference: _builtins.str
-    """what the payee reads; at most 140 characters"""
+    """shown to the payee; at most 140 characters"""
     context: _builtins.bytes
     receipt: _builtins.str
-    """in answers"""
+    """output only"""
     end_time_ns: _builtins.int
-    """in answers"""
+    """output only"""
     repeats_row: _builtins.int
-    """in answers: the earlier row, from 1, with the same payee, amount and reference"""
+    """output only: the earlier row, counted from 1, with the same payee, amount and reference"""
     @_builtins.property
     def payer(self) -> _common_pb2.Party:
         """a till or paybill of the key, the same in all rows"""
@@ -1238,7 +1292,7 @@ class BatchRow(_message.Message):
     def payee(self) -> _common_pb2.Party: ...
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal:
-        """why it is rejected; a dialect may say so itself"""
+        """why the row is rejected; a dialect may set this when it submits the row"""
 
     def __init__(
         self,
@@ -1264,17 +1318,17 @@ Global___BatchRow: _TypeAlias = BatchRow  # noqa: Y015
 
 @_typing.final
 class SubmitBatch(_message.Message):
-    """An order. It ends when another person has approved it and every row is paid or rejected."""
+    """An order to submit a payout batch. It ends when another person has approved it and every row is paid or rejected."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     ROWS_FIELD_NUMBER: _builtins.int
     START_TIME_NS_FIELD_NUMBER: _builtins.int
     start_time_ns: _builtins.int
-    """not before; within 31 days"""
+    """the earliest time to pay; at most 31 days ahead"""
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___BatchRow]:
-        """1 to 10,000, each of at most 2,048 bytes; the operation does not repeat them"""
+        """1 to 10,000 rows of at most 2,048 bytes each; the returned operation omits them"""
 
     def __init__(
         self,
@@ -1292,7 +1346,7 @@ Global___SubmitBatch: _TypeAlias = SubmitBatch  # noqa: Y015
 
 @_typing.final
 class DecideBatch(_message.Message):
-    """An order of another person's key."""
+    """An order to approve or reject a batch. It must come from a key that is held by someone other than the submitter."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1316,6 +1370,8 @@ Global___DecideBatch: _TypeAlias = DecideBatch  # noqa: Y015
 
 @_typing.final
 class PayoutBatch(_message.Message):
+    """A payout batch's state and totals, without its rows."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -1333,11 +1389,11 @@ class PayoutBatch(_message.Message):
     PAYER_FIELD_NUMBER: _builtins.int
     REPEATED_ROWS_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
-    """the id of the operation that submitted it, in hexadecimal; hyphens do not matter"""
+    """the ID of the operation that submitted it, in hexadecimal; hyphens are ignored"""
     state: Global___PayoutBatchState.ValueType
     rows: _builtins.int
     accepted_rows: _builtins.int
-    """that broke no rule when it was submitted"""
+    """rows that passed validation when the batch was submitted"""
     paid_rows: _builtins.int
     rejected_rows: _builtins.int
     create_time_ns: _builtins.int
@@ -1345,7 +1401,7 @@ class PayoutBatch(_message.Message):
     decide_time_ns: _builtins.int
     end_time_ns: _builtins.int
     total_minor: _builtins.int
-    """of the accepted rows, without fees"""
+    """the sum of the accepted rows, without fees"""
     currency: _builtins.str
     repeated_rows: _builtins.int
     """accepted rows that repeat an earlier one"""
@@ -1379,6 +1435,8 @@ Global___PayoutBatch: _TypeAlias = PayoutBatch  # noqa: Y015
 
 @_typing.final
 class GetPayoutBatchRequest(_message.Message):
+    """The request of GetPayoutBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -1418,6 +1476,8 @@ Global___GetPayoutBatchRequest: _TypeAlias = GetPayoutBatchRequest  # noqa: Y015
 
 @_typing.final
 class GetPayoutBatchResponse(_message.Message):
+    """The response of GetPayoutBatch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -1485,12 +1545,17 @@ Global___GetPayoutBatchResponse: _TypeAlias = GetPayoutBatchResponse  # noqa: Y0
 
 @_typing.final
 class StoredConsent(_message.Message):
-    """--- how the node keeps them ---"""
+    """--- storage formats, used only inside the node ---
+
+    Storage format: a consent and any change that awaits the customer's approval.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
     class Request(_message.Message):
+        """New terms that await the customer's PIN."""
+
         DESCRIPTOR: _descriptor.Descriptor
 
         NUMBER_FIELD_NUMBER: _builtins.int
@@ -1534,30 +1599,30 @@ class StoredConsent(_message.Message):
     format: _builtins.int
     business: _builtins.str
     is_own: _builtins.bool
-    """the account is the business's, so no phone was asked"""
+    """the account belongs to the business, so no customer was asked"""
     is_paused: _builtins.bool
     number: _builtins.int
-    """under which the phone approved the terms in force"""
+    """the request number under which the customer approved the current terms"""
     approve_time_ns: _builtins.int
     approved_operation_id: _builtins.bytes
-    """the last ones that the phone decided"""
+    """the last operations that the customer approved and declined"""
     declined_operation_id: _builtins.bytes
     last_draw_time_ns: _builtins.int
     last_draw_operation_id: _builtins.bytes
     code_salt: _builtins.int
     pin_set_time_ns: _builtins.int
-    """of the PIN that approved it"""
+    """when the PIN that approved the consent was set"""
     @_builtins.property
     def consent(self) -> Global___Consent:
-        """EXPIRED and USED_UP follow from the rest, and PAUSED from is_paused"""
+        """EXPIRED and USED_UP are derived from the other fields, and PAUSED from is_paused"""
 
     @_builtins.property
     def request(self) -> Global___StoredConsent.Request:
-        """what waits for the PIN"""
+        """the request that awaits the customer's PIN"""
 
     @_builtins.property
     def notice(self) -> _consents_pb2.PhoneConsent:
-        """what the phone is told of this version"""
+        """the notice that the customer receives about this version"""
 
     def __init__(
         self,
@@ -1588,6 +1653,8 @@ Global___StoredConsent: _TypeAlias = StoredConsent  # noqa: Y015
 
 @_typing.final
 class StoredPhoneConsents(_message.Message):
+    """Storage format: the index of one customer's consents."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FORMAT_FIELD_NUMBER: _builtins.int
@@ -1595,10 +1662,10 @@ class StoredPhoneConsents(_message.Message):
     REQUESTS_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     requests: _builtins.int
-    """ever"""
+    """the number of consent requests ever made to this account"""
     @_builtins.property
     def consent_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """all that wait or are in force are among them"""
+        """includes every pending or active consent"""
 
     def __init__(
         self,
@@ -1617,6 +1684,8 @@ Global___StoredPhoneConsents: _TypeAlias = StoredPhoneConsents  # noqa: Y015
 
 @_typing.final
 class StoredBill(_message.Message):
+    """Storage format: a bill."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FORMAT_FIELD_NUMBER: _builtins.int
@@ -1640,6 +1709,8 @@ Global___StoredBill: _TypeAlias = StoredBill  # noqa: Y015
 
 @_typing.final
 class StoredBatch(_message.Message):
+    """Storage format: the progress of paying a batch."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FORMAT_FIELD_NUMBER: _builtins.int
@@ -1653,7 +1724,7 @@ class StoredBatch(_message.Message):
     has_begun: _builtins.bool
     paid_rows: _builtins.int
     rejected_rows: _builtins.int
-    """of those that were accepted"""
+    """counts only rows that were accepted at submission"""
     paid_minor: _builtins.int
     def __init__(
         self,
@@ -1675,6 +1746,8 @@ Global___StoredBatch: _TypeAlias = StoredBatch  # noqa: Y015
 
 @_typing.final
 class StoredBatchPart(_message.Message):
+    """Storage format: a group of a batch's rows."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FORMAT_FIELD_NUMBER: _builtins.int

@@ -26,9 +26,10 @@ if _version_not_supported:
 
 
 class AccountsServiceStub:
-    """What a business reads of accounts, consents, bills and batches. The orders that change them are in this file too, and
-    are submitted as operations. A balance, a statement or bills are those of the key's own accounts, or of a customer
-    whose link says may_read. Each `context` is the dialect's own, and comes back as it was given.
+    """Lets a business read accounts, consents, bills and payout batches. The orders that change them are also defined in
+    this file, and are submitted through OperationsService. An API key can read the balance, statement and bills of its
+    own accounts, and of a customer whose account link has may_read. Each `context` field is opaque data of an API
+    dialect and is returned unchanged.
     """
 
     def __init__(self, channel):
@@ -95,77 +96,86 @@ class AccountsServiceStub:
 
 
 class AccountsServiceServicer:
-    """What a business reads of accounts, consents, bills and batches. The orders that change them are in this file too, and
-    are submitted as operations. A balance, a statement or bills are those of the key's own accounts, or of a customer
-    whose link says may_read. Each `context` is the dialect's own, and comes back as it was given.
+    """Lets a business read accounts, consents, bills and payout batches. The orders that change them are also defined in
+    this file, and are submitted through OperationsService. An API key can read the balance, statement and bills of its
+    own accounts, and of a customer whose account link has may_read. Each `context` field is opaque data of an API
+    dialect and is returned unchanged.
     """
 
     def GetAccount(self, request, context):
-        """Name and status of anybody's; the rest where the key may read it.
+        """Returns the name and status of any account, and its other details if the key may read them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListEntries(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the entries of an account's statement, newest first.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetEntry(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns one statement entry by its ID.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetConsent(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a consent by its ID or authorisation code.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListConsents(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the consents of one kind between the business and one account.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListBusinessConsents(self, request, context):
-        """The consents of a business with all of its customers.
+        """Lists the consents that all of a business's customers have given it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CancelConsent(self, request, context):
-        """Ends a consent for good. Idempotent.
+        """Cancels a consent permanently. Idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListBillers(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the paybills that accept bill payments.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListBills(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the bills of a biller or of a customer.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListBillPayments(self, request, context):
-        """However they were made, on a phone too. Without a reference: all payments of bills in the account's statement.
+        """Lists the payments of a bill from any channel, including USSD. Without a reference, lists all bill payments in the
+        account's statement.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetPayoutBatch(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a payout batch and, on request, its paid, rejected or waiting rows.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -237,9 +247,10 @@ def add_AccountsServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AccountsService:
-    """What a business reads of accounts, consents, bills and batches. The orders that change them are in this file too, and
-    are submitted as operations. A balance, a statement or bills are those of the key's own accounts, or of a customer
-    whose link says may_read. Each `context` is the dialect's own, and comes back as it was given.
+    """Lets a business read accounts, consents, bills and payout batches. The orders that change them are also defined in
+    this file, and are submitted through OperationsService. An API key can read the balance, statement and bills of its
+    own accounts, and of a customer whose account link has may_read. Each `context` field is opaque data of an API
+    dialect and is returned unchanged.
     """
 
     @staticmethod

@@ -27,9 +27,10 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AccountsServiceStub:
-    """What a business reads of accounts, consents, bills and batches. The orders that change them are in this file too, and
-    are submitted as operations. A balance, a statement or bills are those of the key's own accounts, or of a customer
-    whose link says may_read. Each `context` is the dialect's own, and comes back as it was given.
+    """Lets a business read accounts, consents, bills and payout batches. The orders that change them are also defined in
+    this file, and are submitted through OperationsService. An API key can read the balance, statement and bills of its
+    own accounts, and of a customer whose account link has may_read. Each `context` field is opaque data of an API
+    dialect and is returned unchanged.
     """
 
     @_typing.overload
@@ -37,49 +38,69 @@ class AccountsServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> AccountsServiceAsyncStub: ...
     GetAccount: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetAccountRequest, _accounts_pb2.GetAccountResponse]
-    """Name and status of anybody's; the rest where the key may read it."""
+    """Returns the name and status of any account, and its other details if the key may read them."""
     ListEntries: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListEntriesRequest, _accounts_pb2.ListEntriesResponse]
+    """Lists the entries of an account's statement, newest first."""
     GetEntry: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetEntryRequest, _accounts_pb2.GetEntryResponse]
+    """Returns one statement entry by its ID."""
     GetConsent: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetConsentRequest, _accounts_pb2.GetConsentResponse]
+    """Returns a consent by its ID or authorisation code."""
     ListConsents: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListConsentsRequest, _accounts_pb2.ListConsentsResponse]
+    """Lists the consents of one kind between the business and one account."""
     ListBusinessConsents: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBusinessConsentsRequest, _accounts_pb2.ListBusinessConsentsResponse]
-    """The consents of a business with all of its customers."""
+    """Lists the consents that all of a business's customers have given it."""
     CancelConsent: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.CancelConsentRequest, _accounts_pb2.CancelConsentResponse]
-    """Ends a consent for good. Idempotent."""
+    """Cancels a consent permanently. Idempotent."""
     ListBillers: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBillersRequest, _accounts_pb2.ListBillersResponse]
+    """Lists the paybills that accept bill payments."""
     ListBills: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListBillsResponse]
+    """Lists the bills of a biller or of a customer."""
     ListBillPayments: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListEntriesResponse]
-    """However they were made, on a phone too. Without a reference: all payments of bills in the account's statement."""
+    """Lists the payments of a bill from any channel, including USSD. Without a reference, lists all bill payments in the
+    account's statement.
+    """
     GetPayoutBatch: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetPayoutBatchRequest, _accounts_pb2.GetPayoutBatchResponse]
+    """Returns a payout batch and, on request, its paid, rejected or waiting rows."""
 
 @_typing.type_check_only
 class AccountsServiceAsyncStub(AccountsServiceStub):
-    """What a business reads of accounts, consents, bills and batches. The orders that change them are in this file too, and
-    are submitted as operations. A balance, a statement or bills are those of the key's own accounts, or of a customer
-    whose link says may_read. Each `context` is the dialect's own, and comes back as it was given.
+    """Lets a business read accounts, consents, bills and payout batches. The orders that change them are also defined in
+    this file, and are submitted through OperationsService. An API key can read the balance, statement and bills of its
+    own accounts, and of a customer whose account link has may_read. Each `context` field is opaque data of an API
+    dialect and is returned unchanged.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetAccount: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetAccountRequest, _accounts_pb2.GetAccountResponse]  # type: ignore[assignment]
-    """Name and status of anybody's; the rest where the key may read it."""
+    """Returns the name and status of any account, and its other details if the key may read them."""
     ListEntries: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListEntriesRequest, _accounts_pb2.ListEntriesResponse]  # type: ignore[assignment]
+    """Lists the entries of an account's statement, newest first."""
     GetEntry: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetEntryRequest, _accounts_pb2.GetEntryResponse]  # type: ignore[assignment]
+    """Returns one statement entry by its ID."""
     GetConsent: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetConsentRequest, _accounts_pb2.GetConsentResponse]  # type: ignore[assignment]
+    """Returns a consent by its ID or authorisation code."""
     ListConsents: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListConsentsRequest, _accounts_pb2.ListConsentsResponse]  # type: ignore[assignment]
+    """Lists the consents of one kind between the business and one account."""
     ListBusinessConsents: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBusinessConsentsRequest, _accounts_pb2.ListBusinessConsentsResponse]  # type: ignore[assignment]
-    """The consents of a business with all of its customers."""
+    """Lists the consents that all of a business's customers have given it."""
     CancelConsent: _aio.UnaryUnaryMultiCallable[_accounts_pb2.CancelConsentRequest, _accounts_pb2.CancelConsentResponse]  # type: ignore[assignment]
-    """Ends a consent for good. Idempotent."""
+    """Cancels a consent permanently. Idempotent."""
     ListBillers: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBillersRequest, _accounts_pb2.ListBillersResponse]  # type: ignore[assignment]
+    """Lists the paybills that accept bill payments."""
     ListBills: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListBillsResponse]  # type: ignore[assignment]
+    """Lists the bills of a biller or of a customer."""
     ListBillPayments: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListEntriesResponse]  # type: ignore[assignment]
-    """However they were made, on a phone too. Without a reference: all payments of bills in the account's statement."""
+    """Lists the payments of a bill from any channel, including USSD. Without a reference, lists all bill payments in the
+    account's statement.
+    """
     GetPayoutBatch: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetPayoutBatchRequest, _accounts_pb2.GetPayoutBatchResponse]  # type: ignore[assignment]
+    """Returns a payout batch and, on request, its paid, rejected or waiting rows."""
 
 class AccountsServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What a business reads of accounts, consents, bills and batches. The orders that change them are in this file too, and
-    are submitted as operations. A balance, a statement or bills are those of the key's own accounts, or of a customer
-    whose link says may_read. Each `context` is the dialect's own, and comes back as it was given.
+    """Lets a business read accounts, consents, bills and payout batches. The orders that change them are also defined in
+    this file, and are submitted through OperationsService. An API key can read the balance, statement and bills of its
+    own accounts, and of a customer whose account link has may_read. Each `context` field is opaque data of an API
+    dialect and is returned unchanged.
     """
 
     @_abc_1.abstractmethod
@@ -88,35 +109,39 @@ class AccountsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _accounts_pb2.GetAccountRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_accounts_pb2.GetAccountResponse, _abc.Awaitable[_accounts_pb2.GetAccountResponse]]:
-        """Name and status of anybody's; the rest where the key may read it."""
+        """Returns the name and status of any account, and its other details if the key may read them."""
 
     @_abc_1.abstractmethod
     def ListEntries(
         self,
         request: _accounts_pb2.ListEntriesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_accounts_pb2.ListEntriesResponse, _abc.Awaitable[_accounts_pb2.ListEntriesResponse]]: ...
+    ) -> _typing.Union[_accounts_pb2.ListEntriesResponse, _abc.Awaitable[_accounts_pb2.ListEntriesResponse]]:
+        """Lists the entries of an account's statement, newest first."""
 
     @_abc_1.abstractmethod
     def GetEntry(
         self,
         request: _accounts_pb2.GetEntryRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_accounts_pb2.GetEntryResponse, _abc.Awaitable[_accounts_pb2.GetEntryResponse]]: ...
+    ) -> _typing.Union[_accounts_pb2.GetEntryResponse, _abc.Awaitable[_accounts_pb2.GetEntryResponse]]:
+        """Returns one statement entry by its ID."""
 
     @_abc_1.abstractmethod
     def GetConsent(
         self,
         request: _accounts_pb2.GetConsentRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_accounts_pb2.GetConsentResponse, _abc.Awaitable[_accounts_pb2.GetConsentResponse]]: ...
+    ) -> _typing.Union[_accounts_pb2.GetConsentResponse, _abc.Awaitable[_accounts_pb2.GetConsentResponse]]:
+        """Returns a consent by its ID or authorisation code."""
 
     @_abc_1.abstractmethod
     def ListConsents(
         self,
         request: _accounts_pb2.ListConsentsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_accounts_pb2.ListConsentsResponse, _abc.Awaitable[_accounts_pb2.ListConsentsResponse]]: ...
+    ) -> _typing.Union[_accounts_pb2.ListConsentsResponse, _abc.Awaitable[_accounts_pb2.ListConsentsResponse]]:
+        """Lists the consents of one kind between the business and one account."""
 
     @_abc_1.abstractmethod
     def ListBusinessConsents(
@@ -124,7 +149,7 @@ class AccountsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _accounts_pb2.ListBusinessConsentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_accounts_pb2.ListBusinessConsentsResponse, _abc.Awaitable[_accounts_pb2.ListBusinessConsentsResponse]]:
-        """The consents of a business with all of its customers."""
+        """Lists the consents that all of a business's customers have given it."""
 
     @_abc_1.abstractmethod
     def CancelConsent(
@@ -132,21 +157,23 @@ class AccountsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _accounts_pb2.CancelConsentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_accounts_pb2.CancelConsentResponse, _abc.Awaitable[_accounts_pb2.CancelConsentResponse]]:
-        """Ends a consent for good. Idempotent."""
+        """Cancels a consent permanently. Idempotent."""
 
     @_abc_1.abstractmethod
     def ListBillers(
         self,
         request: _accounts_pb2.ListBillersRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_accounts_pb2.ListBillersResponse, _abc.Awaitable[_accounts_pb2.ListBillersResponse]]: ...
+    ) -> _typing.Union[_accounts_pb2.ListBillersResponse, _abc.Awaitable[_accounts_pb2.ListBillersResponse]]:
+        """Lists the paybills that accept bill payments."""
 
     @_abc_1.abstractmethod
     def ListBills(
         self,
         request: _accounts_pb2.ListBillsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_accounts_pb2.ListBillsResponse, _abc.Awaitable[_accounts_pb2.ListBillsResponse]]: ...
+    ) -> _typing.Union[_accounts_pb2.ListBillsResponse, _abc.Awaitable[_accounts_pb2.ListBillsResponse]]:
+        """Lists the bills of a biller or of a customer."""
 
     @_abc_1.abstractmethod
     def ListBillPayments(
@@ -154,13 +181,16 @@ class AccountsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _accounts_pb2.ListBillsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_accounts_pb2.ListEntriesResponse, _abc.Awaitable[_accounts_pb2.ListEntriesResponse]]:
-        """However they were made, on a phone too. Without a reference: all payments of bills in the account's statement."""
+        """Lists the payments of a bill from any channel, including USSD. Without a reference, lists all bill payments in the
+        account's statement.
+        """
 
     @_abc_1.abstractmethod
     def GetPayoutBatch(
         self,
         request: _accounts_pb2.GetPayoutBatchRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_accounts_pb2.GetPayoutBatchResponse, _abc.Awaitable[_accounts_pb2.GetPayoutBatchResponse]]: ...
+    ) -> _typing.Union[_accounts_pb2.GetPayoutBatchResponse, _abc.Awaitable[_accounts_pb2.GetPayoutBatchResponse]]:
+        """Returns a payout batch and, on request, its paid, rejected or waiting rows."""
 
 def add_AccountsServiceServicer_to_server(servicer: AccountsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

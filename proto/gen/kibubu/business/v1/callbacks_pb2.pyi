@@ -31,28 +31,29 @@ class _DeliveryStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Deliver
     DELIVERY_STATE_PENDING: _DeliveryState.ValueType  # 1
     DELIVERY_STATE_DELIVERED: _DeliveryState.ValueType  # 2
     DELIVERY_STATE_FAILED: _DeliveryState.ValueType  # 3
-    """every attempt has"""
+    """every attempt has failed"""
     DELIVERY_STATE_SWITCHED_OFF: _DeliveryState.ValueType  # 4
-    """its address has answered 410"""
+    """the URL responded with 410 Gone"""
     DELIVERY_STATE_SKIPPED: _DeliveryState.ValueType  # 5
     """its dialect has no callback for this event"""
 
-class DeliveryState(_DeliveryState, metaclass=_DeliveryStateEnumTypeWrapper): ...
+class DeliveryState(_DeliveryState, metaclass=_DeliveryStateEnumTypeWrapper):
+    """The progress of a callback delivery."""
 
 DELIVERY_STATE_UNSPECIFIED: DeliveryState.ValueType  # 0
 DELIVERY_STATE_PENDING: DeliveryState.ValueType  # 1
 DELIVERY_STATE_DELIVERED: DeliveryState.ValueType  # 2
 DELIVERY_STATE_FAILED: DeliveryState.ValueType  # 3
-"""every attempt has"""
+"""every attempt has failed"""
 DELIVERY_STATE_SWITCHED_OFF: DeliveryState.ValueType  # 4
-"""its address has answered 410"""
+"""the URL responded with 410 Gone"""
 DELIVERY_STATE_SKIPPED: DeliveryState.ValueType  # 5
 """its dialect has no callback for this event"""
 Global___DeliveryState: _TypeAlias = DeliveryState  # noqa: Y015
 
 @_typing.final
 class Event(_message.Message):
-    """What a dialect renders."""
+    """An event that an API dialect renders as a callback."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -65,23 +66,23 @@ class Event(_message.Message):
     CONFIRMATION_FIELD_NUMBER: _builtins.int
     VALIDATION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
-    """the webhook-id: the same in every attempt"""
+    """the webhook-id header; the same in every attempt"""
     dialect: _builtins.str
     url: _builtins.str
     create_time_ns: _builtins.int
     context: _builtins.bytes
-    """of the registration"""
+    """the context of the Registration"""
     @_builtins.property
     def operation(self) -> _operations_pb2.Operation:
-        """it has ended"""
+        """an operation has ended"""
 
     @_builtins.property
     def confirmation(self) -> Global___Incoming:
-        """money has reached a till or paybill"""
+        """a till or paybill has received a payment"""
 
     @_builtins.property
     def validation(self) -> Global___Incoming:
-        """money is about to, unless the business refuses it"""
+        """a payment is about to be made, unless the business rejects it"""
 
     def __init__(
         self,
@@ -107,6 +108,8 @@ Global___Event: _TypeAlias = Event  # noqa: Y015
 
 @_typing.final
 class Incoming(_message.Message):
+    """A payment to a till or paybill, as a validation or confirmation callback describes it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -135,10 +138,10 @@ class Incoming(_message.Message):
     """a phone number, or a business's short code"""
     payer_name: _builtins.str
     balance_minor: _builtins.int
-    """the payee's, after the payment; 0 in a validation"""
+    """the payee's balance after the payment; 0 in a validation"""
     time_ns: _builtins.int
     payee_reference: _builtins.str
-    """from the verdict"""
+    """the reference that the business gave in its Verdict"""
     def __init__(
         self,
         *,
@@ -165,7 +168,7 @@ Global___Incoming: _TypeAlias = Incoming  # noqa: Y015
 
 @_typing.final
 class Verdict(_message.Message):
-    """A business's answer to a validation."""
+    """A business's response to a request to validate an incoming payment."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -174,9 +177,9 @@ class Verdict(_message.Message):
     PAYEE_REFERENCE_FIELD_NUMBER: _builtins.int
     accepted: _builtins.bool
     reason: _builtins.str
-    """in the dialect's words"""
+    """the reason for a rejection, in the dialect's own terms"""
     payee_reference: _builtins.str
-    """comes back in the confirmation"""
+    """returned in the confirmation callback"""
     def __init__(
         self,
         *,
@@ -194,6 +197,8 @@ Global___Verdict: _TypeAlias = Verdict  # noqa: Y015
 
 @_typing.final
 class Delivery(_message.Message):
+    """One event's callback to a business, and the state of sending it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     NUMBER_FIELD_NUMBER: _builtins.int
@@ -208,24 +213,24 @@ class Delivery(_message.Message):
     LAST_ATTEMPT_FIELD_NUMBER: _builtins.int
     TURN_FIELD_NUMBER: _builtins.int
     number: _builtins.int
-    """each business's count from 1, without gaps"""
+    """numbered from 1 for each business, without gaps"""
     account_number: _builtins.int
-    """only keys of this account see it; 0 = only the key below"""
+    """only keys of this account see the delivery; 0 = only the key key_id does"""
     key_id: _builtins.str
-    """that made the operation"""
+    """the key that submitted the operation"""
     queue_time_ns: _builtins.int
-    """never less than that of a lower number"""
+    """never earlier than that of a delivery with a lower number"""
     state: Global___DeliveryState.ValueType
     due_time_ns: _builtins.int
-    """of the next attempt"""
+    """when the next attempt is due"""
     failures: _builtins.int
-    """since it was queued or resent"""
+    """failed attempts since the delivery was queued or resent"""
     attempts: _builtins.int
     turn: _builtins.int
-    """grows whenever it is queued, so that a report counts once"""
+    """incremented each time the delivery is queued, so that a report counts only once"""
     @_builtins.property
     def event(self) -> Global___Event:
-        """of an operation only the id"""
+        """for an operation, only its ID is set"""
 
     @_builtins.property
     def last_attempt(self) -> Global___Attempt: ...
@@ -254,6 +259,8 @@ Global___Delivery: _TypeAlias = Delivery  # noqa: Y015
 
 @_typing.final
 class Attempt(_message.Message):
+    """One HTTP request made for a callback, and its response."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     SEND_TIME_NS_FIELD_NUMBER: _builtins.int
@@ -267,16 +274,16 @@ class Attempt(_message.Message):
     send_time_ns: _builtins.int
     duration_ms: _builtins.int
     method: _builtins.str
-    """empty, and no error: the dialect sends nothing"""
+    """empty, with no error = the dialect sends nothing for this event"""
     url: _builtins.str
     body: _builtins.bytes
-    """its beginning"""
+    """the beginning of the request body"""
     status: _builtins.int
-    """of HTTP; 0 = no answer"""
+    """the HTTP status; 0 = no response"""
     answer: _builtins.bytes
-    """its beginning"""
+    """the beginning of the response body"""
     error: _builtins.str
-    """why there was no answer"""
+    """why there was no response"""
     def __init__(
         self,
         *,
@@ -299,6 +306,8 @@ Global___Attempt: _TypeAlias = Attempt  # noqa: Y015
 
 @_typing.final
 class Registration(_message.Message):
+    """The URLs that receive an account's validation and confirmation callbacks."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     DIALECT_FIELD_NUMBER: _builtins.int
@@ -314,12 +323,12 @@ class Registration(_message.Message):
     validation_url: _builtins.str
     """empty = none"""
     accepts_by_default: _builtins.bool
-    """when a validation gets no verdict"""
+    """accept a payment if its validation request gets no verdict"""
     context: _builtins.bytes
     business: _builtins.str
     """set by the node"""
     is_validation_off: _builtins.bool
-    """set by the node: the account's setting keeps validation_url from being called"""
+    """set by the node: validation is off for the account, so validation_url is not called"""
     def __init__(
         self,
         *,
@@ -341,6 +350,8 @@ Global___Registration: _TypeAlias = Registration  # noqa: Y015
 
 @_typing.final
 class SigningSecret(_message.Message):
+    """A secret that signs callbacks, in the Standard Webhooks format."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     SECRET_FIELD_NUMBER: _builtins.int
@@ -348,7 +359,7 @@ class SigningSecret(_message.Message):
     secret: _builtins.str
     """whsec_..."""
     expire_time_ns: _builtins.int
-    """0 = the current one"""
+    """0 for the current secret"""
     def __init__(
         self,
         *,
@@ -365,6 +376,8 @@ Global___SigningSecret: _TypeAlias = SigningSecret  # noqa: Y015
 
 @_typing.final
 class ListDeliveriesRequest(_message.Message):
+    """The request of ListDeliveries."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -381,7 +394,7 @@ class ListDeliveriesRequest(_message.Message):
     """unspecified = any"""
     page_size: _builtins.int
     newest_first: _builtins.bool
-    """only the last ones, whatever their time and state"""
+    """return only the latest deliveries, ignoring the time and state filters"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     def __init__(
@@ -405,13 +418,15 @@ Global___ListDeliveriesRequest: _TypeAlias = ListDeliveriesRequest  # noqa: Y015
 
 @_typing.final
 class ListDeliveriesResponse(_message.Message):
+    """The response of ListDeliveries."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
     DELIVERIES_FIELD_NUMBER: _builtins.int
     NEXT_AFTER_NUMBER_FIELD_NUMBER: _builtins.int
     next_after_number: _builtins.int
-    """0 = there are no more; a page may be empty before that"""
+    """0 on the last page; an earlier page may be empty"""
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -435,6 +450,8 @@ Global___ListDeliveriesResponse: _TypeAlias = ListDeliveriesResponse  # noqa: Y0
 
 @_typing.final
 class GetDeliveryRequest(_message.Message):
+    """The request of GetDelivery."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -461,6 +478,8 @@ Global___GetDeliveryRequest: _TypeAlias = GetDeliveryRequest  # noqa: Y015
 
 @_typing.final
 class GetDeliveryResponse(_message.Message):
+    """The response of GetDelivery."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -491,6 +510,8 @@ Global___GetDeliveryResponse: _TypeAlias = GetDeliveryResponse  # noqa: Y015
 
 @_typing.final
 class ResendDeliveriesRequest(_message.Message):
+    """The request of ResendDeliveries."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -504,7 +525,7 @@ class ResendDeliveriesRequest(_message.Message):
     after_number: _builtins.int
     state: Global___DeliveryState.ValueType
     number: _builtins.int
-    """only this one"""
+    """resend only this delivery"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     def __init__(
@@ -529,6 +550,8 @@ Global___ResendDeliveriesRequest: _TypeAlias = ResendDeliveriesRequest  # noqa: 
 
 @_typing.final
 class ResendDeliveriesResponse(_message.Message):
+    """The response of ResendDeliveries."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -555,6 +578,8 @@ Global___ResendDeliveriesResponse: _TypeAlias = ResendDeliveriesResponse  # noqa
 
 @_typing.final
 class SwitchAddressOnRequest(_message.Message):
+    """The request of SwitchAddressOn."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -581,6 +606,8 @@ Global___SwitchAddressOnRequest: _TypeAlias = SwitchAddressOnRequest  # noqa: Y0
 
 @_typing.final
 class SwitchAddressOnResponse(_message.Message):
+    """The response of SwitchAddressOn."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -601,6 +628,8 @@ Global___SwitchAddressOnResponse: _TypeAlias = SwitchAddressOnResponse  # noqa: 
 
 @_typing.final
 class RegisterAddressesRequest(_message.Message):
+    """The request of RegisterAddresses."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -615,7 +644,7 @@ class RegisterAddressesRequest(_message.Message):
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
     def registration(self) -> Global___Registration:
-        """replaces the one before, and switches its addresses on"""
+        """replaces the previous registration and enables its URLs"""
 
     def __init__(
         self,
@@ -636,6 +665,8 @@ Global___RegisterAddressesRequest: _TypeAlias = RegisterAddressesRequest  # noqa
 
 @_typing.final
 class RegisterAddressesResponse(_message.Message):
+    """The response of RegisterAddresses."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -656,6 +687,8 @@ Global___RegisterAddressesResponse: _TypeAlias = RegisterAddressesResponse  # no
 
 @_typing.final
 class GetAddressesRequest(_message.Message):
+    """The request of GetAddresses."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -682,6 +715,8 @@ Global___GetAddressesRequest: _TypeAlias = GetAddressesRequest  # noqa: Y015
 
 @_typing.final
 class GetAddressesResponse(_message.Message):
+    """The response of GetAddresses."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -706,6 +741,8 @@ Global___GetAddressesResponse: _TypeAlias = GetAddressesResponse  # noqa: Y015
 
 @_typing.final
 class GetSigningSecretsRequest(_message.Message):
+    """The request of GetSigningSecrets."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -729,6 +766,8 @@ Global___GetSigningSecretsRequest: _TypeAlias = GetSigningSecretsRequest  # noqa
 
 @_typing.final
 class GetSigningSecretsResponse(_message.Message):
+    """The response of GetSigningSecrets."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -755,6 +794,8 @@ Global___GetSigningSecretsResponse: _TypeAlias = GetSigningSecretsResponse  # no
 
 @_typing.final
 class ChangeSigningSecretRequest(_message.Message):
+    """The request of ChangeSigningSecret."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -764,7 +805,7 @@ class ChangeSigningSecretRequest(_message.Message):
     business: _builtins.str
     request_id: _builtins.bytes
     overlap_s: _builtins.int
-    """so long the old one signs too; unset = a day"""
+    """how long the old secret also signs callbacks; unset = a day"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     def __init__(
@@ -787,6 +828,8 @@ Global___ChangeSigningSecretRequest: _TypeAlias = ChangeSigningSecretRequest  # 
 
 @_typing.final
 class ChangeSigningSecretResponse(_message.Message):
+    """The response of ChangeSigningSecret."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -811,6 +854,8 @@ Global___ChangeSigningSecretResponse: _TypeAlias = ChangeSigningSecretResponse  
 
 @_typing.final
 class Ticket(_message.Message):
+    """Identifies a claimed callback, so that the leader can match the edge's report to it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int
@@ -821,7 +866,7 @@ class Ticket(_message.Message):
     number: _builtins.int
     turn: _builtins.int
     validation_id: _builtins.bytes
-    """instead of number and turn"""
+    """identifies a validation request, instead of number and turn"""
     def __init__(
         self,
         *,
@@ -840,6 +885,8 @@ Global___Ticket: _TypeAlias = Ticket  # noqa: Y015
 
 @_typing.final
 class Parcel(_message.Message):
+    """A claimed callback with everything that an edge needs to sign and send it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TICKET_FIELD_NUMBER: _builtins.int
@@ -871,6 +918,8 @@ Global___Parcel: _TypeAlias = Parcel  # noqa: Y015
 
 @_typing.final
 class Report(_message.Message):
+    """An edge's result for one claimed callback."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TICKET_FIELD_NUMBER: _builtins.int
@@ -899,13 +948,15 @@ Global___Report: _TypeAlias = Report  # noqa: Y015
 
 @_typing.final
 class ClaimParcelsRequest(_message.Message):
+    """The request of ClaimParcels."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ROOM_FIELD_NUMBER: _builtins.int
     ROOM_FOR_SLOW_FIELD_NUMBER: _builtins.int
     room: _builtins.int
     room_for_slow: _builtins.int
-    """how much of it receivers may take that were slow or failed last time"""
+    """how many of `room` may go to receivers whose last attempt was slow or failed"""
     def __init__(
         self,
         *,
@@ -922,6 +973,8 @@ Global___ClaimParcelsRequest: _TypeAlias = ClaimParcelsRequest  # noqa: Y015
 
 @_typing.final
 class ClaimParcelsResponse(_message.Message):
+    """The response of ClaimParcels."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PARCELS_FIELD_NUMBER: _builtins.int
@@ -942,6 +995,8 @@ Global___ClaimParcelsResponse: _TypeAlias = ClaimParcelsResponse  # noqa: Y015
 
 @_typing.final
 class ReportAttemptsRequest(_message.Message):
+    """The request of ReportAttempts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REPORTS_FIELD_NUMBER: _builtins.int
@@ -962,6 +1017,8 @@ Global___ReportAttemptsRequest: _TypeAlias = ReportAttemptsRequest  # noqa: Y015
 
 @_typing.final
 class ReportAttemptsResponse(_message.Message):
+    """The response of ReportAttempts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -977,7 +1034,7 @@ Global___ReportAttemptsResponse: _TypeAlias = ReportAttemptsResponse  # noqa: Y0
 
 @_typing.final
 class Outbox(_message.Message):
-    """Stored: where a business's queues begin and end."""
+    """Storage format: the bounds of a business's delivery queues."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -987,7 +1044,7 @@ class Outbox(_message.Message):
     PENDING_FIELD_NUMBER: _builtins.int
     deliveries: _builtins.int
     queue_time_ns: _builtins.int
-    """of the last one"""
+    """when the last delivery was queued"""
     pending: _builtins.int
     @_builtins.property
     def spans(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueSpan]: ...
@@ -1009,6 +1066,8 @@ Global___Outbox: _TypeAlias = Outbox  # noqa: Y015
 
 @_typing.final
 class QueueSpan(_message.Message):
+    """Storage format: the range of pages in one receiver's queue for one number of failures."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     RECEIVER_FIELD_NUMBER: _builtins.int
@@ -1037,7 +1096,7 @@ Global___QueueSpan: _TypeAlias = QueueSpan  # noqa: Y015
 
 @_typing.final
 class QueuePage(_message.Message):
-    """Stored: deliveries to one receiver that are due at one time."""
+    """Storage format: the deliveries to one receiver that are due at the same time."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1066,7 +1125,7 @@ Global___QueuePage: _TypeAlias = QueuePage  # noqa: Y015
 
 @_typing.final
 class SigningSalts(_message.Message):
-    """Stored: what a business's secrets are derived from, together with a key that is not in the log."""
+    """Storage format: the salts from which a business's signing secrets are derived, with a key that is not in the log."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1093,7 +1152,7 @@ Global___SigningSalts: _TypeAlias = SigningSalts  # noqa: Y015
 
 @_typing.final
 class LogMark(_message.Message):
-    """Stored: all that lies before this place of the log has its deliveries."""
+    """Storage format: deliveries have been created for all events before this point in the log."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1117,7 +1176,7 @@ Global___LogMark: _TypeAlias = LogMark  # noqa: Y015
 
 @_typing.final
 class AddressSwitch(_message.Message):
-    """Stored."""
+    """Storage format: whether a callback URL is disabled."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class CallbacksServiceStub:
-    """What a business sees and sets of its callbacks. Each request carries a credential; an operator may name the business
-    instead. A request that is repeated with its request_id changes nothing.
+    """Lets a business inspect and configure its callbacks (webhooks). Each request carries a credential, or the business's
+    name if an operator calls. Repeating a request with the same request_id changes nothing.
     """
 
     def __init__(self, channel):
@@ -79,54 +79,62 @@ class CallbacksServiceStub:
 
 
 class CallbacksServiceServicer:
-    """What a business sees and sets of its callbacks. Each request carries a credential; an operator may name the business
-    instead. A request that is repeated with its request_id changes nothing.
+    """Lets a business inspect and configure its callbacks (webhooks). Each request carries a credential, or the business's
+    name if an operator calls. Repeating a request with the same request_id changes nothing.
     """
 
     def ListDeliveries(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists the business's callback deliveries, one page at a time.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetDelivery(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns one delivery with its attempts.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ResendDeliveries(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Queues the matching deliveries to be sent again.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SwitchAddressOn(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Enables a callback URL that was disabled because it responded with 410 Gone.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RegisterAddresses(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Sets the confirmation and validation URLs of a till or paybill.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetAddresses(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the URLs that are registered for an account.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetSigningSecrets(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the secrets with which the business's callbacks are signed.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeSigningSecret(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Rotates the signing secret. The old secret also signs during an overlap period.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -183,8 +191,8 @@ def add_CallbacksServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class CallbacksService:
-    """What a business sees and sets of its callbacks. Each request carries a credential; an operator may name the business
-    instead. A request that is repeated with its request_id changes nothing.
+    """Lets a business inspect and configure its callbacks (webhooks). Each request carries a credential, or the business's
+    name if an operator calls. Repeating a request with the same request_id changes nothing.
     """
 
     @staticmethod
@@ -405,7 +413,8 @@ class CallbacksService:
 
 
 class CourierServiceStub:
-    """How edges carry callbacks out. What is claimed and not reported in time is given to another edge.
+    """Distributes callbacks to the API edges, which send them. A callback that an edge claims and does not report on in
+    time is given to another edge.
     """
 
     def __init__(self, channel):
@@ -427,18 +436,20 @@ class CourierServiceStub:
 
 
 class CourierServiceServicer:
-    """How edges carry callbacks out. What is claimed and not reported in time is given to another edge.
+    """Distributes callbacks to the API edges, which send them. A callback that an edge claims and does not report on in
+    time is given to another edge.
     """
 
     def ClaimParcels(self, request, context):
-        """Waits a few seconds for something that is due.
+        """Claims callbacks that are due. If none is due, the call waits a few seconds for one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReportAttempts(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Records the results of the attempts that an edge has made.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -465,7 +476,8 @@ def add_CourierServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class CourierService:
-    """How edges carry callbacks out. What is claimed and not reported in time is given to another edge.
+    """Distributes callbacks to the API edges, which send them. A callback that an edge claims and does not report on in
+    time is given to another edge.
     """
 
     @staticmethod

@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class CallbacksServiceStub:
-    """What a business sees and sets of its callbacks. Each request carries a credential; an operator may name the business
-    instead. A request that is repeated with its request_id changes nothing.
+    """Lets a business inspect and configure its callbacks (webhooks). Each request carries a credential, or the business's
+    name if an operator calls. Repeating a request with the same request_id changes nothing.
     """
 
     @_typing.overload
@@ -36,33 +36,49 @@ class CallbacksServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CallbacksServiceAsyncStub: ...
     ListDeliveries: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.ListDeliveriesRequest, _callbacks_pb2.ListDeliveriesResponse]
+    """Lists the business's callback deliveries, one page at a time."""
     GetDelivery: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.GetDeliveryRequest, _callbacks_pb2.GetDeliveryResponse]
+    """Returns one delivery with its attempts."""
     ResendDeliveries: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.ResendDeliveriesRequest, _callbacks_pb2.ResendDeliveriesResponse]
+    """Queues the matching deliveries to be sent again."""
     SwitchAddressOn: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.SwitchAddressOnRequest, _callbacks_pb2.SwitchAddressOnResponse]
+    """Enables a callback URL that was disabled because it responded with 410 Gone."""
     RegisterAddresses: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.RegisterAddressesRequest, _callbacks_pb2.RegisterAddressesResponse]
+    """Sets the confirmation and validation URLs of a till or paybill."""
     GetAddresses: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.GetAddressesRequest, _callbacks_pb2.GetAddressesResponse]
+    """Returns the URLs that are registered for an account."""
     GetSigningSecrets: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.GetSigningSecretsRequest, _callbacks_pb2.GetSigningSecretsResponse]
+    """Returns the secrets with which the business's callbacks are signed."""
     ChangeSigningSecret: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.ChangeSigningSecretRequest, _callbacks_pb2.ChangeSigningSecretResponse]
+    """Rotates the signing secret. The old secret also signs during an overlap period."""
 
 @_typing.type_check_only
 class CallbacksServiceAsyncStub(CallbacksServiceStub):
-    """What a business sees and sets of its callbacks. Each request carries a credential; an operator may name the business
-    instead. A request that is repeated with its request_id changes nothing.
+    """Lets a business inspect and configure its callbacks (webhooks). Each request carries a credential, or the business's
+    name if an operator calls. Repeating a request with the same request_id changes nothing.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListDeliveries: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.ListDeliveriesRequest, _callbacks_pb2.ListDeliveriesResponse]  # type: ignore[assignment]
+    """Lists the business's callback deliveries, one page at a time."""
     GetDelivery: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.GetDeliveryRequest, _callbacks_pb2.GetDeliveryResponse]  # type: ignore[assignment]
+    """Returns one delivery with its attempts."""
     ResendDeliveries: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.ResendDeliveriesRequest, _callbacks_pb2.ResendDeliveriesResponse]  # type: ignore[assignment]
+    """Queues the matching deliveries to be sent again."""
     SwitchAddressOn: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.SwitchAddressOnRequest, _callbacks_pb2.SwitchAddressOnResponse]  # type: ignore[assignment]
+    """Enables a callback URL that was disabled because it responded with 410 Gone."""
     RegisterAddresses: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.RegisterAddressesRequest, _callbacks_pb2.RegisterAddressesResponse]  # type: ignore[assignment]
+    """Sets the confirmation and validation URLs of a till or paybill."""
     GetAddresses: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.GetAddressesRequest, _callbacks_pb2.GetAddressesResponse]  # type: ignore[assignment]
+    """Returns the URLs that are registered for an account."""
     GetSigningSecrets: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.GetSigningSecretsRequest, _callbacks_pb2.GetSigningSecretsResponse]  # type: ignore[assignment]
+    """Returns the secrets with which the business's callbacks are signed."""
     ChangeSigningSecret: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.ChangeSigningSecretRequest, _callbacks_pb2.ChangeSigningSecretResponse]  # type: ignore[assignment]
+    """Rotates the signing secret. The old secret also signs during an overlap period."""
 
 class CallbacksServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What a business sees and sets of its callbacks. Each request carries a credential; an operator may name the business
-    instead. A request that is repeated with its request_id changes nothing.
+    """Lets a business inspect and configure its callbacks (webhooks). Each request carries a credential, or the business's
+    name if an operator calls. Repeating a request with the same request_id changes nothing.
     """
 
     @_abc_1.abstractmethod
@@ -70,81 +86,97 @@ class CallbacksServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _callbacks_pb2.ListDeliveriesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.ListDeliveriesResponse, _abc.Awaitable[_callbacks_pb2.ListDeliveriesResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.ListDeliveriesResponse, _abc.Awaitable[_callbacks_pb2.ListDeliveriesResponse]]:
+        """Lists the business's callback deliveries, one page at a time."""
 
     @_abc_1.abstractmethod
     def GetDelivery(
         self,
         request: _callbacks_pb2.GetDeliveryRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.GetDeliveryResponse, _abc.Awaitable[_callbacks_pb2.GetDeliveryResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.GetDeliveryResponse, _abc.Awaitable[_callbacks_pb2.GetDeliveryResponse]]:
+        """Returns one delivery with its attempts."""
 
     @_abc_1.abstractmethod
     def ResendDeliveries(
         self,
         request: _callbacks_pb2.ResendDeliveriesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.ResendDeliveriesResponse, _abc.Awaitable[_callbacks_pb2.ResendDeliveriesResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.ResendDeliveriesResponse, _abc.Awaitable[_callbacks_pb2.ResendDeliveriesResponse]]:
+        """Queues the matching deliveries to be sent again."""
 
     @_abc_1.abstractmethod
     def SwitchAddressOn(
         self,
         request: _callbacks_pb2.SwitchAddressOnRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.SwitchAddressOnResponse, _abc.Awaitable[_callbacks_pb2.SwitchAddressOnResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.SwitchAddressOnResponse, _abc.Awaitable[_callbacks_pb2.SwitchAddressOnResponse]]:
+        """Enables a callback URL that was disabled because it responded with 410 Gone."""
 
     @_abc_1.abstractmethod
     def RegisterAddresses(
         self,
         request: _callbacks_pb2.RegisterAddressesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.RegisterAddressesResponse, _abc.Awaitable[_callbacks_pb2.RegisterAddressesResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.RegisterAddressesResponse, _abc.Awaitable[_callbacks_pb2.RegisterAddressesResponse]]:
+        """Sets the confirmation and validation URLs of a till or paybill."""
 
     @_abc_1.abstractmethod
     def GetAddresses(
         self,
         request: _callbacks_pb2.GetAddressesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.GetAddressesResponse, _abc.Awaitable[_callbacks_pb2.GetAddressesResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.GetAddressesResponse, _abc.Awaitable[_callbacks_pb2.GetAddressesResponse]]:
+        """Returns the URLs that are registered for an account."""
 
     @_abc_1.abstractmethod
     def GetSigningSecrets(
         self,
         request: _callbacks_pb2.GetSigningSecretsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.GetSigningSecretsResponse, _abc.Awaitable[_callbacks_pb2.GetSigningSecretsResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.GetSigningSecretsResponse, _abc.Awaitable[_callbacks_pb2.GetSigningSecretsResponse]]:
+        """Returns the secrets with which the business's callbacks are signed."""
 
     @_abc_1.abstractmethod
     def ChangeSigningSecret(
         self,
         request: _callbacks_pb2.ChangeSigningSecretRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.ChangeSigningSecretResponse, _abc.Awaitable[_callbacks_pb2.ChangeSigningSecretResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.ChangeSigningSecretResponse, _abc.Awaitable[_callbacks_pb2.ChangeSigningSecretResponse]]:
+        """Rotates the signing secret. The old secret also signs during an overlap period."""
 
 def add_CallbacksServiceServicer_to_server(servicer: CallbacksServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class CourierServiceStub:
-    """How edges carry callbacks out. What is claimed and not reported in time is given to another edge."""
+    """Distributes callbacks to the API edges, which send them. A callback that an edge claims and does not report on in
+    time is given to another edge.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CourierServiceAsyncStub: ...
     ClaimParcels: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.ClaimParcelsRequest, _callbacks_pb2.ClaimParcelsResponse]
-    """Waits a few seconds for something that is due."""
+    """Claims callbacks that are due. If none is due, the call waits a few seconds for one."""
     ReportAttempts: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.ReportAttemptsRequest, _callbacks_pb2.ReportAttemptsResponse]
+    """Records the results of the attempts that an edge has made."""
 
 @_typing.type_check_only
 class CourierServiceAsyncStub(CourierServiceStub):
-    """How edges carry callbacks out. What is claimed and not reported in time is given to another edge."""
+    """Distributes callbacks to the API edges, which send them. A callback that an edge claims and does not report on in
+    time is given to another edge.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ClaimParcels: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.ClaimParcelsRequest, _callbacks_pb2.ClaimParcelsResponse]  # type: ignore[assignment]
-    """Waits a few seconds for something that is due."""
+    """Claims callbacks that are due. If none is due, the call waits a few seconds for one."""
     ReportAttempts: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.ReportAttemptsRequest, _callbacks_pb2.ReportAttemptsResponse]  # type: ignore[assignment]
+    """Records the results of the attempts that an edge has made."""
 
 class CourierServiceServicer(metaclass=_abc_1.ABCMeta):
-    """How edges carry callbacks out. What is claimed and not reported in time is given to another edge."""
+    """Distributes callbacks to the API edges, which send them. A callback that an edge claims and does not report on in
+    time is given to another edge.
+    """
 
     @_abc_1.abstractmethod
     def ClaimParcels(
@@ -152,13 +184,14 @@ class CourierServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _callbacks_pb2.ClaimParcelsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_callbacks_pb2.ClaimParcelsResponse, _abc.Awaitable[_callbacks_pb2.ClaimParcelsResponse]]:
-        """Waits a few seconds for something that is due."""
+        """Claims callbacks that are due. If none is due, the call waits a few seconds for one."""
 
     @_abc_1.abstractmethod
     def ReportAttempts(
         self,
         request: _callbacks_pb2.ReportAttemptsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_callbacks_pb2.ReportAttemptsResponse, _abc.Awaitable[_callbacks_pb2.ReportAttemptsResponse]]: ...
+    ) -> _typing.Union[_callbacks_pb2.ReportAttemptsResponse, _abc.Awaitable[_callbacks_pb2.ReportAttemptsResponse]]:
+        """Records the results of the attempts that an edge has made."""
 
 def add_CourierServiceServicer_to_server(servicer: CourierServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -27,7 +27,7 @@ class _ReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Reason.ValueTy
     DESCRIPTOR: _descriptor.EnumDescriptor
     REASON_UNSPECIFIED: _Reason.ValueType  # 0
     REASON_INVALID: _Reason.ValueType  # 1
-    """The request itself."""
+    """Problems with the request itself."""
     REASON_MISSING: _Reason.ValueType  # 2
     REASON_TOO_LARGE: _Reason.ValueType  # 3
     REASON_UNAUTHENTICATED: _Reason.ValueType  # 4
@@ -36,15 +36,15 @@ class _ReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Reason.ValueTy
     REASON_NOT_FOUND: _Reason.ValueType  # 6
     REASON_METHOD_NOT_ALLOWED: _Reason.ValueType  # 7
     REASON_DUPLICATE: _Reason.ValueType  # 8
-    """the idempotency key was used for other content, or the same payment was just made"""
+    """the idempotency key was used for a different request, or the same payment was just made"""
     REASON_RATE_LIMITED: _Reason.ValueType  # 9
-    """the key's requests a second or its amount a day: see retry_after_s"""
+    """the key exceeded its request rate or its daily amount; see retry_after_s"""
     REASON_UNAVAILABLE: _Reason.ValueType  # 10
-    """surely nothing happened"""
+    """the request certainly had no effect"""
     REASON_UNKNOWN_OUTCOME: _Reason.ValueType  # 11
-    """ask again with the same idempotency key"""
+    """the request may have taken effect; retry with the same idempotency key"""
     REASON_PAYER_NOT_FOUND: _Reason.ValueType  # 20
-    """What it asks for."""
+    """Problems with the requested payment or change."""
     REASON_PAYEE_NOT_FOUND: _Reason.ValueType  # 21
     REASON_SAME_PARTIES: _Reason.ValueType  # 22
     REASON_CURRENCY_NOT_SUPPORTED: _Reason.ValueType  # 23
@@ -57,34 +57,34 @@ class _ReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Reason.ValueTy
     """frozen, closed, dormant, or without a usable PIN"""
     REASON_PAYEE_NOT_ACTIVE: _Reason.ValueType  # 30
     REASON_NOT_ALLOWED: _Reason.ValueType  # 31
-    """no such payment between such accounts"""
+    """this kind of payment is not allowed between these kinds of account"""
     REASON_WRONG_STATE: _Reason.ValueType  # 32
     REASON_QUOTE_EXPIRED: _Reason.ValueType  # 33
     REASON_PAYER_BUSY: _Reason.ValueType  # 34
     """the customer has too many open requests"""
     REASON_NO_CONSENT: _Reason.ValueType  # 35
-    """no mandate, link or code covers it"""
+    """no mandate, link or authorisation code covers the payment"""
     REASON_OPERATOR_FAULT: _Reason.ValueType  # 36
     REASON_DECLINED: _Reason.ValueType  # 40
-    """What somebody decided.
+    """Decisions by a person or by the fraud check.
     by the customer
     """
     REASON_WRONG_PIN: _Reason.ValueType  # 41
     REASON_EXPIRED: _Reason.ValueType  # 42
     """nobody decided in time"""
     REASON_REJECTED: _Reason.ValueType  # 43
-    """by the second person"""
+    """by the approver"""
     REASON_CANCELLED: _Reason.ValueType  # 44
     """by the business"""
     REASON_REFUSED: _Reason.ValueType  # 45
     """by the fraud check, an analyst or the payee"""
 
 class Reason(_Reason, metaclass=_ReasonEnumTypeWrapper):
-    """Why something was not done, as coarse as the field's APIs tell it. Refusal.rule is exact."""
+    """The category of a refusal, at the level of detail that mobile-money APIs use. Refusal.rule gives the exact cause."""
 
 REASON_UNSPECIFIED: Reason.ValueType  # 0
 REASON_INVALID: Reason.ValueType  # 1
-"""The request itself."""
+"""Problems with the request itself."""
 REASON_MISSING: Reason.ValueType  # 2
 REASON_TOO_LARGE: Reason.ValueType  # 3
 REASON_UNAUTHENTICATED: Reason.ValueType  # 4
@@ -93,15 +93,15 @@ REASON_FORBIDDEN: Reason.ValueType  # 5
 REASON_NOT_FOUND: Reason.ValueType  # 6
 REASON_METHOD_NOT_ALLOWED: Reason.ValueType  # 7
 REASON_DUPLICATE: Reason.ValueType  # 8
-"""the idempotency key was used for other content, or the same payment was just made"""
+"""the idempotency key was used for a different request, or the same payment was just made"""
 REASON_RATE_LIMITED: Reason.ValueType  # 9
-"""the key's requests a second or its amount a day: see retry_after_s"""
+"""the key exceeded its request rate or its daily amount; see retry_after_s"""
 REASON_UNAVAILABLE: Reason.ValueType  # 10
-"""surely nothing happened"""
+"""the request certainly had no effect"""
 REASON_UNKNOWN_OUTCOME: Reason.ValueType  # 11
-"""ask again with the same idempotency key"""
+"""the request may have taken effect; retry with the same idempotency key"""
 REASON_PAYER_NOT_FOUND: Reason.ValueType  # 20
-"""What it asks for."""
+"""Problems with the requested payment or change."""
 REASON_PAYEE_NOT_FOUND: Reason.ValueType  # 21
 REASON_SAME_PARTIES: Reason.ValueType  # 22
 REASON_CURRENCY_NOT_SUPPORTED: Reason.ValueType  # 23
@@ -114,23 +114,23 @@ REASON_PAYER_NOT_ACTIVE: Reason.ValueType  # 29
 """frozen, closed, dormant, or without a usable PIN"""
 REASON_PAYEE_NOT_ACTIVE: Reason.ValueType  # 30
 REASON_NOT_ALLOWED: Reason.ValueType  # 31
-"""no such payment between such accounts"""
+"""this kind of payment is not allowed between these kinds of account"""
 REASON_WRONG_STATE: Reason.ValueType  # 32
 REASON_QUOTE_EXPIRED: Reason.ValueType  # 33
 REASON_PAYER_BUSY: Reason.ValueType  # 34
 """the customer has too many open requests"""
 REASON_NO_CONSENT: Reason.ValueType  # 35
-"""no mandate, link or code covers it"""
+"""no mandate, link or authorisation code covers the payment"""
 REASON_OPERATOR_FAULT: Reason.ValueType  # 36
 REASON_DECLINED: Reason.ValueType  # 40
-"""What somebody decided.
+"""Decisions by a person or by the fraud check.
 by the customer
 """
 REASON_WRONG_PIN: Reason.ValueType  # 41
 REASON_EXPIRED: Reason.ValueType  # 42
 """nobody decided in time"""
 REASON_REJECTED: Reason.ValueType  # 43
-"""by the second person"""
+"""by the approver"""
 REASON_CANCELLED: Reason.ValueType  # 44
 """by the business"""
 REASON_REFUSED: Reason.ValueType  # 45
@@ -139,7 +139,7 @@ Global___Reason: _TypeAlias = Reason  # noqa: Y015
 
 @_typing.final
 class Credential(_message.Message):
-    """What a business has shown to an edge: a token, or a key's secret with or without the key's id."""
+    """The credential that a business presented to an edge: an access token, or a key's secret with or without the key's ID."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -166,7 +166,7 @@ Global___Credential: _TypeAlias = Credential  # noqa: Y015
 
 @_typing.final
 class Party(_message.Message):
-    """An account, as a caller names it. In a stored operation the node has filled in the rest."""
+    """Identifies an account. In a stored operation, the node has filled in the fields that the caller left out."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -176,16 +176,16 @@ class Party(_message.Message):
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """msisdn, till, paybill, agent, walletid, or short_code: one of the key's accounts, else a till, paybill or agent.
-    Without kind and number it is the key's first account in the currency.
+    """msisdn, till, paybill, agent, walletid or short_code. A short_code matches the key's own accounts first, then any
+    till, paybill or agent. Without kind and number, the party is the key's first account in the currency.
     """
     number: _builtins.str
-    """a phone number may have any form"""
+    """a phone number may be in any format"""
     name: _builtins.str
     account_number: _builtins.int
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___Party]:
-        """more names of the same account; unless all agree, none is found"""
+        """further identifiers of the same account; if any of them differs, no account is found"""
 
     def __init__(
         self,
@@ -206,6 +206,8 @@ Global___Party: _TypeAlias = Party  # noqa: Y015
 
 @_typing.final
 class Refusal(_message.Message):
+    """Why a request was refused or an operation failed. `sentence` explains it in English."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REASON_FIELD_NUMBER: _builtins.int
@@ -218,13 +220,13 @@ class Refusal(_message.Message):
     LEFT_MINOR_FIELD_NUMBER: _builtins.int
     reason: Global___Reason.ValueType
     field: _builtins.str
-    """the node names the fields of its own messages: payer, amount_minor, reference"""
+    """the field at fault, as named in the node's messages: payer, amount_minor, reference"""
     sentence: _builtins.str
     retry_after_s: _builtins.int
     rule: _builtins.str
-    """where a rule of payments refused: its status, as in docs/reference/statuses.md"""
+    """the status, if a payment rule refused the request; see docs/reference/statuses.md"""
     gsma_category: _builtins.str
-    """beside `rule`, as in a payment's Outcome"""
+    """set together with `rule`, as in a payment's Outcome"""
     gsma_code: _builtins.str
     left_minor: _builtins.int
     """with the rule reversals_exceed_original: how much can still be reversed"""

@@ -28,23 +28,24 @@ class _RightEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Right.ValueType
     DESCRIPTOR: _descriptor.EnumDescriptor
     RIGHT_UNSPECIFIED: _Right.ValueType  # 0
     RIGHT_COLLECT: _Right.ValueType  # 1
-    """ask for money"""
+    """request payments from customers"""
     RIGHT_PAY_OUT: _Right.ValueType  # 2
     RIGHT_READ: _Right.ValueType  # 3
     RIGHT_REVERSE: _Right.ValueType  # 4
     RIGHT_APPROVE: _Right.ValueType  # 5
-    """decide, as the second person, what another holder's key has asked for"""
+    """approve or reject what another holder's key has requested"""
 
-class Right(_Right, metaclass=_RightEnumTypeWrapper): ...
+class Right(_Right, metaclass=_RightEnumTypeWrapper):
+    """A permission of an API key."""
 
 RIGHT_UNSPECIFIED: Right.ValueType  # 0
 RIGHT_COLLECT: Right.ValueType  # 1
-"""ask for money"""
+"""request payments from customers"""
 RIGHT_PAY_OUT: Right.ValueType  # 2
 RIGHT_READ: Right.ValueType  # 3
 RIGHT_REVERSE: Right.ValueType  # 4
 RIGHT_APPROVE: Right.ValueType  # 5
-"""decide, as the second person, what another holder's key has asked for"""
+"""approve or reject what another holder's key has requested"""
 Global___Right: _TypeAlias = Right  # noqa: Y015
 
 class _Repeats:
@@ -56,27 +57,29 @@ class _RepeatsEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Repeats.Value
     REPEATS_UNSPECIFIED: _Repeats.ValueType  # 0
     """in a request: unchanged, or REFUSE for a new key"""
     REPEATS_RETRY: _Repeats.ValueType  # 1
-    """it gets the first answer until the business has acknowledged the first result"""
+    """return the first response until the business has acknowledged the first result"""
     REPEATS_REFUSE: _Repeats.ValueType  # 2
-    """it is refused"""
+    """refuse the repeated request"""
     REPEATS_PAY: _Repeats.ValueType  # 3
-    """it is paid once the business has acknowledged the first result, and refused before that"""
+    """refuse it until the business has acknowledged the first result, and pay it after that"""
 
 class Repeats(_Repeats, metaclass=_RepeatsEnumTypeWrapper):
-    """What happens to a request without an idempotency key that equals an earlier one. See docs/integrate/daraja.md."""
+    """How to treat a request that has no idempotency key and equals an earlier request. See docs/integrate/daraja.md."""
 
 REPEATS_UNSPECIFIED: Repeats.ValueType  # 0
 """in a request: unchanged, or REFUSE for a new key"""
 REPEATS_RETRY: Repeats.ValueType  # 1
-"""it gets the first answer until the business has acknowledged the first result"""
+"""return the first response until the business has acknowledged the first result"""
 REPEATS_REFUSE: Repeats.ValueType  # 2
-"""it is refused"""
+"""refuse the repeated request"""
 REPEATS_PAY: Repeats.ValueType  # 3
-"""it is paid once the business has acknowledged the first result, and refused before that"""
+"""refuse it until the business has acknowledged the first result, and pay it after that"""
 Global___Repeats: _TypeAlias = Repeats  # noqa: Y015
 
 @_typing.final
 class KeyAccount(_message.Message):
+    """An account that an API key may use."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -89,9 +92,9 @@ class KeyAccount(_message.Message):
     number: _builtins.str
     currency: _builtins.str
     account_number: _builtins.int
-    """in the ledger; set by the node"""
+    """the ledger's account number; set by the node"""
     approval_above_minor: _builtins.int
-    """larger payments out of it wait for a second person; absent = none waits"""
+    """larger outgoing payments need a second approver; absent = no payment does"""
     def __init__(
         self,
         *,
@@ -113,6 +116,8 @@ Global___KeyAccount: _TypeAlias = KeyAccount  # noqa: Y015
 
 @_typing.final
 class Key(_message.Message):
+    """A business's API key, with its accounts, rights and limits. It never contains the secret."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -149,26 +154,26 @@ class Key(_message.Message):
     REPEATS_FIELD_NUMBER: _builtins.int
     COLLECTS_FROM_OWN_ACCOUNTS_FIELD_NUMBER: _builtins.int
     key_id: _builtins.str
-    """OAuth's client id: 8 to 64 letters, digits, _ and -"""
+    """the OAuth client ID: 8 to 64 letters, digits, _ and -"""
     business: _builtins.str
-    """2 to 32 small letters, digits and -; it never changes"""
+    """2 to 32 lowercase letters, digits and hyphens; cannot be changed"""
     holder: _builtins.str
-    """the person who answers for it"""
+    """the person who is responsible for the key"""
     requests_per_s_max: _builtins.int
-    """at each edge; 0 in a request = the default"""
+    """applies at each edge separately; 0 in a request = the default"""
     withdrawn: _builtins.bool
-    """for ever"""
+    """the key is permanently revoked"""
     version: _builtins.int
-    """from 1"""
+    """counts from 1"""
     author: _builtins.str
-    """of this version"""
+    """who wrote this version"""
     update_time_ns: _builtins.int
     repeats: Global___Repeats.ValueType
     collects_from_own_accounts: _builtins.bool
     """Whether a collection may debit one of the key's own short codes. Absent in a request: unchanged, or false."""
     @_builtins.property
     def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___KeyAccount]:
-        """in the order in which they were named"""
+        """in the order in which they were given"""
 
     @_builtins.property
     def rights(self) -> _containers.RepeatedScalarFieldContainer[Global___Right.ValueType]: ...
@@ -205,12 +210,14 @@ Global___Key: _TypeAlias = Key  # noqa: Y015
 
 @_typing.final
 class CheckCredentialRequest(_message.Message):
+    """The request of CheckCredential."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
     ISSUE_TOKEN_FIELD_NUMBER: _builtins.int
     issue_token: _builtins.bool
-    """needs the secret: a token gets no other token"""
+    """requires the secret; a token cannot be exchanged for another token"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     def __init__(
@@ -229,6 +236,8 @@ Global___CheckCredentialRequest: _TypeAlias = CheckCredentialRequest  # noqa: Y0
 
 @_typing.final
 class CheckCredentialResponse(_message.Message):
+    """The response of CheckCredential."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -238,7 +247,7 @@ class CheckCredentialResponse(_message.Message):
     token_lifetime_s: _builtins.int
     @_builtins.property
     def key(self) -> Global___Key:
-        """absent = the credential proves nothing"""
+        """absent = the credential is not valid"""
 
     def __init__(
         self,
@@ -257,6 +266,8 @@ Global___CheckCredentialResponse: _TypeAlias = CheckCredentialResponse  # noqa: 
 
 @_typing.final
 class PutKeyRequest(_message.Message):
+    """The request of PutKey."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -264,16 +275,16 @@ class PutKeyRequest(_message.Message):
     FORMER_SECRET_LIFETIME_S_FIELD_NUMBER: _builtins.int
     CREDENTIAL_FIELD_NUMBER: _builtins.int
     secret: _builtins.str
-    """16 to 128 visible ASCII characters, of which a hash is kept; empty = it stays"""
+    """16 to 128 visible ASCII characters; only a hash is stored; empty = unchanged"""
     former_secret_lifetime_s: _builtins.int
-    """for so long the secret before it, and its tokens, still count"""
+    """how long the previous secret and its tokens remain valid"""
     @_builtins.property
     def key(self) -> Global___Key:
-        """its version is the one that is replaced, 0 = there is none yet"""
+        """key.version is the version to replace; 0 creates a key"""
 
     @_builtins.property
     def credential(self) -> _common_pb2.Credential:
-        """of a business's person, who has power over keys that can do no more than the own"""
+        """a business user's key, which may manage keys with no more access than its own"""
 
     def __init__(
         self,
@@ -293,15 +304,17 @@ Global___PutKeyRequest: _TypeAlias = PutKeyRequest  # noqa: Y015
 
 @_typing.final
 class PutKeyResponse(_message.Message):
+    """The response of PutKey."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
     proposal_id: _builtins.str
-    """the change waits for another operator"""
+    """set if the change awaits another operator's approval"""
     @_builtins.property
     def key(self) -> Global___Key:
-        """as it is in force; absent while a new one waits"""
+        """the key as it is now; absent while a new key awaits approval"""
 
     def __init__(
         self,
@@ -319,6 +332,8 @@ Global___PutKeyResponse: _TypeAlias = PutKeyResponse  # noqa: Y015
 
 @_typing.final
 class GetKeyRequest(_message.Message):
+    """The request of GetKey."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_ID_FIELD_NUMBER: _builtins.int
@@ -338,12 +353,14 @@ Global___GetKeyRequest: _TypeAlias = GetKeyRequest  # noqa: Y015
 
 @_typing.final
 class GetKeyResponse(_message.Message):
+    """The response of GetKey."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def key(self) -> Global___Key:
-        """absent = there is none"""
+        """absent = no such key"""
 
     def __init__(
         self,
@@ -360,17 +377,19 @@ Global___GetKeyResponse: _TypeAlias = GetKeyResponse  # noqa: Y015
 
 @_typing.final
 class ListKeysRequest(_message.Message):
+    """The request of ListKeys."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     CREDENTIAL_FIELD_NUMBER: _builtins.int
     business: _builtins.str
-    """empty = of all"""
+    """empty = all businesses"""
     page_token: _builtins.str
     @_builtins.property
     def credential(self) -> _common_pb2.Credential:
-        """as in PutKeyRequest; only those keys are listed"""
+        """as in PutKeyRequest; only the keys that it may manage are listed"""
 
     def __init__(
         self,
@@ -389,15 +408,17 @@ Global___ListKeysRequest: _TypeAlias = ListKeysRequest  # noqa: Y015
 
 @_typing.final
 class ListKeysResponse(_message.Message):
+    """The response of ListKeys."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEYS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
-    """empty = the end"""
+    """empty on the last page"""
     @_builtins.property
     def keys(self) -> _containers.RepeatedCompositeFieldContainer[Global___Key]:
-        """a page may be empty before the end"""
+        """a page before the last may be empty"""
 
     def __init__(
         self,
@@ -415,12 +436,14 @@ Global___ListKeysResponse: _TypeAlias = ListKeysResponse  # noqa: Y015
 
 @_typing.final
 class PutBusinessAccountRequest(_message.Message):
+    """The request of PutBusinessAccount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_FIELD_NUMBER: _builtins.int
     BUSINESS_FIELD_NUMBER: _builtins.int
     business: _builtins.str
-    """empty = it stays; with another, the keys of the former one lose the account"""
+    """empty = unchanged; if it changes, the former owner's keys lose access to the account"""
     @_builtins.property
     def account(self) -> Global___KeyAccount: ...
     def __init__(
@@ -439,13 +462,15 @@ Global___PutBusinessAccountRequest: _TypeAlias = PutBusinessAccountRequest  # no
 
 @_typing.final
 class PutBusinessAccountResponse(_message.Message):
+    """The response of PutBusinessAccount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
     business: _builtins.str
     proposal_id: _builtins.str
-    """the change waits for another operator"""
+    """set if the change awaits another operator's approval"""
     def __init__(
         self,
         *,
@@ -462,6 +487,8 @@ Global___PutBusinessAccountResponse: _TypeAlias = PutBusinessAccountResponse  # 
 
 @_typing.final
 class GetBusinessAccountRequest(_message.Message):
+    """The request of GetBusinessAccount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -481,11 +508,13 @@ Global___GetBusinessAccountRequest: _TypeAlias = GetBusinessAccountRequest  # no
 
 @_typing.final
 class GetBusinessAccountResponse(_message.Message):
+    """The response of GetBusinessAccount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int
     business: _builtins.str
-    """empty = it is of none"""
+    """empty = no business owns the account"""
     def __init__(
         self,
         *,
@@ -501,6 +530,8 @@ Global___GetBusinessAccountResponse: _TypeAlias = GetBusinessAccountResponse  # 
 
 @_typing.final
 class SetValidationRequest(_message.Message):
+    """The request of SetValidation."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_FIELD_NUMBER: _builtins.int
@@ -524,6 +555,8 @@ Global___SetValidationRequest: _TypeAlias = SetValidationRequest  # noqa: Y015
 
 @_typing.final
 class SetValidationResponse(_message.Message):
+    """The response of SetValidation."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int

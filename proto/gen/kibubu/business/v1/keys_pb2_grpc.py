@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class CredentialsServiceStub:
-    """What an API edge asks about its callers.
+    """Authenticates the callers of an API edge.
     """
 
     def __init__(self, channel):
@@ -43,11 +43,11 @@ class CredentialsServiceStub:
 
 
 class CredentialsServiceServicer:
-    """What an API edge asks about its callers.
+    """Authenticates the callers of an API edge.
     """
 
     def CheckCredential(self, request, context):
-        """The key that a credential proves. Only a leader that a majority follows answers.
+        """Returns the API key that a credential belongs to. Only a leader that a majority has confirmed responds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -70,7 +70,7 @@ def add_CredentialsServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class CredentialsService:
-    """What an API edge asks about its callers.
+    """Authenticates the callers of an API edge.
     """
 
     @staticmethod
@@ -102,8 +102,9 @@ class CredentialsService:
 
 
 class KeysServiceStub:
-    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
-    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
+    """Manages the API keys of businesses. A change that widens a key's access becomes a proposal if the document
+    `two_persons` requires any approval, and always if it is made in the console. The change takes effect when another
+    person approves it (kibubu.config.v1.ConfigService).
     """
 
     def __init__(self, channel):
@@ -145,38 +146,42 @@ class KeysServiceStub:
 
 
 class KeysServiceServicer:
-    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
-    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
+    """Manages the API keys of businesses. A change that widens a key's access becomes a proposal if the document
+    `two_persons` requires any approval, and always if it is made in the console. The change takes effect when another
+    person approves it (kibubu.config.v1.ConfigService).
     """
 
     def PutKey(self, request, context):
-        """Makes a key or changes it. A request for what is so already changes nothing.
+        """Creates or changes an API key. A request that matches the current state changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetKey(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns an API key without its secret.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListKeys(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists API keys, one page at a time.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PutBusinessAccount(self, request, context):
-        """Says whose an account is, and which of its payments wait for a second person of that business.
+        """Sets which business owns an account, and which of the account's payments need a second approver from that business.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetBusinessAccount(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the business that owns an account.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -230,8 +235,9 @@ def add_KeysServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class KeysService:
-    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
-    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
+    """Manages the API keys of businesses. A change that widens a key's access becomes a proposal if the document
+    `two_persons` requires any approval, and always if it is made in the console. The change takes effect when another
+    person approves it (kibubu.config.v1.ConfigService).
     """
 
     @staticmethod

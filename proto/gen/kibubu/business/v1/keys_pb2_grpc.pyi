@@ -27,25 +27,25 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class CredentialsServiceStub:
-    """What an API edge asks about its callers."""
+    """Authenticates the callers of an API edge."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CredentialsServiceAsyncStub: ...
     CheckCredential: _grpc.UnaryUnaryMultiCallable[_keys_pb2.CheckCredentialRequest, _keys_pb2.CheckCredentialResponse]
-    """The key that a credential proves. Only a leader that a majority follows answers."""
+    """Returns the API key that a credential belongs to. Only a leader that a majority has confirmed responds."""
 
 @_typing.type_check_only
 class CredentialsServiceAsyncStub(CredentialsServiceStub):
-    """What an API edge asks about its callers."""
+    """Authenticates the callers of an API edge."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CheckCredential: _aio.UnaryUnaryMultiCallable[_keys_pb2.CheckCredentialRequest, _keys_pb2.CheckCredentialResponse]  # type: ignore[assignment]
-    """The key that a credential proves. Only a leader that a majority follows answers."""
+    """Returns the API key that a credential belongs to. Only a leader that a majority has confirmed responds."""
 
 class CredentialsServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What an API edge asks about its callers."""
+    """Authenticates the callers of an API edge."""
 
     @_abc_1.abstractmethod
     def CheckCredential(
@@ -53,13 +53,14 @@ class CredentialsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _keys_pb2.CheckCredentialRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_keys_pb2.CheckCredentialResponse, _abc.Awaitable[_keys_pb2.CheckCredentialResponse]]:
-        """The key that a credential proves. Only a leader that a majority follows answers."""
+        """Returns the API key that a credential belongs to. Only a leader that a majority has confirmed responds."""
 
 def add_CredentialsServiceServicer_to_server(servicer: CredentialsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class KeysServiceStub:
-    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
-    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
+    """Manages the API keys of businesses. A change that widens a key's access becomes a proposal if the document
+    `two_persons` requires any approval, and always if it is made in the console. The change takes effect when another
+    person approves it (kibubu.config.v1.ConfigService).
     """
 
     @_typing.overload
@@ -67,35 +68,43 @@ class KeysServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> KeysServiceAsyncStub: ...
     PutKey: _grpc.UnaryUnaryMultiCallable[_keys_pb2.PutKeyRequest, _keys_pb2.PutKeyResponse]
-    """Makes a key or changes it. A request for what is so already changes nothing."""
+    """Creates or changes an API key. A request that matches the current state changes nothing."""
     GetKey: _grpc.UnaryUnaryMultiCallable[_keys_pb2.GetKeyRequest, _keys_pb2.GetKeyResponse]
+    """Returns an API key without its secret."""
     ListKeys: _grpc.UnaryUnaryMultiCallable[_keys_pb2.ListKeysRequest, _keys_pb2.ListKeysResponse]
+    """Lists API keys, one page at a time."""
     PutBusinessAccount: _grpc.UnaryUnaryMultiCallable[_keys_pb2.PutBusinessAccountRequest, _keys_pb2.PutBusinessAccountResponse]
-    """Says whose an account is, and which of its payments wait for a second person of that business."""
+    """Sets which business owns an account, and which of the account's payments need a second approver from that business."""
     GetBusinessAccount: _grpc.UnaryUnaryMultiCallable[_keys_pb2.GetBusinessAccountRequest, _keys_pb2.GetBusinessAccountResponse]
+    """Returns the business that owns an account."""
     SetValidation: _grpc.UnaryUnaryMultiCallable[_keys_pb2.SetValidationRequest, _keys_pb2.SetValidationResponse]
     """Switches the validation of incoming payments on or off for a till or paybill."""
 
 @_typing.type_check_only
 class KeysServiceAsyncStub(KeysServiceStub):
-    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
-    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
+    """Manages the API keys of businesses. A change that widens a key's access becomes a proposal if the document
+    `two_persons` requires any approval, and always if it is made in the console. The change takes effect when another
+    person approves it (kibubu.config.v1.ConfigService).
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PutKey: _aio.UnaryUnaryMultiCallable[_keys_pb2.PutKeyRequest, _keys_pb2.PutKeyResponse]  # type: ignore[assignment]
-    """Makes a key or changes it. A request for what is so already changes nothing."""
+    """Creates or changes an API key. A request that matches the current state changes nothing."""
     GetKey: _aio.UnaryUnaryMultiCallable[_keys_pb2.GetKeyRequest, _keys_pb2.GetKeyResponse]  # type: ignore[assignment]
+    """Returns an API key without its secret."""
     ListKeys: _aio.UnaryUnaryMultiCallable[_keys_pb2.ListKeysRequest, _keys_pb2.ListKeysResponse]  # type: ignore[assignment]
+    """Lists API keys, one page at a time."""
     PutBusinessAccount: _aio.UnaryUnaryMultiCallable[_keys_pb2.PutBusinessAccountRequest, _keys_pb2.PutBusinessAccountResponse]  # type: ignore[assignment]
-    """Says whose an account is, and which of its payments wait for a second person of that business."""
+    """Sets which business owns an account, and which of the account's payments need a second approver from that business."""
     GetBusinessAccount: _aio.UnaryUnaryMultiCallable[_keys_pb2.GetBusinessAccountRequest, _keys_pb2.GetBusinessAccountResponse]  # type: ignore[assignment]
+    """Returns the business that owns an account."""
     SetValidation: _aio.UnaryUnaryMultiCallable[_keys_pb2.SetValidationRequest, _keys_pb2.SetValidationResponse]  # type: ignore[assignment]
     """Switches the validation of incoming payments on or off for a till or paybill."""
 
 class KeysServiceServicer(metaclass=_abc_1.ABCMeta):
-    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
-    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
+    """Manages the API keys of businesses. A change that widens a key's access becomes a proposal if the document
+    `two_persons` requires any approval, and always if it is made in the console. The change takes effect when another
+    person approves it (kibubu.config.v1.ConfigService).
     """
 
     @_abc_1.abstractmethod
@@ -104,21 +113,23 @@ class KeysServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _keys_pb2.PutKeyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_keys_pb2.PutKeyResponse, _abc.Awaitable[_keys_pb2.PutKeyResponse]]:
-        """Makes a key or changes it. A request for what is so already changes nothing."""
+        """Creates or changes an API key. A request that matches the current state changes nothing."""
 
     @_abc_1.abstractmethod
     def GetKey(
         self,
         request: _keys_pb2.GetKeyRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_keys_pb2.GetKeyResponse, _abc.Awaitable[_keys_pb2.GetKeyResponse]]: ...
+    ) -> _typing.Union[_keys_pb2.GetKeyResponse, _abc.Awaitable[_keys_pb2.GetKeyResponse]]:
+        """Returns an API key without its secret."""
 
     @_abc_1.abstractmethod
     def ListKeys(
         self,
         request: _keys_pb2.ListKeysRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_keys_pb2.ListKeysResponse, _abc.Awaitable[_keys_pb2.ListKeysResponse]]: ...
+    ) -> _typing.Union[_keys_pb2.ListKeysResponse, _abc.Awaitable[_keys_pb2.ListKeysResponse]]:
+        """Lists API keys, one page at a time."""
 
     @_abc_1.abstractmethod
     def PutBusinessAccount(
@@ -126,14 +137,15 @@ class KeysServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _keys_pb2.PutBusinessAccountRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_keys_pb2.PutBusinessAccountResponse, _abc.Awaitable[_keys_pb2.PutBusinessAccountResponse]]:
-        """Says whose an account is, and which of its payments wait for a second person of that business."""
+        """Sets which business owns an account, and which of the account's payments need a second approver from that business."""
 
     @_abc_1.abstractmethod
     def GetBusinessAccount(
         self,
         request: _keys_pb2.GetBusinessAccountRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_keys_pb2.GetBusinessAccountResponse, _abc.Awaitable[_keys_pb2.GetBusinessAccountResponse]]: ...
+    ) -> _typing.Union[_keys_pb2.GetBusinessAccountResponse, _abc.Awaitable[_keys_pb2.GetBusinessAccountResponse]]:
+        """Returns the business that owns an account."""
 
     @_abc_1.abstractmethod
     def SetValidation(

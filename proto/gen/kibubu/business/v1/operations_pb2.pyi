@@ -29,7 +29,7 @@ class _Purpose:
 class _PurposeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Purpose.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     PURPOSE_UNSPECIFIED: _Purpose.ValueType  # 0
-    """a transfer: the kinds of the two accounts say what it is"""
+    """a transfer; the kinds of the two accounts determine the kind of payment"""
     PURPOSE_MERCHANT_PAYMENT: _Purpose.ValueType  # 1
     """to a till or paybill, from a customer or a business"""
     PURPOSE_PAY_OUT: _Purpose.ValueType  # 2
@@ -41,10 +41,11 @@ class _PurposeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Purpose.Value
     PURPOSE_INTERNATIONAL: _Purpose.ValueType  # 5
     """to a phone in payee_currency"""
 
-class Purpose(_Purpose, metaclass=_PurposeEnumTypeWrapper): ...
+class Purpose(_Purpose, metaclass=_PurposeEnumTypeWrapper):
+    """The type of payment that a Pay order makes."""
 
 PURPOSE_UNSPECIFIED: Purpose.ValueType  # 0
-"""a transfer: the kinds of the two accounts say what it is"""
+"""a transfer; the kinds of the two accounts determine the kind of payment"""
 PURPOSE_MERCHANT_PAYMENT: Purpose.ValueType  # 1
 """to a till or paybill, from a customer or a business"""
 PURPOSE_PAY_OUT: Purpose.ValueType  # 2
@@ -68,7 +69,8 @@ class _StateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_State.ValueType
     STATE_COMPLETED: _State.ValueType  # 2
     STATE_FAILED: _State.ValueType  # 3
 
-class State(_State, metaclass=_StateEnumTypeWrapper): ...
+class State(_State, metaclass=_StateEnumTypeWrapper):
+    """The state of an operation. COMPLETED and FAILED are final."""
 
 STATE_UNSPECIFIED: State.ValueType  # 0
 STATE_PENDING: State.ValueType  # 1
@@ -83,23 +85,23 @@ class _Wait:
 class _WaitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Wait.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     WAIT_UNSPECIFIED: _Wait.ValueType  # 0
-    """for the node alone"""
+    """only the node's own processing remains"""
     WAIT_CUSTOMER: _Wait.ValueType  # 1
     WAIT_APPROVAL: _Wait.ValueType  # 2
-    """by a second person"""
+    """a second approver must decide"""
     WAIT_RESERVED: _Wait.ValueType  # 3
-    """its money is reserved until an analyst, or the receiver of a reversal, decides"""
+    """the money is reserved until an analyst, or the receiver of a reversed payment, decides"""
 
 class Wait(_Wait, metaclass=_WaitEnumTypeWrapper):
     """What a pending operation waits for."""
 
 WAIT_UNSPECIFIED: Wait.ValueType  # 0
-"""for the node alone"""
+"""only the node's own processing remains"""
 WAIT_CUSTOMER: Wait.ValueType  # 1
 WAIT_APPROVAL: Wait.ValueType  # 2
-"""by a second person"""
+"""a second approver must decide"""
 WAIT_RESERVED: Wait.ValueType  # 3
-"""its money is reserved until an analyst, or the receiver of a reversal, decides"""
+"""the money is reserved until an analyst, or the receiver of a reversed payment, decides"""
 Global___Wait: _TypeAlias = Wait  # noqa: Y015
 
 class _Decision:
@@ -113,7 +115,8 @@ class _DecisionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Decision.Val
     DECISION_REJECT: _Decision.ValueType  # 2
     DECISION_CANCEL: _Decision.ValueType  # 3
 
-class Decision(_Decision, metaclass=_DecisionEnumTypeWrapper): ...
+class Decision(_Decision, metaclass=_DecisionEnumTypeWrapper):
+    """A person's decision about a pending operation."""
 
 DECISION_UNSPECIFIED: Decision.ValueType  # 0
 DECISION_APPROVE: Decision.ValueType  # 1
@@ -123,6 +126,8 @@ Global___Decision: _TypeAlias = Decision  # noqa: Y015
 
 @_typing.final
 class Order(_message.Message):
+    """What a business asks Kibubu to do."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_FIELD_NUMBER: _builtins.int
@@ -143,13 +148,13 @@ class Order(_message.Message):
     def reverse(self) -> Global___Reverse: ...
     @_builtins.property
     def quotation(self) -> Global___Pay:
-        """what this payment would cost, and abroad at which rate; nothing moves"""
+        """quote the payment's fee and, if it is international, its exchange rate; no money moves"""
 
     @_builtins.property
     def notice(self) -> Global___Notice: ...
     @_builtins.property
     def refused(self) -> _common_pb2.Refusal:
-        """the edge has refused it, and its dialect tells so by a failed operation"""
+        """the edge refused the request, and its dialect reports that as a failed operation"""
 
     @_builtins.property
     def register_customer(self) -> _accounts_pb2.RegisterCustomer: ...
@@ -193,9 +198,10 @@ Global___Order: _TypeAlias = Order  # noqa: Y015
 
 @_typing.final
 class Pay(_message.Message):
-    """The key stands for the PIN where the payer is one of its accounts. Any other payer is asked on the phone, unless a
-    consent covers the payment; the payee is then one of the key's accounts, or a customer. A payer that is named by its
-    phone number is asked even if it is the key's own, except for a pay-out or deposit.
+    """An order to make a payment. If the payer is one of the key's accounts, the key authorises the payment in place of a
+    PIN. Any other payer must confirm on their phone unless a consent covers the payment; the payee is then one of the
+    key's accounts or a customer. A payer that is identified by phone number must confirm even if the account is the
+    key's own, except for a payout or deposit.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -216,19 +222,19 @@ class Pay(_message.Message):
     amount_minor: _builtins.int
     currency: _builtins.str
     reference: _builtins.str
-    """payer and payee see it; a paybill's account number. At most 140 characters"""
+    """shown to payer and payee; for a paybill, the account number. At most 140 characters"""
     expire_s: _builtins.int
     """how long the customer has to answer: 1 to 604,800; 0 = 300"""
     payee_currency: _builtins.str
-    """international; empty = the quotation's"""
+    """international payments only; empty = the quotation's currency"""
     quotation_id: _builtins.bytes
-    """international: the operation that gave the rate; empty = the rate of the moment"""
+    """international payments only: the quotation's operation ID; empty = the current rate"""
     consent_id: _builtins.str
-    """a mandate or link"""
+    """the mandate or link that covers the payment"""
     code: _builtins.str
     """an authorisation code; it is never stored"""
     is_collection: _builtins.bool
-    """the payer's name may come from a buyer, so it must not debit the key's own accounts"""
+    """a buyer may have supplied the payer, so the key's own accounts must not be debited"""
     @_builtins.property
     def payer(self) -> _common_pb2.Party: ...
     @_builtins.property
@@ -259,8 +265,8 @@ Global___Pay: _TypeAlias = Pay  # noqa: Y015
 
 @_typing.final
 class Reverse(_message.Message):
-    """What the business was paid goes back at once. What it has paid to a phone is reserved, and comes back when the
-    receiver agrees or an operator decides.
+    """An order to reverse a payment. A payment that the business received is returned at once. A payment that it made to a
+    customer is reserved, and is returned when the customer agrees or an operator approves.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -272,13 +278,13 @@ class Reverse(_message.Message):
     IS_REFUND_FIELD_NUMBER: _builtins.int
     operation_id: _builtins.bytes
     receipt: _builtins.str
-    """instead of the id"""
+    """instead of operation_id"""
     amount_minor: _builtins.int
-    """0 = all that is left"""
+    """0 = everything that has not been reversed yet"""
     currency: _builtins.str
-    """empty = the original's"""
+    """empty = the original payment's currency"""
     is_refund: _builtins.bool
-    """only of what the business was paid"""
+    """only for payments that the business received"""
     def __init__(
         self,
         *,
@@ -298,7 +304,7 @@ Global___Reverse: _TypeAlias = Reverse  # noqa: Y015
 
 @_typing.final
 class Notice(_message.Message):
-    """It moves nothing and ends at once, for the sake of its callback."""
+    """An order that moves no money and ends at once. Its only purpose is to trigger a callback."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -315,7 +321,9 @@ Global___Notice: _TypeAlias = Notice  # noqa: Y015
 
 @_typing.final
 class Operation(_message.Message):
-    """Also the stored form: the document of the kind `operation` under the id in hex."""
+    """An order and its current state. The node stores it as a document of the kind `operation`, keyed by its hexadecimal
+    ID.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -351,7 +359,7 @@ class Operation(_message.Message):
     BILL_FIELD_NUMBER: _builtins.int
     BATCH_FIELD_NUMBER: _builtins.int
     operation_id: _builtins.bytes
-    """16 bytes; empty = a payment that was made without the API, found by its receipt"""
+    """16 bytes; empty for a payment that was made outside the API and looked up by receipt"""
     business: _builtins.str
     dialect: _builtins.str
     idempotency_key: _builtins.str
@@ -361,46 +369,46 @@ class Operation(_message.Message):
     wait: Global___Wait.ValueType
     create_time_ns: _builtins.int
     expire_time_ns: _builtins.int
-    """of the wait, or of a quotation"""
+    """when the current wait or the quotation expires"""
     end_time_ns: _builtins.int
     ended_at_once: _builtins.bool
-    """it was never pending"""
+    """the operation was never pending"""
     key_id: _builtins.str
     maker: _builtins.str
-    """who held the key"""
+    """the holder of the key that submitted the operation"""
     checker: _builtins.str
     """who approved or rejected it; who cancelled it, if nobody had approved it"""
     account_number: _builtins.int
-    """the business's account that it concerns; 0 = none"""
+    """the business's account that the operation concerns; 0 = none"""
     content_hash: _builtins.bytes
     format: _builtins.int
     request_number: _builtins.int
-    """under which the customer's phone lists it; 0 = the customer is not asked"""
+    """the number of the request on the customer's phone; 0 = the customer is not asked"""
     decision: Global___Decision.ValueType
-    """the last one"""
+    """the latest decision"""
     canceller: _builtins.str
     """who cancelled it"""
     attempt_id: _builtins.bytes
-    """of the submission that created it"""
+    """from the Submission that created the operation"""
     short_code: _builtins.str
-    """of the submission"""
+    """from the Submission"""
     @_builtins.property
     def order(self) -> Global___Order:
         """as it was submitted"""
 
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal:
-        """why it failed"""
+        """why the operation failed"""
 
     @_builtins.property
     def transaction(self) -> Global___Transaction:
-        """of pay, reverse and quotation"""
+        """set for pay, reverse and quotation orders"""
 
     @_builtins.property
     def spending(self) -> Global___Spending: ...
     @_builtins.property
     def account(self) -> _accounts_pb2.Account:
-        """What the orders of accounts.proto made or changed, as it was when the operation last changed."""
+        """What an order from accounts.proto created or changed, as of the operation's last update."""
 
     @_builtins.property
     def consent(self) -> _accounts_pb2.Consent: ...
@@ -453,7 +461,9 @@ Global___Operation: _TypeAlias = Operation  # noqa: Y015
 
 @_typing.final
 class Transaction(_message.Message):
-    """The payment of an operation: parties and amount from the start, the rest once it is made."""
+    """The payment of an operation. The parties and the amount are set from the start, and the rest once the payment is
+    made.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -487,29 +497,29 @@ class Transaction(_message.Message):
     payment_id: _builtins.bytes
     pay_time_ns: _builtins.int
     fee_minor: _builtins.int
-    """the payer's"""
+    """the fee that the payer pays"""
     payee_fee_minor: _builtins.int
     balance_minor: _builtins.int
-    """what was available in the business's account after it"""
+    """the available balance of the business's account after the payment"""
     payee_amount_minor: _builtins.int
-    """international"""
+    """international payments only"""
     payee_currency: _builtins.str
     rate: _builtins.str
-    """of a quotation: a decimal number"""
+    """a quotation's exchange rate, as a decimal number"""
     quote: _builtins.bytes
     original_payment_id: _builtins.bytes
-    """of a reversal"""
+    """for a reversal: the payment that is reversed"""
     original_receipt: _builtins.str
     original_operation_id: _builtins.bytes
     returned_minor: _builtins.int
-    """what has gone back of it; only in answers to GetOperations"""
+    """the amount reversed or refunded so far; set only by GetOperations"""
     @_builtins.property
     def payer(self) -> _common_pb2.Party: ...
     @_builtins.property
     def payee(self) -> _common_pb2.Party: ...
     @_builtins.property
     def requester(self) -> _common_pb2.Party:
-        """of a customer's transfer to a person: the business that the phone names as asking"""
+        """for a transfer between customers: the business that the payer's phone shows as the requester"""
 
     def __init__(
         self,
@@ -548,7 +558,7 @@ Global___Transaction: _TypeAlias = Transaction  # noqa: Y015
 
 @_typing.final
 class Spending(_message.Message):
-    """What an operation moves without anybody's PIN. It counts against the key's amount a day."""
+    """The amount that an operation moves without a PIN. It counts against the key's daily limit."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -558,7 +568,7 @@ class Spending(_message.Message):
     amount_minor: _builtins.int
     currency: _builtins.str
     is_of_customer: _builtins.bool
-    """drawn under a consent, so no second person is asked"""
+    """drawn from a customer under a consent, so no second approver is needed"""
     def __init__(
         self,
         *,
@@ -576,6 +586,8 @@ Global___Spending: _TypeAlias = Spending  # noqa: Y015
 
 @_typing.final
 class Submission(_message.Message):
+    """An order with its credential, idempotency key and callback URL."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -598,17 +610,17 @@ class Submission(_message.Message):
     callback_url: _builtins.str
     """at most 2,048 characters"""
     context: _builtins.bytes
-    """what the dialect must echo; at most 16 KiB"""
+    """opaque data that the dialect needs for its responses; at most 16 KiB"""
     content: _builtins.bytes
-    """what a repeat must have in common with the first beside the order; it is only hashed"""
+    """data besides the order that must match in a retry; only its hash is stored"""
     keeps_refusals: _builtins.bool
-    """a malformed order, or one for a foreign account, is stored as a failed operation too"""
+    """store a malformed order, or one for another business's account, as a failed operation"""
     is_content_whole: _builtins.bool
-    """only `content` is compared, since the order follows from something that may change"""
+    """compare only `content` in a retry, because the order is derived from data that may change"""
     attempt_id: _builtins.bytes
     """at most 16 bytes, by which an edge recognises the operation that its own call created"""
     short_code: _builtins.str
-    """reversals: the business's account that the caller expects it to concern"""
+    """for reversals: the business's account that the caller expects the payment to involve"""
     expire_s: _builtins.int
     """replaces order.pay.expire_s"""
     @_builtins.property
@@ -648,7 +660,7 @@ Global___Submission: _TypeAlias = Submission  # noqa: Y015
 
 @_typing.final
 class Answer(_message.Message):
-    """Either a refusal, and nothing has changed, or the operation as it is now."""
+    """The result of one request: either a refusal, in which case nothing changed, or the operation's current state."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -677,6 +689,8 @@ Global___Answer: _TypeAlias = Answer  # noqa: Y015
 
 @_typing.final
 class SubmitOperationsRequest(_message.Message):
+    """The request of SubmitOperations."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     SUBMISSIONS_FIELD_NUMBER: _builtins.int
@@ -697,6 +711,8 @@ Global___SubmitOperationsRequest: _TypeAlias = SubmitOperationsRequest  # noqa: 
 
 @_typing.final
 class SubmitOperationsResponse(_message.Message):
+    """The response of SubmitOperations."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ANSWERS_FIELD_NUMBER: _builtins.int
@@ -717,7 +733,7 @@ Global___SubmitOperationsResponse: _TypeAlias = SubmitOperationsResponse  # noqa
 
 @_typing.final
 class Lookup(_message.Message):
-    """A key reads its own operations, and with the right to read all that concern its accounts."""
+    """Identifies one operation. A key can read its own operations and, with RIGHT_READ, all operations on its accounts."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -727,7 +743,7 @@ class Lookup(_message.Message):
     IDEMPOTENCY_KEY_FIELD_NUMBER: _builtins.int
     RECEIPT_FIELD_NUMBER: _builtins.int
     dialect: _builtins.str
-    """beside idempotency_key"""
+    """required with idempotency_key"""
     operation_id: _builtins.bytes
     idempotency_key: _builtins.str
     receipt: _builtins.str
@@ -754,6 +770,8 @@ Global___Lookup: _TypeAlias = Lookup  # noqa: Y015
 
 @_typing.final
 class GetOperationsRequest(_message.Message):
+    """The request of GetOperations."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LOOKUPS_FIELD_NUMBER: _builtins.int
@@ -774,6 +792,8 @@ Global___GetOperationsRequest: _TypeAlias = GetOperationsRequest  # noqa: Y015
 
 @_typing.final
 class GetOperationsResponse(_message.Message):
+    """The response of GetOperations."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ANSWERS_FIELD_NUMBER: _builtins.int
@@ -794,6 +814,8 @@ Global___GetOperationsResponse: _TypeAlias = GetOperationsResponse  # noqa: Y015
 
 @_typing.final
 class ListOperationsRequest(_message.Message):
+    """The request of ListOperations."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -808,20 +830,20 @@ class ListOperationsRequest(_message.Message):
     business: _builtins.str
     """instead of the credential, with an operator's certificate"""
     currency: _builtins.str
-    """of the account; empty = any"""
+    """the account's currency; empty = any"""
     from_time_ns: _builtins.int
     to_time_ns: _builtins.int
-    """the first moment that is left out; 0 = none"""
+    """exclusive; 0 = no upper bound"""
     offset: _builtins.int
     count: _builtins.int
     """at most 100; 0 = 50"""
     only_awaiting_approval: _builtins.bool
-    """of all the key's accounts; an operator may leave the business out"""
+    """covers all of the key's accounts; an operator may omit `business`"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
     def account(self) -> _common_pb2.Party:
-        """whose operations; not needed with only_awaiting_approval"""
+        """the account whose operations to list; not needed with only_awaiting_approval"""
 
     def __init__(
         self,
@@ -846,13 +868,15 @@ Global___ListOperationsRequest: _TypeAlias = ListOperationsRequest  # noqa: Y015
 
 @_typing.final
 class ListOperationsResponse(_message.Message):
+    """The response of ListOperations."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
     OPERATIONS_FIELD_NUMBER: _builtins.int
     TOTAL_FIELD_NUMBER: _builtins.int
     total: _builtins.int
-    """in that time"""
+    """the number of operations in the time range"""
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -876,6 +900,8 @@ Global___ListOperationsResponse: _TypeAlias = ListOperationsResponse  # noqa: Y0
 
 @_typing.final
 class DecideOperationRequest(_message.Message):
+    """The request of DecideOperation."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -885,7 +911,7 @@ class DecideOperationRequest(_message.Message):
     decision: Global___Decision.ValueType
     @_builtins.property
     def credential(self) -> _common_pb2.Credential:
-        """none with an operator's certificate"""
+        """omitted when an operator's certificate is used"""
 
     def __init__(
         self,
@@ -904,6 +930,8 @@ Global___DecideOperationRequest: _TypeAlias = DecideOperationRequest  # noqa: Y0
 
 @_typing.final
 class DecideOperationResponse(_message.Message):
+    """The response of DecideOperation."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ANSWER_FIELD_NUMBER: _builtins.int
@@ -924,7 +952,7 @@ Global___DecideOperationResponse: _TypeAlias = DecideOperationResponse  # noqa: 
 
 @_typing.final
 class OpenOperationsPage(_message.Message):
-    """How the node keeps which operations are open: one version of a document for each change."""
+    """Storage format: one change to the set of open operations. Each change is a new version of one document."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -932,7 +960,7 @@ class OpenOperationsPage(_message.Message):
     ENDED_IDS_FIELD_NUMBER: _builtins.int
     FIRST_VERSION_FIELD_NUMBER: _builtins.int
     first_version: _builtins.int
-    """the pages from this one on name all that are open"""
+    """the pages from this version on list every open operation"""
     @_builtins.property
     def opened_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
     @_builtins.property
@@ -954,7 +982,7 @@ Global___OpenOperationsPage: _TypeAlias = OpenOperationsPage  # noqa: Y015
 
 @_typing.final
 class AccountOperationsPage(_message.Message):
-    """How the node keeps the operations of an account: one version of a document for all that were created together."""
+    """Storage format: an account's operations that were created together. Each page is a new version of one document."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -962,7 +990,7 @@ class AccountOperationsPage(_message.Message):
     EARLIER_FIELD_NUMBER: _builtins.int
     CREATE_TIME_NS_FIELD_NUMBER: _builtins.int
     earlier: _builtins.int
-    """how many the pages before have"""
+    """the number of operations on the earlier pages"""
     create_time_ns: _builtins.int
     @_builtins.property
     def operation_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class OperationsServiceStub:
-    """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/integrate/operations.md.
+    """Submits and tracks operations. An operation is any request by a business that changes something. It is committed to
+    the log before the call returns, and it ends exactly once. See docs/integrate/operations.md.
     """
 
     def __init__(self, channel):
@@ -59,31 +59,33 @@ class OperationsServiceStub:
 
 
 class OperationsServiceServicer:
-    """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/integrate/operations.md.
+    """Submits and tracks operations. An operation is any request by a business that changes something. It is committed to
+    the log before the call returns, and it ends exactly once. See docs/integrate/operations.md.
     """
 
     def SubmitOperations(self, request, context):
-        """Many callers' orders in one call, each on its own.
+        """Submits the orders of many callers in one call. Each order succeeds or fails independently.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetOperations(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Looks up operations by ID, idempotency key or receipt, and returns one answer for each lookup.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListOperations(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Lists an account's operations, or those that await approval, newest first.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DecideOperation(self, request, context):
-        """A second person approves or rejects, or the business cancels what still waits for a person. Idempotent.
+        """Approves or rejects an operation as the second approver, or cancels one that still awaits a person. Idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -121,8 +123,8 @@ def add_OperationsServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class OperationsService:
-    """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/integrate/operations.md.
+    """Submits and tracks operations. An operation is any request by a business that changes something. It is committed to
+    the log before the call returns, and it ends exactly once. See docs/integrate/operations.md.
     """
 
     @staticmethod

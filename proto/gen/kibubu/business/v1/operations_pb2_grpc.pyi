@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class OperationsServiceStub:
-    """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/integrate/operations.md.
+    """Submits and tracks operations. An operation is any request by a business that changes something. It is committed to
+    the log before the call returns, and it ends exactly once. See docs/integrate/operations.md.
     """
 
     @_typing.overload
@@ -36,29 +36,33 @@ class OperationsServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> OperationsServiceAsyncStub: ...
     SubmitOperations: _grpc.UnaryUnaryMultiCallable[_operations_pb2.SubmitOperationsRequest, _operations_pb2.SubmitOperationsResponse]
-    """Many callers' orders in one call, each on its own."""
+    """Submits the orders of many callers in one call. Each order succeeds or fails independently."""
     GetOperations: _grpc.UnaryUnaryMultiCallable[_operations_pb2.GetOperationsRequest, _operations_pb2.GetOperationsResponse]
+    """Looks up operations by ID, idempotency key or receipt, and returns one answer for each lookup."""
     ListOperations: _grpc.UnaryUnaryMultiCallable[_operations_pb2.ListOperationsRequest, _operations_pb2.ListOperationsResponse]
+    """Lists an account's operations, or those that await approval, newest first."""
     DecideOperation: _grpc.UnaryUnaryMultiCallable[_operations_pb2.DecideOperationRequest, _operations_pb2.DecideOperationResponse]
-    """A second person approves or rejects, or the business cancels what still waits for a person. Idempotent."""
+    """Approves or rejects an operation as the second approver, or cancels one that still awaits a person. Idempotent."""
 
 @_typing.type_check_only
 class OperationsServiceAsyncStub(OperationsServiceStub):
-    """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/integrate/operations.md.
+    """Submits and tracks operations. An operation is any request by a business that changes something. It is committed to
+    the log before the call returns, and it ends exactly once. See docs/integrate/operations.md.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     SubmitOperations: _aio.UnaryUnaryMultiCallable[_operations_pb2.SubmitOperationsRequest, _operations_pb2.SubmitOperationsResponse]  # type: ignore[assignment]
-    """Many callers' orders in one call, each on its own."""
+    """Submits the orders of many callers in one call. Each order succeeds or fails independently."""
     GetOperations: _aio.UnaryUnaryMultiCallable[_operations_pb2.GetOperationsRequest, _operations_pb2.GetOperationsResponse]  # type: ignore[assignment]
+    """Looks up operations by ID, idempotency key or receipt, and returns one answer for each lookup."""
     ListOperations: _aio.UnaryUnaryMultiCallable[_operations_pb2.ListOperationsRequest, _operations_pb2.ListOperationsResponse]  # type: ignore[assignment]
+    """Lists an account's operations, or those that await approval, newest first."""
     DecideOperation: _aio.UnaryUnaryMultiCallable[_operations_pb2.DecideOperationRequest, _operations_pb2.DecideOperationResponse]  # type: ignore[assignment]
-    """A second person approves or rejects, or the business cancels what still waits for a person. Idempotent."""
+    """Approves or rejects an operation as the second approver, or cancels one that still awaits a person. Idempotent."""
 
 class OperationsServiceServicer(metaclass=_abc_1.ABCMeta):
-    """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/integrate/operations.md.
+    """Submits and tracks operations. An operation is any request by a business that changes something. It is committed to
+    the log before the call returns, and it ends exactly once. See docs/integrate/operations.md.
     """
 
     @_abc_1.abstractmethod
@@ -67,21 +71,23 @@ class OperationsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _operations_pb2.SubmitOperationsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_operations_pb2.SubmitOperationsResponse, _abc.Awaitable[_operations_pb2.SubmitOperationsResponse]]:
-        """Many callers' orders in one call, each on its own."""
+        """Submits the orders of many callers in one call. Each order succeeds or fails independently."""
 
     @_abc_1.abstractmethod
     def GetOperations(
         self,
         request: _operations_pb2.GetOperationsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_operations_pb2.GetOperationsResponse, _abc.Awaitable[_operations_pb2.GetOperationsResponse]]: ...
+    ) -> _typing.Union[_operations_pb2.GetOperationsResponse, _abc.Awaitable[_operations_pb2.GetOperationsResponse]]:
+        """Looks up operations by ID, idempotency key or receipt, and returns one answer for each lookup."""
 
     @_abc_1.abstractmethod
     def ListOperations(
         self,
         request: _operations_pb2.ListOperationsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_operations_pb2.ListOperationsResponse, _abc.Awaitable[_operations_pb2.ListOperationsResponse]]: ...
+    ) -> _typing.Union[_operations_pb2.ListOperationsResponse, _abc.Awaitable[_operations_pb2.ListOperationsResponse]]:
+        """Lists an account's operations, or those that await approval, newest first."""
 
     @_abc_1.abstractmethod
     def DecideOperation(
@@ -89,6 +95,6 @@ class OperationsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _operations_pb2.DecideOperationRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_operations_pb2.DecideOperationResponse, _abc.Awaitable[_operations_pb2.DecideOperationResponse]]:
-        """A second person approves or rejects, or the business cancels what still waits for a person. Idempotent."""
+        """Approves or rejects an operation as the second approver, or cancels one that still awaits a person. Idempotent."""
 
 def add_OperationsServiceServicer_to_server(servicer: OperationsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

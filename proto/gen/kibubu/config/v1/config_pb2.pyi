@@ -32,7 +32,8 @@ class _ProposalStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Proposa
     PROPOSAL_STATE_LAPSED: _ProposalState.ValueType  # 4
     """nobody decided within a week"""
 
-class ProposalState(_ProposalState, metaclass=_ProposalStateEnumTypeWrapper): ...
+class ProposalState(_ProposalState, metaclass=_ProposalStateEnumTypeWrapper):
+    """The state of a request that needs a second approver."""
 
 PROPOSAL_STATE_UNSPECIFIED: ProposalState.ValueType  # 0
 PROPOSAL_STATE_WAITS: ProposalState.ValueType  # 1
@@ -44,6 +45,8 @@ Global___ProposalState: _TypeAlias = ProposalState  # noqa: Y015
 
 @_typing.final
 class Document(_message.Message):
+    """One version of a configuration document."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -57,12 +60,12 @@ class Document(_message.Message):
     kind: _builtins.str
     key: _builtins.str
     version: _builtins.int
-    """from 1"""
+    """counts from 1"""
     body: _builtins.bytes
-    """left out of lists"""
+    """omitted in lists"""
     author: _builtins.str
     position: _builtins.int
-    """where the log has it"""
+    """the log position at which this version was written"""
     timestamp_ns: _builtins.int
     body_bytes: _builtins.int
     def __init__(
@@ -87,6 +90,8 @@ Global___Document: _TypeAlias = Document  # noqa: Y015
 
 @_typing.final
 class PutDocumentRequest(_message.Message):
+    """The request of PutDocument."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -100,17 +105,18 @@ class PutDocumentRequest(_message.Message):
     """16 bytes, big-endian: the idempotency key"""
     kind: _builtins.str
     key: _builtins.str
-    """may be left out where the body says it: a tariff's currency and date"""
+    """optional if the body determines it, as a tariff's currency and date do"""
     body: _builtins.bytes
     """at most 64 KiB"""
     author: _builtins.str
-    """may be left out: it is the name in the caller's certificate, whatever this says"""
+    """ignored; the author is always the name in the caller's certificate"""
     replaces_version: _builtins.int
-    """refused unless this version is in force; 0 = there is none yet"""
+    """refuse the request unless this is the current version; 0 = no version exists"""
     accept_unusual: _builtins.bool
-    """What is more likely a slip than meant is refused with INVALID_ARGUMENT unless this says that it is meant: a kind of
-    payment or an amount that loses its price, fees or limits ten times as before, a rate more than 10 % from the last.
-    What two persons must agree on is proposed all the same: the second one sees both versions.
+    """Confirms a change that looks like a mistake and would otherwise be refused with INVALID_ARGUMENT: a payment kind or
+    an amount that loses its price, a tenfold change of fees or limits, or an exchange rate more than 10 % from the
+    previous one. A change that needs a second approver is proposed even without this flag, because the approver sees
+    both versions.
     """
     def __init__(
         self,
@@ -135,6 +141,8 @@ Global___PutDocumentRequest: _TypeAlias = PutDocumentRequest  # noqa: Y015
 
 @_typing.final
 class PutDocumentResponse(_message.Message):
+    """The response of PutDocument."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -155,13 +163,13 @@ class PutDocumentResponse(_message.Message):
     timestamp_ns: _builtins.int
     key: _builtins.str
     author: _builtins.str
-    """who answers for it in the ledger"""
+    """the author that the ledger records"""
     proposal_id: _builtins.str
-    """with status 90 or 91: another person decides, or has refused"""
+    """set with status 90 (awaits a second approver) or 91 (rejected by the approver)"""
     in_force_from: _builtins.str
-    """a tariff of a later day, as 2027-01-01; empty = at once"""
+    """the start date of a future tariff, as 2027-01-01; empty = effective immediately"""
     superseded_by: _builtins.str
-    """the key of a later tariff that is in force in its place; empty = there is none"""
+    """the key of a later tariff that applies instead of this one; empty = none"""
     def __init__(
         self,
         *,
@@ -186,6 +194,8 @@ Global___PutDocumentResponse: _TypeAlias = PutDocumentResponse  # noqa: Y015
 
 @_typing.final
 class PreviewDocumentRequest(_message.Message):
+    """The request of PreviewDocument."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -212,6 +222,8 @@ Global___PreviewDocumentRequest: _TypeAlias = PreviewDocumentRequest  # noqa: Y0
 
 @_typing.final
 class PreviewDocumentResponse(_message.Message):
+    """The response of PreviewDocument."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -222,16 +234,16 @@ class PreviewDocumentResponse(_message.Message):
     SUPERSEDED_BY_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     version: _builtins.int
-    """that is in force; 0 = none. PutDocumentRequest.replaces_version makes sure of it"""
+    """the current version, 0 = none; pass it as PutDocumentRequest.replaces_version"""
     in_force_from: _builtins.str
     superseded_by: _builtins.str
     @_builtins.property
     def changes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """a line each, for people: "send_money 101-500: 7.00 -> 8.00" """
+        """one readable line for each change: "send_money 101-500: 7.00 -> 8.00" """
 
     @_builtins.property
     def unusual(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """those of them that need accept_unusual"""
+        """the changes that need accept_unusual"""
 
     def __init__(
         self,
@@ -253,6 +265,8 @@ Global___PreviewDocumentResponse: _TypeAlias = PreviewDocumentResponse  # noqa: 
 
 @_typing.final
 class GetDocumentRequest(_message.Message):
+    """The request of GetDocument."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -262,9 +276,9 @@ class GetDocumentRequest(_message.Message):
     kind: _builtins.str
     key: _builtins.str
     version: _builtins.int
-    """0 = the one in force"""
+    """0 = the current version"""
     stale_ok: _builtins.bool
-    """answer from this node at once, whatever its role"""
+    """read from this node even if it is not the leader; the result may be stale"""
     def __init__(
         self,
         *,
@@ -283,6 +297,8 @@ Global___GetDocumentRequest: _TypeAlias = GetDocumentRequest  # noqa: Y015
 
 @_typing.final
 class GetDocumentResponse(_message.Message):
+    """The response of GetDocument."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -306,6 +322,8 @@ Global___GetDocumentResponse: _TypeAlias = GetDocumentResponse  # noqa: Y015
 
 @_typing.final
 class ListDocumentsRequest(_message.Message):
+    """The request of ListDocuments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -338,12 +356,14 @@ Global___ListDocumentsRequest: _TypeAlias = ListDocumentsRequest  # noqa: Y015
 
 @_typing.final
 class ListDocumentsResponse(_message.Message):
+    """The response of ListDocuments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     DOCUMENTS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
-    """empty = the end"""
+    """empty on the last page"""
     @_builtins.property
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___Document]: ...
     def __init__(
@@ -362,6 +382,8 @@ Global___ListDocumentsResponse: _TypeAlias = ListDocumentsResponse  # noqa: Y015
 
 @_typing.final
 class GetTariffRequest(_message.Message):
+    """The request of GetTariff."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CURRENCY_FIELD_NUMBER: _builtins.int
@@ -386,6 +408,8 @@ Global___GetTariffRequest: _TypeAlias = GetTariffRequest  # noqa: Y015
 
 @_typing.final
 class TariffBand(_message.Message):
+    """The fees for amounts up to upto_minor."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     UPTO_MINOR_FIELD_NUMBER: _builtins.int
@@ -393,7 +417,7 @@ class TariffBand(_message.Message):
     PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
     upto_minor: _builtins.int
     payer_fee_minor: _builtins.int
-    """or the commission"""
+    """in a commission table, the agent's commission"""
     payee_fee_minor: _builtins.int
     def __init__(
         self,
@@ -412,6 +436,8 @@ Global___TariffBand: _TypeAlias = TariffBand  # noqa: Y015
 
 @_typing.final
 class TariffTable(_message.Message):
+    """The fee or commission bands for one kind of payment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -421,10 +447,10 @@ class TariffTable(_message.Message):
     STOP_S_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     is_commission: _builtins.bool
-    """what the agent gets"""
+    """the table lists agents' commissions instead of fees"""
     minimum_minor: _builtins.int
     stop_s: _builtins.int
-    """for so long its payer may stop it"""
+    """how long the payer may cancel a payment of this kind"""
     @_builtins.property
     def bands(self) -> _containers.RepeatedCompositeFieldContainer[Global___TariffBand]: ...
     def __init__(
@@ -446,6 +472,8 @@ Global___TariffTable: _TypeAlias = TariffTable  # noqa: Y015
 
 @_typing.final
 class GetTariffResponse(_message.Message):
+    """The response of GetTariff."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -457,10 +485,10 @@ class GetTariffResponse(_message.Message):
     found: _builtins.bool
     name: _builtins.str
     tariff_version: _builtins.int
-    """its date, as 20230729"""
+    """the tariff's date, as 20230729"""
     excise_percent: _builtins.int
     source: _builtins.str
-    """the document with version and author, or the installation's file"""
+    """the document with its version and author, or the tariff file of the installation"""
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[Global___TariffTable]: ...
     def __init__(
@@ -483,6 +511,8 @@ Global___GetTariffResponse: _TypeAlias = GetTariffResponse  # noqa: Y015
 
 @_typing.final
 class QuoteTariffRequest(_message.Message):
+    """The request of QuoteTariff."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -513,6 +543,8 @@ Global___QuoteTariffRequest: _TypeAlias = QuoteTariffRequest  # noqa: Y015
 
 @_typing.final
 class QuoteTariffResponse(_message.Message):
+    """The response of QuoteTariff."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -523,7 +555,7 @@ class QuoteTariffResponse(_message.Message):
     PAYEE_EXCISE_MINOR_FIELD_NUMBER: _builtins.int
     COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
     found: _builtins.bool
-    """false: no tariff then, or no band for this kind and amount"""
+    """false if no tariff applies at that time, or it has no band for this kind and amount"""
     tariff_version: _builtins.int
     payer_fee_minor: _builtins.int
     """excise included"""
@@ -552,6 +584,8 @@ Global___QuoteTariffResponse: _TypeAlias = QuoteTariffResponse  # noqa: Y015
 
 @_typing.final
 class Proposal(_message.Message):
+    """A change that one person has proposed and another must approve (maker-checker)."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
@@ -569,19 +603,19 @@ class Proposal(_message.Message):
     proposal_id: _builtins.str
     state: Global___ProposalState.ValueType
     what: _builtins.str
-    """in a few words"""
+    """a short description of the change"""
     now: _builtins.str
-    """what it changes, as it is; empty = nothing, or it was decided about"""
+    """the current value; empty for a new item, or if the proposal has been decided"""
     asked: _builtins.str
-    """... and as it would be"""
+    """the proposed value"""
     digest: _builtins.str
-    """of all that is shown here: who decides says what was looked at"""
+    """a digest of the details shown here; DecideProposal needs it to identify what was reviewed"""
     maker: _builtins.str
     propose_time_ns: _builtins.int
     checker: _builtins.str
     decide_time_ns: _builtins.int
     outcome: _builtins.str
-    """approved: what the ledger said, ok or the rule that was broken"""
+    """after approval: ok, or the name of the ledger rule that refused the change"""
     rejection_reason: _builtins.str
     """as in Approval; empty in lists"""
     def __init__(
@@ -610,11 +644,13 @@ Global___Proposal: _TypeAlias = Proposal  # noqa: Y015
 
 @_typing.final
 class ListProposalsRequest(_message.Message):
+    """The request of ListProposals."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     DECIDED_FIELD_NUMBER: _builtins.int
     decided: _builtins.bool
-    """also those that do not wait any more, of the last week"""
+    """also list the last week's proposals that are no longer pending"""
     def __init__(
         self,
         *,
@@ -630,12 +666,14 @@ Global___ListProposalsRequest: _TypeAlias = ListProposalsRequest  # noqa: Y015
 
 @_typing.final
 class ListProposalsResponse(_message.Message):
+    """The response of ListProposals."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSALS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def proposals(self) -> _containers.RepeatedCompositeFieldContainer[Global___Proposal]:
-        """oldest day first; without now and asked"""
+        """oldest day first; `now` and `asked` are omitted"""
 
     def __init__(
         self,
@@ -652,6 +690,8 @@ Global___ListProposalsResponse: _TypeAlias = ListProposalsResponse  # noqa: Y015
 
 @_typing.final
 class GetProposalRequest(_message.Message):
+    """The request of GetProposal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
@@ -671,6 +711,8 @@ Global___GetProposalRequest: _TypeAlias = GetProposalRequest  # noqa: Y015
 
 @_typing.final
 class GetProposalResponse(_message.Message):
+    """The response of GetProposal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -694,6 +736,8 @@ Global___GetProposalResponse: _TypeAlias = GetProposalResponse  # noqa: Y015
 
 @_typing.final
 class DecideProposalRequest(_message.Message):
+    """The request of DecideProposal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
@@ -719,6 +763,8 @@ Global___DecideProposalRequest: _TypeAlias = DecideProposalRequest  # noqa: Y015
 
 @_typing.final
 class DecideProposalResponse(_message.Message):
+    """The response of DecideProposal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSAL_FIELD_NUMBER: _builtins.int
@@ -739,8 +785,9 @@ Global___DecideProposalResponse: _TypeAlias = DecideProposalResponse  # noqa: Y0
 
 @_typing.final
 class Approval(_message.Message):
-    """A request that needs a second person. The policy determines the call that decides it: DecideReversal for "reversal",
-    DecideBatch for "bulk", DecideHeldPayment for "fraud", DecideOperation for "payout", and otherwise DecideProposal.
+    """A request that needs a second approver. The policy determines the call that decides it: DecideReversal for
+    "reversal", DecideBatch for "bulk", DecideHeldPayment for "fraud", DecideOperation for "payout", and otherwise
+    DecideProposal.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -795,6 +842,8 @@ Global___Approval: _TypeAlias = Approval  # noqa: Y015
 
 @_typing.final
 class ListApprovalsRequest(_message.Message):
+    """The request of ListApprovals."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -810,6 +859,8 @@ Global___ListApprovalsRequest: _TypeAlias = ListApprovalsRequest  # noqa: Y015
 
 @_typing.final
 class ListApprovalsResponse(_message.Message):
+    """The response of ListApprovals."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     APPROVALS_FIELD_NUMBER: _builtins.int
@@ -836,6 +887,8 @@ Global___ListApprovalsResponse: _TypeAlias = ListApprovalsResponse  # noqa: Y015
 
 @_typing.final
 class GetApprovalRequest(_message.Message):
+    """The request of GetApproval."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -855,6 +908,8 @@ Global___GetApprovalRequest: _TypeAlias = GetApprovalRequest  # noqa: Y015
 
 @_typing.final
 class GetApprovalResponse(_message.Message):
+    """The response of GetApproval."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     APPROVALS_FIELD_NUMBER: _builtins.int

@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class ConfigServiceStub:
-    """Documents: configuration that all nodes agree on, dated by the log and never overwritten. Operators only.
+    """Manages configuration documents and maker-checker proposals. Documents are replicated to all nodes, timestamped by
+    the log and versioned, so nothing is ever overwritten. Operators only.
     """
 
     def __init__(self, channel):
@@ -93,67 +94,73 @@ class ConfigServiceStub:
 
 
 class ConfigServiceServicer:
-    """Documents: configuration that all nodes agree on, dated by the log and never overwritten. Operators only.
+    """Manages configuration documents and maker-checker proposals. Documents are replicated to all nodes, timestamped by
+    the log and versioned, so nothing is ever overwritten. Operators only.
     """
 
     def PutDocument(self, request, context):
-        """A new version of (kind, key), in force on every node from its position on. What breaks its kind's rules is refused
-        with INVALID_ARGUMENT, which names the field and the rule. Where two persons must agree it is proposed (status 90).
+        """Writes a new version of the document (kind, key), effective on every node from its log position on. An invalid
+        document is refused with INVALID_ARGUMENT, which names the field and the rule. If the change needs a second
+        approver, it becomes a proposal (status 90).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PreviewDocument(self, request, context):
-        """What PutDocument would change of what is in force. Nothing is written.
+        """Returns the changes that PutDocument would make to the current version. Nothing is written.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetDocument(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the current version of a document, or an earlier version.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListDocuments(self, request, context):
-        """What is in force of a kind, in key order; or, with a key, all versions of that document, newest first.
+        """Lists the current documents of a kind in key order or, given a key, all versions of that document, newest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetTariff(self, request, context):
-        """The prices of a currency as they are, or will be, at a moment.
+        """Returns the tariff of a currency that applies at a given time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def QuoteTariff(self, request, context):
-        """What one payment would cost then, and who would pay and get what.
+        """Returns the fees, excise duty and commission of one payment at a given time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListProposals(self, request, context):
-        """What waits for a second person: documents, changes of accounts and raw transfers. The document `two_persons` says
-        which need one. Who proposes and who decides are the names in the callers' certificates.
+        """Lists the proposals that await a second approver: documents, account changes and raw transfers. The document
+        `two_persons` determines which changes need approval. The names in the callers' certificates identify the proposer
+        and the approver.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetProposal(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a proposal with its current and proposed values.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DecideProposal(self, request, context):
-        """Approved, it happens at once and once; the answer says what came of it. Who proposed it may refuse it only.
+        """Approves or rejects a proposal. An approved change is applied immediately and exactly once, and the response
+        contains its outcome. The proposer may reject the proposal but cannot approve it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -240,7 +247,8 @@ def add_ConfigServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ConfigService:
-    """Documents: configuration that all nodes agree on, dated by the log and never overwritten. Operators only.
+    """Manages configuration documents and maker-checker proposals. Documents are replicated to all nodes, timestamped by
+    the log and versioned, so nothing is ever overwritten. Operators only.
     """
 
     @staticmethod

@@ -27,32 +27,40 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ConfigServiceStub:
-    """Documents: configuration that all nodes agree on, dated by the log and never overwritten. Operators only."""
+    """Manages configuration documents and maker-checker proposals. Documents are replicated to all nodes, timestamped by
+    the log and versioned, so nothing is ever overwritten. Operators only.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ConfigServiceAsyncStub: ...
     PutDocument: _grpc.UnaryUnaryMultiCallable[_config_pb2.PutDocumentRequest, _config_pb2.PutDocumentResponse]
-    """A new version of (kind, key), in force on every node from its position on. What breaks its kind's rules is refused
-    with INVALID_ARGUMENT, which names the field and the rule. Where two persons must agree it is proposed (status 90).
+    """Writes a new version of the document (kind, key), effective on every node from its log position on. An invalid
+    document is refused with INVALID_ARGUMENT, which names the field and the rule. If the change needs a second
+    approver, it becomes a proposal (status 90).
     """
     PreviewDocument: _grpc.UnaryUnaryMultiCallable[_config_pb2.PreviewDocumentRequest, _config_pb2.PreviewDocumentResponse]
-    """What PutDocument would change of what is in force. Nothing is written."""
+    """Returns the changes that PutDocument would make to the current version. Nothing is written."""
     GetDocument: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetDocumentRequest, _config_pb2.GetDocumentResponse]
+    """Returns the current version of a document, or an earlier version."""
     ListDocuments: _grpc.UnaryUnaryMultiCallable[_config_pb2.ListDocumentsRequest, _config_pb2.ListDocumentsResponse]
-    """What is in force of a kind, in key order; or, with a key, all versions of that document, newest first."""
+    """Lists the current documents of a kind in key order or, given a key, all versions of that document, newest first."""
     GetTariff: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetTariffRequest, _config_pb2.GetTariffResponse]
-    """The prices of a currency as they are, or will be, at a moment."""
+    """Returns the tariff of a currency that applies at a given time."""
     QuoteTariff: _grpc.UnaryUnaryMultiCallable[_config_pb2.QuoteTariffRequest, _config_pb2.QuoteTariffResponse]
-    """What one payment would cost then, and who would pay and get what."""
+    """Returns the fees, excise duty and commission of one payment at a given time."""
     ListProposals: _grpc.UnaryUnaryMultiCallable[_config_pb2.ListProposalsRequest, _config_pb2.ListProposalsResponse]
-    """What waits for a second person: documents, changes of accounts and raw transfers. The document `two_persons` says
-    which need one. Who proposes and who decides are the names in the callers' certificates.
+    """Lists the proposals that await a second approver: documents, account changes and raw transfers. The document
+    `two_persons` determines which changes need approval. The names in the callers' certificates identify the proposer
+    and the approver.
     """
     GetProposal: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetProposalRequest, _config_pb2.GetProposalResponse]
+    """Returns a proposal with its current and proposed values."""
     DecideProposal: _grpc.UnaryUnaryMultiCallable[_config_pb2.DecideProposalRequest, _config_pb2.DecideProposalResponse]
-    """Approved, it happens at once and once; the answer says what came of it. Who proposed it may refuse it only."""
+    """Approves or rejects a proposal. An approved change is applied immediately and exactly once, and the response
+    contains its outcome. The proposer may reject the proposal but cannot approve it.
+    """
     ListApprovals: _grpc.UnaryUnaryMultiCallable[_config_pb2.ListApprovalsRequest, _config_pb2.ListApprovalsResponse]
     """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first."""
     GetApproval: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetApprovalRequest, _config_pb2.GetApprovalResponse]
@@ -60,36 +68,46 @@ class ConfigServiceStub:
 
 @_typing.type_check_only
 class ConfigServiceAsyncStub(ConfigServiceStub):
-    """Documents: configuration that all nodes agree on, dated by the log and never overwritten. Operators only."""
+    """Manages configuration documents and maker-checker proposals. Documents are replicated to all nodes, timestamped by
+    the log and versioned, so nothing is ever overwritten. Operators only.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PutDocument: _aio.UnaryUnaryMultiCallable[_config_pb2.PutDocumentRequest, _config_pb2.PutDocumentResponse]  # type: ignore[assignment]
-    """A new version of (kind, key), in force on every node from its position on. What breaks its kind's rules is refused
-    with INVALID_ARGUMENT, which names the field and the rule. Where two persons must agree it is proposed (status 90).
+    """Writes a new version of the document (kind, key), effective on every node from its log position on. An invalid
+    document is refused with INVALID_ARGUMENT, which names the field and the rule. If the change needs a second
+    approver, it becomes a proposal (status 90).
     """
     PreviewDocument: _aio.UnaryUnaryMultiCallable[_config_pb2.PreviewDocumentRequest, _config_pb2.PreviewDocumentResponse]  # type: ignore[assignment]
-    """What PutDocument would change of what is in force. Nothing is written."""
+    """Returns the changes that PutDocument would make to the current version. Nothing is written."""
     GetDocument: _aio.UnaryUnaryMultiCallable[_config_pb2.GetDocumentRequest, _config_pb2.GetDocumentResponse]  # type: ignore[assignment]
+    """Returns the current version of a document, or an earlier version."""
     ListDocuments: _aio.UnaryUnaryMultiCallable[_config_pb2.ListDocumentsRequest, _config_pb2.ListDocumentsResponse]  # type: ignore[assignment]
-    """What is in force of a kind, in key order; or, with a key, all versions of that document, newest first."""
+    """Lists the current documents of a kind in key order or, given a key, all versions of that document, newest first."""
     GetTariff: _aio.UnaryUnaryMultiCallable[_config_pb2.GetTariffRequest, _config_pb2.GetTariffResponse]  # type: ignore[assignment]
-    """The prices of a currency as they are, or will be, at a moment."""
+    """Returns the tariff of a currency that applies at a given time."""
     QuoteTariff: _aio.UnaryUnaryMultiCallable[_config_pb2.QuoteTariffRequest, _config_pb2.QuoteTariffResponse]  # type: ignore[assignment]
-    """What one payment would cost then, and who would pay and get what."""
+    """Returns the fees, excise duty and commission of one payment at a given time."""
     ListProposals: _aio.UnaryUnaryMultiCallable[_config_pb2.ListProposalsRequest, _config_pb2.ListProposalsResponse]  # type: ignore[assignment]
-    """What waits for a second person: documents, changes of accounts and raw transfers. The document `two_persons` says
-    which need one. Who proposes and who decides are the names in the callers' certificates.
+    """Lists the proposals that await a second approver: documents, account changes and raw transfers. The document
+    `two_persons` determines which changes need approval. The names in the callers' certificates identify the proposer
+    and the approver.
     """
     GetProposal: _aio.UnaryUnaryMultiCallable[_config_pb2.GetProposalRequest, _config_pb2.GetProposalResponse]  # type: ignore[assignment]
+    """Returns a proposal with its current and proposed values."""
     DecideProposal: _aio.UnaryUnaryMultiCallable[_config_pb2.DecideProposalRequest, _config_pb2.DecideProposalResponse]  # type: ignore[assignment]
-    """Approved, it happens at once and once; the answer says what came of it. Who proposed it may refuse it only."""
+    """Approves or rejects a proposal. An approved change is applied immediately and exactly once, and the response
+    contains its outcome. The proposer may reject the proposal but cannot approve it.
+    """
     ListApprovals: _aio.UnaryUnaryMultiCallable[_config_pb2.ListApprovalsRequest, _config_pb2.ListApprovalsResponse]  # type: ignore[assignment]
     """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first."""
     GetApproval: _aio.UnaryUnaryMultiCallable[_config_pb2.GetApprovalRequest, _config_pb2.GetApprovalResponse]  # type: ignore[assignment]
     """Returns one such request in any state, with the reason if it was rejected."""
 
 class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Documents: configuration that all nodes agree on, dated by the log and never overwritten. Operators only."""
+    """Manages configuration documents and maker-checker proposals. Documents are replicated to all nodes, timestamped by
+    the log and versioned, so nothing is ever overwritten. Operators only.
+    """
 
     @_abc_1.abstractmethod
     def PutDocument(
@@ -97,8 +115,9 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _config_pb2.PutDocumentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.PutDocumentResponse, _abc.Awaitable[_config_pb2.PutDocumentResponse]]:
-        """A new version of (kind, key), in force on every node from its position on. What breaks its kind's rules is refused
-        with INVALID_ARGUMENT, which names the field and the rule. Where two persons must agree it is proposed (status 90).
+        """Writes a new version of the document (kind, key), effective on every node from its log position on. An invalid
+        document is refused with INVALID_ARGUMENT, which names the field and the rule. If the change needs a second
+        approver, it becomes a proposal (status 90).
         """
 
     @_abc_1.abstractmethod
@@ -107,14 +126,15 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _config_pb2.PreviewDocumentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.PreviewDocumentResponse, _abc.Awaitable[_config_pb2.PreviewDocumentResponse]]:
-        """What PutDocument would change of what is in force. Nothing is written."""
+        """Returns the changes that PutDocument would make to the current version. Nothing is written."""
 
     @_abc_1.abstractmethod
     def GetDocument(
         self,
         request: _config_pb2.GetDocumentRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_config_pb2.GetDocumentResponse, _abc.Awaitable[_config_pb2.GetDocumentResponse]]: ...
+    ) -> _typing.Union[_config_pb2.GetDocumentResponse, _abc.Awaitable[_config_pb2.GetDocumentResponse]]:
+        """Returns the current version of a document, or an earlier version."""
 
     @_abc_1.abstractmethod
     def ListDocuments(
@@ -122,7 +142,7 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _config_pb2.ListDocumentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.ListDocumentsResponse, _abc.Awaitable[_config_pb2.ListDocumentsResponse]]:
-        """What is in force of a kind, in key order; or, with a key, all versions of that document, newest first."""
+        """Lists the current documents of a kind in key order or, given a key, all versions of that document, newest first."""
 
     @_abc_1.abstractmethod
     def GetTariff(
@@ -130,7 +150,7 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _config_pb2.GetTariffRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.GetTariffResponse, _abc.Awaitable[_config_pb2.GetTariffResponse]]:
-        """The prices of a currency as they are, or will be, at a moment."""
+        """Returns the tariff of a currency that applies at a given time."""
 
     @_abc_1.abstractmethod
     def QuoteTariff(
@@ -138,7 +158,7 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _config_pb2.QuoteTariffRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.QuoteTariffResponse, _abc.Awaitable[_config_pb2.QuoteTariffResponse]]:
-        """What one payment would cost then, and who would pay and get what."""
+        """Returns the fees, excise duty and commission of one payment at a given time."""
 
     @_abc_1.abstractmethod
     def ListProposals(
@@ -146,8 +166,9 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _config_pb2.ListProposalsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.ListProposalsResponse, _abc.Awaitable[_config_pb2.ListProposalsResponse]]:
-        """What waits for a second person: documents, changes of accounts and raw transfers. The document `two_persons` says
-        which need one. Who proposes and who decides are the names in the callers' certificates.
+        """Lists the proposals that await a second approver: documents, account changes and raw transfers. The document
+        `two_persons` determines which changes need approval. The names in the callers' certificates identify the proposer
+        and the approver.
         """
 
     @_abc_1.abstractmethod
@@ -155,7 +176,8 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _config_pb2.GetProposalRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_config_pb2.GetProposalResponse, _abc.Awaitable[_config_pb2.GetProposalResponse]]: ...
+    ) -> _typing.Union[_config_pb2.GetProposalResponse, _abc.Awaitable[_config_pb2.GetProposalResponse]]:
+        """Returns a proposal with its current and proposed values."""
 
     @_abc_1.abstractmethod
     def DecideProposal(
@@ -163,7 +185,9 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _config_pb2.DecideProposalRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.DecideProposalResponse, _abc.Awaitable[_config_pb2.DecideProposalResponse]]:
-        """Approved, it happens at once and once; the answer says what came of it. Who proposed it may refuse it only."""
+        """Approves or rejects a proposal. An approved change is applied immediately and exactly once, and the response
+        contains its outcome. The proposer may reject the proposal but cannot approve it.
+        """
 
     @_abc_1.abstractmethod
     def ListApprovals(

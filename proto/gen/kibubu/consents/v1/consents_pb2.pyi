@@ -30,7 +30,8 @@ class _ConsentKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ConsentKi
     CONSENT_KIND_LINK: _ConsentKind.ValueType  # 2
     CONSENT_KIND_CODE: _ConsentKind.ValueType  # 3
 
-class ConsentKind(_ConsentKind, metaclass=_ConsentKindEnumTypeWrapper): ...
+class ConsentKind(_ConsentKind, metaclass=_ConsentKindEnumTypeWrapper):
+    """A mandate allows repeated debits, a link connects two accounts, and a code allows one payment."""
 
 CONSENT_KIND_UNSPECIFIED: ConsentKind.ValueType  # 0
 CONSENT_KIND_MANDATE: ConsentKind.ValueType  # 1
@@ -46,7 +47,7 @@ class _ConsentStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ConsentS
     DESCRIPTOR: _descriptor.EnumDescriptor
     CONSENT_STATE_UNSPECIFIED: _ConsentState.ValueType  # 0
     CONSENT_STATE_WAITING: _ConsentState.ValueType  # 1
-    """for the PIN"""
+    """awaits the customer's approval with the PIN"""
     CONSENT_STATE_ACTIVE: _ConsentState.ValueType  # 2
     CONSENT_STATE_PAUSED: _ConsentState.ValueType  # 3
     """by the business, which may resume it"""
@@ -55,11 +56,12 @@ class _ConsentStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ConsentS
     CONSENT_STATE_EXPIRED: _ConsentState.ValueType  # 6
     CONSENT_STATE_USED_UP: _ConsentState.ValueType  # 7
 
-class ConsentState(_ConsentState, metaclass=_ConsentStateEnumTypeWrapper): ...
+class ConsentState(_ConsentState, metaclass=_ConsentStateEnumTypeWrapper):
+    """The state of a consent. Only an ACTIVE consent covers payments."""
 
 CONSENT_STATE_UNSPECIFIED: ConsentState.ValueType  # 0
 CONSENT_STATE_WAITING: ConsentState.ValueType  # 1
-"""for the PIN"""
+"""awaits the customer's approval with the PIN"""
 CONSENT_STATE_ACTIVE: ConsentState.ValueType  # 2
 CONSENT_STATE_PAUSED: ConsentState.ValueType  # 3
 """by the business, which may resume it"""
@@ -76,7 +78,7 @@ class _DueDay:
 class _DueDayEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_DueDay.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     DUE_DAY_UNSPECIFIED: _DueDay.ValueType  # 0
-    """the start's day of the month, or the last of a shorter month"""
+    """the same day of the month as the start date, or the last day of a shorter month"""
     DUE_DAY_LAST_MONDAY: _DueDay.ValueType  # 1
     DUE_DAY_LAST_TUESDAY: _DueDay.ValueType  # 2
     DUE_DAY_LAST_WEDNESDAY: _DueDay.ValueType  # 3
@@ -88,10 +90,11 @@ class _DueDayEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_DueDay.ValueTy
     DUE_DAY_LAST_WORKING: _DueDay.ValueType  # 9
     """Monday to Friday"""
 
-class DueDay(_DueDay, metaclass=_DueDayEnumTypeWrapper): ...
+class DueDay(_DueDay, metaclass=_DueDayEnumTypeWrapper):
+    """The day of the month on which a monthly payment becomes due."""
 
 DUE_DAY_UNSPECIFIED: DueDay.ValueType  # 0
-"""the start's day of the month, or the last of a shorter month"""
+"""the same day of the month as the start date, or the last day of a shorter month"""
 DUE_DAY_LAST_MONDAY: DueDay.ValueType  # 1
 DUE_DAY_LAST_TUESDAY: DueDay.ValueType  # 2
 DUE_DAY_LAST_WEDNESDAY: DueDay.ValueType  # 3
@@ -106,7 +109,9 @@ Global___DueDay: _TypeAlias = DueDay  # noqa: Y015
 
 @_typing.final
 class Frequency(_message.Message):
-    """One payment from each due day until the next. Neither days nor months = at any time."""
+    """Allows one payment between each due day and the next. If neither days nor months is set, payments may come at any
+    time.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -118,7 +123,7 @@ class Frequency(_message.Message):
     months: _builtins.int
     """at most 12"""
     due_day: Global___DueDay.ValueType
-    """with months"""
+    """used only with months"""
     def __init__(
         self,
         *,
@@ -136,7 +141,9 @@ Global___Frequency: _TypeAlias = Frequency  # noqa: Y015
 
 @_typing.final
 class Terms(_message.Message):
-    """Zero or empty = no such bound. Days are as 2027-01-31, by the clock of the currency's country."""
+    """The limits of a consent. Zero or empty means no limit. Dates have the form 2027-01-31 and use the time zone of the
+    currency's country.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -151,22 +158,22 @@ class Terms(_message.Message):
     MAY_PUSH_FIELD_NUMBER: _builtins.int
     MAY_READ_FIELD_NUMBER: _builtins.int
     amount_max_minor: _builtins.int
-    """of one payment, without its fee"""
+    """the maximum of one payment, without its fee"""
     is_amount_exact: _builtins.bool
     payments_max: _builtins.int
-    """of a code always 1"""
+    """always 1 for an authorisation code"""
     start_date: _builtins.str
-    """empty = the day on which it is asked for"""
+    """empty = the day of the request"""
     end_date: _builtins.str
-    """the last day"""
+    """the last valid day"""
     lifetime_s: _builtins.int
-    """from the approval; of a code 0 = 900, at most 30 days"""
+    """counted from the approval; for an authorisation code, 0 = 900 and the maximum is 30 days"""
     may_pull: _builtins.bool
-    """take money out of the account; of a mandate or code always"""
+    """the business may debit the account; always true for a mandate or authorisation code"""
     may_push: _builtins.bool
-    """links: pay into it"""
+    """links only: the business may pay into the account"""
     may_read: _builtins.bool
-    """links: see its balance, statement and bills"""
+    """links only: the business may read the account's balance, statement and bills"""
     @_builtins.property
     def frequency(self) -> Global___Frequency: ...
     def __init__(
@@ -193,7 +200,9 @@ Global___Terms: _TypeAlias = Terms  # noqa: Y015
 
 @_typing.final
 class PhoneConsent(_message.Message):
-    """One request to a phone. Its terms never change under its number, so a PIN approves what the screen showed."""
+    """A consent request as the customer sees it. Changed terms get a new number, so a PIN approves exactly what the screen
+    showed.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -206,7 +215,7 @@ class PhoneConsent(_message.Message):
     BUSINESS_NUMBER_FIELD_NUMBER: _builtins.int
     FIRST_DUE_DATE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
-    """101, 102 ... of those to this account"""
+    """numbers the requests to this account: 101, 102 and so on"""
     kind: Global___ConsentKind.ValueType
     state: Global___ConsentState.ValueType
     currency: _builtins.str
@@ -239,6 +248,8 @@ Global___PhoneConsent: _TypeAlias = PhoneConsent  # noqa: Y015
 
 @_typing.final
 class ListPhoneConsentsRequest(_message.Message):
+    """The request of ListPhoneConsents."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -261,6 +272,8 @@ Global___ListPhoneConsentsRequest: _TypeAlias = ListPhoneConsentsRequest  # noqa
 
 @_typing.final
 class ListPhoneConsentsResponse(_message.Message):
+    """The response of ListPhoneConsents."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CONSENTS_FIELD_NUMBER: _builtins.int
@@ -281,6 +294,8 @@ Global___ListPhoneConsentsResponse: _TypeAlias = ListPhoneConsentsResponse  # no
 
 @_typing.final
 class ApproveConsentRequest(_message.Message):
+    """The request of ApproveConsent."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -289,7 +304,7 @@ class ApproveConsentRequest(_message.Message):
     NUMBER_FIELD_NUMBER: _builtins.int
     PIN_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
-    """16 bytes: a retry of the same step is not a second PIN try"""
+    """16 bytes; a retry with the same ID does not count as another PIN attempt"""
     msisdn: _builtins.str
     currency: _builtins.str
     number: _builtins.int
@@ -313,6 +328,8 @@ Global___ApproveConsentRequest: _TypeAlias = ApproveConsentRequest  # noqa: Y015
 
 @_typing.final
 class EndConsentRequest(_message.Message):
+    """The request of EndConsent."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -338,6 +355,8 @@ Global___EndConsentRequest: _TypeAlias = EndConsentRequest  # noqa: Y015
 
 @_typing.final
 class PhoneConsentResponse(_message.Message):
+    """The response of ApproveConsent and EndConsent."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -349,7 +368,7 @@ class PhoneConsentResponse(_message.Message):
     status_name: _builtins.str
     pin_tries_left: _builtins.int
     code: _builtins.str
-    """of an authorisation code, with the right PIN"""
+    """the authorisation code, if the consent is one and the PIN was correct"""
     def __init__(
         self,
         *,

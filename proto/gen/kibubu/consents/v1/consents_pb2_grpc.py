@@ -26,8 +26,9 @@ if _version_not_supported:
 
 
 class ConsentsServiceStub:
-    """What the holder of an account allows a business: a debit mandate, a link or an authorisation code. The business asks
-    (kibubu.business.v1); this is the phone's side. Edges and operators.
+    """The customer's side of consents. A consent is a permission that an account holder gives a business: a debit mandate,
+    an account link or an authorisation code. Businesses request consents through kibubu.business.v1. For edges and
+    operators.
     """
 
     def __init__(self, channel):
@@ -54,26 +55,27 @@ class ConsentsServiceStub:
 
 
 class ConsentsServiceServicer:
-    """What the holder of an account allows a business: a debit mandate, a link or an authorisation code. The business asks
-    (kibubu.business.v1); this is the phone's side. Edges and operators.
+    """The customer's side of consents. A consent is a permission that an account holder gives a business: a debit mandate,
+    an account link or an authorisation code. Businesses request consents through kibubu.business.v1. For edges and
+    operators.
     """
 
     def ListPhoneConsents(self, request, context):
-        """What waits for this phone or is in force, newest first. Needs no PIN, and tells no code.
+        """Lists a customer's pending and active consents, newest first. Needs no PIN and returns no authorisation codes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ApproveConsent(self, request, context):
-        """Needs the PIN; wrong tries count.
+        """Approves a pending consent. Needs the PIN, and a wrong PIN counts towards locking it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndConsent(self, request, context):
-        """Declines one that waits, or cancels one in force. Needs no PIN. Idempotent.
+        """Declines a pending consent or cancels an active one. Needs no PIN. Idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -106,8 +108,9 @@ def add_ConsentsServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ConsentsService:
-    """What the holder of an account allows a business: a debit mandate, a link or an authorisation code. The business asks
-    (kibubu.business.v1); this is the phone's side. Edges and operators.
+    """The customer's side of consents. A consent is a permission that an account holder gives a business: a debit mandate,
+    an account link or an authorisation code. Businesses request consents through kibubu.business.v1. For edges and
+    operators.
     """
 
     @staticmethod

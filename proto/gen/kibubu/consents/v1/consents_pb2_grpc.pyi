@@ -27,8 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ConsentsServiceStub:
-    """What the holder of an account allows a business: a debit mandate, a link or an authorisation code. The business asks
-    (kibubu.business.v1); this is the phone's side. Edges and operators.
+    """The customer's side of consents. A consent is a permission that an account holder gives a business: a debit mandate,
+    an account link or an authorisation code. Businesses request consents through kibubu.business.v1. For edges and
+    operators.
     """
 
     @_typing.overload
@@ -36,29 +37,31 @@ class ConsentsServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ConsentsServiceAsyncStub: ...
     ListPhoneConsents: _grpc.UnaryUnaryMultiCallable[_consents_pb2.ListPhoneConsentsRequest, _consents_pb2.ListPhoneConsentsResponse]
-    """What waits for this phone or is in force, newest first. Needs no PIN, and tells no code."""
+    """Lists a customer's pending and active consents, newest first. Needs no PIN and returns no authorisation codes."""
     ApproveConsent: _grpc.UnaryUnaryMultiCallable[_consents_pb2.ApproveConsentRequest, _consents_pb2.PhoneConsentResponse]
-    """Needs the PIN; wrong tries count."""
+    """Approves a pending consent. Needs the PIN, and a wrong PIN counts towards locking it."""
     EndConsent: _grpc.UnaryUnaryMultiCallable[_consents_pb2.EndConsentRequest, _consents_pb2.PhoneConsentResponse]
-    """Declines one that waits, or cancels one in force. Needs no PIN. Idempotent."""
+    """Declines a pending consent or cancels an active one. Needs no PIN. Idempotent."""
 
 @_typing.type_check_only
 class ConsentsServiceAsyncStub(ConsentsServiceStub):
-    """What the holder of an account allows a business: a debit mandate, a link or an authorisation code. The business asks
-    (kibubu.business.v1); this is the phone's side. Edges and operators.
+    """The customer's side of consents. A consent is a permission that an account holder gives a business: a debit mandate,
+    an account link or an authorisation code. Businesses request consents through kibubu.business.v1. For edges and
+    operators.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListPhoneConsents: _aio.UnaryUnaryMultiCallable[_consents_pb2.ListPhoneConsentsRequest, _consents_pb2.ListPhoneConsentsResponse]  # type: ignore[assignment]
-    """What waits for this phone or is in force, newest first. Needs no PIN, and tells no code."""
+    """Lists a customer's pending and active consents, newest first. Needs no PIN and returns no authorisation codes."""
     ApproveConsent: _aio.UnaryUnaryMultiCallable[_consents_pb2.ApproveConsentRequest, _consents_pb2.PhoneConsentResponse]  # type: ignore[assignment]
-    """Needs the PIN; wrong tries count."""
+    """Approves a pending consent. Needs the PIN, and a wrong PIN counts towards locking it."""
     EndConsent: _aio.UnaryUnaryMultiCallable[_consents_pb2.EndConsentRequest, _consents_pb2.PhoneConsentResponse]  # type: ignore[assignment]
-    """Declines one that waits, or cancels one in force. Needs no PIN. Idempotent."""
+    """Declines a pending consent or cancels an active one. Needs no PIN. Idempotent."""
 
 class ConsentsServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What the holder of an account allows a business: a debit mandate, a link or an authorisation code. The business asks
-    (kibubu.business.v1); this is the phone's side. Edges and operators.
+    """The customer's side of consents. A consent is a permission that an account holder gives a business: a debit mandate,
+    an account link or an authorisation code. Businesses request consents through kibubu.business.v1. For edges and
+    operators.
     """
 
     @_abc_1.abstractmethod
@@ -67,7 +70,7 @@ class ConsentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _consents_pb2.ListPhoneConsentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_consents_pb2.ListPhoneConsentsResponse, _abc.Awaitable[_consents_pb2.ListPhoneConsentsResponse]]:
-        """What waits for this phone or is in force, newest first. Needs no PIN, and tells no code."""
+        """Lists a customer's pending and active consents, newest first. Needs no PIN and returns no authorisation codes."""
 
     @_abc_1.abstractmethod
     def ApproveConsent(
@@ -75,7 +78,7 @@ class ConsentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _consents_pb2.ApproveConsentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_consents_pb2.PhoneConsentResponse, _abc.Awaitable[_consents_pb2.PhoneConsentResponse]]:
-        """Needs the PIN; wrong tries count."""
+        """Approves a pending consent. Needs the PIN, and a wrong PIN counts towards locking it."""
 
     @_abc_1.abstractmethod
     def EndConsent(
@@ -83,6 +86,6 @@ class ConsentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _consents_pb2.EndConsentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_consents_pb2.PhoneConsentResponse, _abc.Awaitable[_consents_pb2.PhoneConsentResponse]]:
-        """Declines one that waits, or cancels one in force. Needs no PIN. Idempotent."""
+        """Declines a pending consent or cancels an active one. Needs no PIN. Idempotent."""
 
 def add_ConsentsServiceServicer_to_server(servicer: ConsentsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -26,36 +26,39 @@ class _PinState:
 class _PinStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PinState.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     PIN_STATE_UNSPECIFIED: _PinState.ValueType  # 0
-    """no account, and no registration waits"""
+    """the phone has no account and no pending registration"""
     PIN_STATE_FIRST_DUE: _PinState.ValueType  # 1
-    """registered: CheckIdNumber, then SetPin"""
+    """registered; call CheckIdNumber, then SetPin"""
     PIN_STATE_NOT_SET: _PinState.ValueType  # 2
-    """an operator has opened the account, and has given it no PIN yet"""
+    """an operator opened the account and has not set a PIN yet"""
     PIN_STATE_SET: _PinState.ValueType  # 3
     PIN_STATE_TEMPORARY: _PinState.ValueType  # 4
     PIN_STATE_LOCKED: _PinState.ValueType  # 5
-    """by wrong tries"""
+    """locked by wrong attempts"""
     PIN_STATE_BLOCKED: _PinState.ValueType  # 6
-    """as lost or stolen: only an operator opens it"""
+    """reported lost or stolen; only an operator can unblock it"""
 
-class PinState(_PinState, metaclass=_PinStateEnumTypeWrapper): ...
+class PinState(_PinState, metaclass=_PinStateEnumTypeWrapper):
+    """The state of a phone's PIN, which determines the next step that the menu offers."""
 
 PIN_STATE_UNSPECIFIED: PinState.ValueType  # 0
-"""no account, and no registration waits"""
+"""the phone has no account and no pending registration"""
 PIN_STATE_FIRST_DUE: PinState.ValueType  # 1
-"""registered: CheckIdNumber, then SetPin"""
+"""registered; call CheckIdNumber, then SetPin"""
 PIN_STATE_NOT_SET: PinState.ValueType  # 2
-"""an operator has opened the account, and has given it no PIN yet"""
+"""an operator opened the account and has not set a PIN yet"""
 PIN_STATE_SET: PinState.ValueType  # 3
 PIN_STATE_TEMPORARY: PinState.ValueType  # 4
 PIN_STATE_LOCKED: PinState.ValueType  # 5
-"""by wrong tries"""
+"""locked by wrong attempts"""
 PIN_STATE_BLOCKED: PinState.ValueType  # 6
-"""as lost or stolen: only an operator opens it"""
+"""reported lost or stolen; only an operator can unblock it"""
 Global___PinState: _TypeAlias = PinState  # noqa: Y015
 
 @_typing.final
 class GetStandingRequest(_message.Message):
+    """The request of GetStanding."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -78,6 +81,8 @@ Global___GetStandingRequest: _TypeAlias = GetStandingRequest  # noqa: Y015
 
 @_typing.final
 class Standing(_message.Message):
+    """A phone's PIN state, and whether it may register or reset its PIN."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PIN_STATE_FIELD_NUMBER: _builtins.int
@@ -88,15 +93,15 @@ class Standing(_message.Message):
     RESET_IS_READY_FIELD_NUMBER: _builtins.int
     pin_state: Global___PinState.ValueType
     may_register: _builtins.bool
-    """without an account: oneself. An agent: others"""
+    """a phone without an account may register itself; an agent may register others"""
     resets_by_id: _builtins.bool
-    """the operator offers it to accounts like this one; CheckIdNumber may still refuse"""
+    """such accounts may reset the PIN by ID number; CheckIdNumber may still refuse"""
     reset_ready_time_ns: _builtins.int
-    """a reset was asked for, and its wait ends then; 0 = none"""
+    """when the waiting period of a requested PIN reset ends; 0 = no reset is pending"""
     reset_is_ready: _builtins.bool
     @_builtins.property
     def id_kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """with may_register: what the operator takes, the usual one first"""
+        """set with may_register: the accepted kinds of ID, the default first"""
 
     def __init__(
         self,
@@ -118,13 +123,15 @@ Global___Standing: _TypeAlias = Standing  # noqa: Y015
 
 @_typing.final
 class Identity(_message.Message):
+    """A customer's identity document and date of birth."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ID_KIND_FIELD_NUMBER: _builtins.int
     ID_NUMBER_FIELD_NUMBER: _builtins.int
     BIRTH_DATE_FIELD_NUMBER: _builtins.int
     id_kind: _builtins.str
-    """national_id, passport, alien_id, refugee_id, voter_card, driving_licence; empty = the usual one"""
+    """national_id, passport, alien_id, refugee_id, voter_card or driving_licence; empty = the default kind"""
     id_number: _builtins.str
     """spaces, hyphens, case and leading zeros do not matter"""
     birth_date: _builtins.str
@@ -146,6 +153,8 @@ Global___Identity: _TypeAlias = Identity  # noqa: Y015
 
 @_typing.final
 class RegisterRequest(_message.Message):
+    """The request of Register."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -160,18 +169,18 @@ class RegisterRequest(_message.Message):
     request_id: _builtins.bytes
     """16 bytes: the idempotency key"""
     msisdn: _builtins.str
-    """of the new customer"""
+    """the new customer's phone number"""
     currency: _builtins.str
     name: _builtins.str
     """at least two names, as on the ID"""
     agent_msisdn: _builtins.str
-    """empty = the customer registers alone"""
+    """empty = self-registration"""
     agent_pin: _builtins.str
     language: _builtins.str
-    """of the customer's messages; empty = none chosen"""
+    """the language of the customer's messages; empty = none chosen"""
     validate_only: _builtins.bool
-    """Judges the fields that are filled in so far, without id and PIN, and changes nothing. It does not tell whether the ID
-    was used before.
+    """Validates the fields that are filled in so far and changes nothing. Needs no request ID or PIN, and does not reveal
+    whether the ID number is already registered.
     """
     @_builtins.property
     def identity(self) -> Global___Identity: ...
@@ -198,6 +207,8 @@ Global___RegisterRequest: _TypeAlias = RegisterRequest  # noqa: Y015
 
 @_typing.final
 class CheckPinRequest(_message.Message):
+    """The request of CheckPin."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -226,6 +237,8 @@ Global___CheckPinRequest: _TypeAlias = CheckPinRequest  # noqa: Y015
 
 @_typing.final
 class CheckIdNumberRequest(_message.Message):
+    """The request of CheckIdNumber."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -254,6 +267,8 @@ Global___CheckIdNumberRequest: _TypeAlias = CheckIdNumberRequest  # noqa: Y015
 
 @_typing.final
 class SetPinRequest(_message.Message):
+    """The request of SetPin."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -263,13 +278,13 @@ class SetPinRequest(_message.Message):
     NEW_PIN_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
-    """a retry is known by id and permit alone, or it would tell who guesses the PIN that was set"""
+    """a retry is matched by this ID and the permit only, so that it cannot be used to guess the PIN"""
     msisdn: _builtins.str
     currency: _builtins.str
     permit: _builtins.str
     new_pin: _builtins.str
     validate_only: _builtins.bool
-    """whether it is too easy, before it is typed again; needs no id"""
+    """only check whether the PIN is too easy to guess; needs no request_id"""
     def __init__(
         self,
         *,
@@ -290,6 +305,8 @@ Global___SetPinRequest: _TypeAlias = SetPinRequest  # noqa: Y015
 
 @_typing.final
 class CancelRequest(_message.Message):
+    """The request of Cancel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -315,6 +332,8 @@ Global___CancelRequest: _TypeAlias = CancelRequest  # noqa: Y015
 
 @_typing.final
 class CustomerResponse(_message.Message):
+    """The response of Register, CheckPin, CheckIdNumber, SetPin, Cancel and RecordId."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -327,21 +346,21 @@ class CustomerResponse(_message.Message):
     DUPLICATE_FIELD_NUMBER: _builtins.int
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
     status: _builtins.int
-    """PaymentStatus, or from 200 on CustomerStatus"""
+    """PaymentStatus or, from 200 on, CustomerStatus"""
     status_name: _builtins.str
     tries_left: _builtins.int
     """after a wrong PIN or ID number"""
     permit: _builtins.str
-    """hexadecimal; good for one PIN of this phone, for ten minutes"""
+    """hexadecimal; allows setting one PIN for this phone within ten minutes"""
     reset_ready_time_ns: _builtins.int
-    """with reset_waits"""
+    """set with the status reset_waits"""
     expire_time_ns: _builtins.int
-    """of a registration: by then its phone must have set a PIN"""
+    """when the registration expires unless the phone has set a PIN"""
     age_years_min: _builtins.int
-    """with too_young"""
+    """set with the status too_young"""
     duplicate: _builtins.bool
     proposal_id: _builtins.str
-    """RecordId: another person decides (ConfigService.DecideProposal)"""
+    """set if RecordId awaits a second approver (ConfigService.DecideProposal)"""
     def __init__(
         self,
         *,
@@ -365,6 +384,8 @@ Global___CustomerResponse: _TypeAlias = CustomerResponse  # noqa: Y015
 
 @_typing.final
 class Registration(_message.Message):
+    """The KYC record of a customer's registration."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REGISTRATION_ID_FIELD_NUMBER: _builtins.int
@@ -383,21 +404,21 @@ class Registration(_message.Message):
     msisdn: _builtins.str
     name: _builtins.str
     tier: _builtins.int
-    """that it began with"""
+    """the initial KYC tier"""
     language: _builtins.str
     agent_account: _builtins.int
-    """who saw the ID: an agent ..."""
+    """the agent who checked the ID, if any"""
     operator: _builtins.str
-    """... or this person of the operator; neither = nobody did"""
+    """the staff member who checked the ID; if neither is set, nobody checked it"""
     photo_is_missing: _builtins.bool
     register_time_ns: _builtins.int
     expire_time_ns: _builtins.int
-    """while it waits for the first PIN"""
+    """set until the first PIN is chosen"""
     wrong_tries: _builtins.int
-    """of the ID number, while it waits"""
+    """wrong ID numbers entered while the registration is pending"""
     @_builtins.property
     def identity(self) -> Global___Identity:
-        """in its one form"""
+        """in normalised form"""
 
     def __init__(
         self,
@@ -425,6 +446,8 @@ Global___Registration: _TypeAlias = Registration  # noqa: Y015
 
 @_typing.final
 class GetRegistrationRequest(_message.Message):
+    """The request of GetRegistration."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -432,7 +455,7 @@ class GetRegistrationRequest(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     msisdn: _builtins.str
-    """instead, with the currency: also one that waits for its first PIN"""
+    """with currency, instead of account_number; also finds a pending registration"""
     currency: _builtins.str
     def __init__(
         self,
@@ -451,6 +474,8 @@ Global___GetRegistrationRequest: _TypeAlias = GetRegistrationRequest  # noqa: Y0
 
 @_typing.final
 class GetRegistrationResponse(_message.Message):
+    """The response of GetRegistration."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -459,7 +484,7 @@ class GetRegistrationResponse(_message.Message):
     STANDING_FIELD_NUMBER: _builtins.int
     found: _builtins.bool
     account_number: _builtins.int
-    """0 = there is none yet"""
+    """0 = the account is not open yet"""
     @_builtins.property
     def registration(self) -> Global___Registration: ...
     @_builtins.property
@@ -482,6 +507,8 @@ Global___GetRegistrationResponse: _TypeAlias = GetRegistrationResponse  # noqa: 
 
 @_typing.final
 class RecordIdRequest(_message.Message):
+    """The request of RecordId."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int

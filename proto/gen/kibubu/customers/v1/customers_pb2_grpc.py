@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class CustomersServiceStub:
-    """How somebody becomes a customer, and comes by a PIN. A proof (the old PIN, an ID number) is answered with a permit,
-    and the permit sets one PIN: so a menu asks one question at a time and keeps no PIN.
-    A request that changed something or cost a try is answered as the first time when it comes again with its id.
+    """Registers customers and sets their PINs. A customer who proves their identity, with the old PIN or an ID number,
+    receives a permit that allows setting one PIN. A menu can therefore ask one question at a time and never store a PIN.
+    If a request changed something or used up an attempt, a retry with the same ID returns the original response.
     """
 
     def __init__(self, channel):
@@ -80,63 +80,66 @@ class CustomersServiceStub:
 
 
 class CustomersServiceServicer:
-    """How somebody becomes a customer, and comes by a PIN. A proof (the old PIN, an ID number) is answered with a permit,
-    and the permit sets one PIN: so a menu asks one question at a time and keeps no PIN.
-    A request that changed something or cost a try is answered as the first time when it comes again with its id.
+    """Registers customers and sets their PINs. A customer who proves their identity, with the old PIN or an ID number,
+    receives a permit that allows setting one PIN. A menu can therefore ask one question at a time and never store a PIN.
+    If a request changed something or used up an attempt, a retry with the same ID returns the original response.
     """
 
     def GetStanding(self, request, context):
-        """What a phone's first screen must know. Tells no name and nothing of an ID.
+        """Returns the registration and PIN state that a phone's first screen needs. Returns no name and no ID details.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Register(self, request, context):
-        """By an agent, or by people themselves. There is no account yet, so nothing can be paid to a mistyped number: it opens
-        when that phone sets its first PIN. Who registers alone gets the permit at once; others from CheckIdNumber.
+        """Registers a customer, through an agent or by self-registration. The account opens only when the phone sets its
+        first PIN, so nothing can be paid to a mistyped number. A self-registering customer receives the permit at once;
+        others get it from CheckIdNumber.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckPin(self, request, context):
-        """A permit for the right PIN, also a temporary one or that of a dormant account. Wrong tries count.
+        """Returns a permit if the PIN is correct, even a temporary PIN or that of a dormant account. Wrong attempts are
+        counted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckIdNumber(self, request, context):
-        """A permit for the first PIN. For a forgotten or locked one it starts the wait, and gives the permit after it.
-        Wrong tries count.
+        """Checks the ID number and returns a permit for the first PIN. For a forgotten or locked PIN, it starts a waiting
+        period and returns the permit only after that period. Wrong attempts are counted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetPin(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Sets a new PIN with a permit. The first PIN opens the account.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Cancel(self, request, context):
-        """"That was not me": ends the registration or the PIN reset that waits for this phone. Needs no PIN.
+        """Cancels the phone's pending registration or PIN reset ("That was not me"). Needs no PIN.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetRegistration(self, request, context):
-        """Operators only.
+        """Returns a customer's registration, including the ID details. Operators only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RecordId(self, request, context):
-        """The ID of somebody who has an account, or its correction. Operators only.
+        """Records or corrects the ID of a customer who has an account. Operators only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -194,9 +197,9 @@ def add_CustomersServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class CustomersService:
-    """How somebody becomes a customer, and comes by a PIN. A proof (the old PIN, an ID number) is answered with a permit,
-    and the permit sets one PIN: so a menu asks one question at a time and keeps no PIN.
-    A request that changed something or cost a try is answered as the first time when it comes again with its id.
+    """Registers customers and sets their PINs. A customer who proves their identity, with the old PIN or an ID number,
+    receives a permit that allows setting one PIN. A menu can therefore ask one question at a time and never store a PIN.
+    If a request changed something or used up an attempt, a retry with the same ID returns the original response.
     """
 
     @staticmethod

@@ -27,9 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class CustomersServiceStub:
-    """How somebody becomes a customer, and comes by a PIN. A proof (the old PIN, an ID number) is answered with a permit,
-    and the permit sets one PIN: so a menu asks one question at a time and keeps no PIN.
-    A request that changed something or cost a try is answered as the first time when it comes again with its id.
+    """Registers customers and sets their PINs. A customer who proves their identity, with the old PIN or an ID number,
+    receives a permit that allows setting one PIN. A menu can therefore ask one question at a time and never store a PIN.
+    If a request changed something or used up an attempt, a retry with the same ID returns the original response.
     """
 
     @_typing.overload
@@ -37,57 +37,65 @@ class CustomersServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CustomersServiceAsyncStub: ...
     GetStanding: _grpc.UnaryUnaryMultiCallable[_customers_pb2.GetStandingRequest, _customers_pb2.Standing]
-    """What a phone's first screen must know. Tells no name and nothing of an ID."""
+    """Returns the registration and PIN state that a phone's first screen needs. Returns no name and no ID details."""
     Register: _grpc.UnaryUnaryMultiCallable[_customers_pb2.RegisterRequest, _customers_pb2.CustomerResponse]
-    """By an agent, or by people themselves. There is no account yet, so nothing can be paid to a mistyped number: it opens
-    when that phone sets its first PIN. Who registers alone gets the permit at once; others from CheckIdNumber.
+    """Registers a customer, through an agent or by self-registration. The account opens only when the phone sets its
+    first PIN, so nothing can be paid to a mistyped number. A self-registering customer receives the permit at once;
+    others get it from CheckIdNumber.
     """
     CheckPin: _grpc.UnaryUnaryMultiCallable[_customers_pb2.CheckPinRequest, _customers_pb2.CustomerResponse]
-    """A permit for the right PIN, also a temporary one or that of a dormant account. Wrong tries count."""
+    """Returns a permit if the PIN is correct, even a temporary PIN or that of a dormant account. Wrong attempts are
+    counted.
+    """
     CheckIdNumber: _grpc.UnaryUnaryMultiCallable[_customers_pb2.CheckIdNumberRequest, _customers_pb2.CustomerResponse]
-    """A permit for the first PIN. For a forgotten or locked one it starts the wait, and gives the permit after it.
-    Wrong tries count.
+    """Checks the ID number and returns a permit for the first PIN. For a forgotten or locked PIN, it starts a waiting
+    period and returns the permit only after that period. Wrong attempts are counted.
     """
     SetPin: _grpc.UnaryUnaryMultiCallable[_customers_pb2.SetPinRequest, _customers_pb2.CustomerResponse]
+    """Sets a new PIN with a permit. The first PIN opens the account."""
     Cancel: _grpc.UnaryUnaryMultiCallable[_customers_pb2.CancelRequest, _customers_pb2.CustomerResponse]
-    """"That was not me": ends the registration or the PIN reset that waits for this phone. Needs no PIN."""
+    """Cancels the phone's pending registration or PIN reset ("That was not me"). Needs no PIN."""
     GetRegistration: _grpc.UnaryUnaryMultiCallable[_customers_pb2.GetRegistrationRequest, _customers_pb2.GetRegistrationResponse]
-    """Operators only."""
+    """Returns a customer's registration, including the ID details. Operators only."""
     RecordId: _grpc.UnaryUnaryMultiCallable[_customers_pb2.RecordIdRequest, _customers_pb2.CustomerResponse]
-    """The ID of somebody who has an account, or its correction. Operators only."""
+    """Records or corrects the ID of a customer who has an account. Operators only."""
 
 @_typing.type_check_only
 class CustomersServiceAsyncStub(CustomersServiceStub):
-    """How somebody becomes a customer, and comes by a PIN. A proof (the old PIN, an ID number) is answered with a permit,
-    and the permit sets one PIN: so a menu asks one question at a time and keeps no PIN.
-    A request that changed something or cost a try is answered as the first time when it comes again with its id.
+    """Registers customers and sets their PINs. A customer who proves their identity, with the old PIN or an ID number,
+    receives a permit that allows setting one PIN. A menu can therefore ask one question at a time and never store a PIN.
+    If a request changed something or used up an attempt, a retry with the same ID returns the original response.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetStanding: _aio.UnaryUnaryMultiCallable[_customers_pb2.GetStandingRequest, _customers_pb2.Standing]  # type: ignore[assignment]
-    """What a phone's first screen must know. Tells no name and nothing of an ID."""
+    """Returns the registration and PIN state that a phone's first screen needs. Returns no name and no ID details."""
     Register: _aio.UnaryUnaryMultiCallable[_customers_pb2.RegisterRequest, _customers_pb2.CustomerResponse]  # type: ignore[assignment]
-    """By an agent, or by people themselves. There is no account yet, so nothing can be paid to a mistyped number: it opens
-    when that phone sets its first PIN. Who registers alone gets the permit at once; others from CheckIdNumber.
+    """Registers a customer, through an agent or by self-registration. The account opens only when the phone sets its
+    first PIN, so nothing can be paid to a mistyped number. A self-registering customer receives the permit at once;
+    others get it from CheckIdNumber.
     """
     CheckPin: _aio.UnaryUnaryMultiCallable[_customers_pb2.CheckPinRequest, _customers_pb2.CustomerResponse]  # type: ignore[assignment]
-    """A permit for the right PIN, also a temporary one or that of a dormant account. Wrong tries count."""
+    """Returns a permit if the PIN is correct, even a temporary PIN or that of a dormant account. Wrong attempts are
+    counted.
+    """
     CheckIdNumber: _aio.UnaryUnaryMultiCallable[_customers_pb2.CheckIdNumberRequest, _customers_pb2.CustomerResponse]  # type: ignore[assignment]
-    """A permit for the first PIN. For a forgotten or locked one it starts the wait, and gives the permit after it.
-    Wrong tries count.
+    """Checks the ID number and returns a permit for the first PIN. For a forgotten or locked PIN, it starts a waiting
+    period and returns the permit only after that period. Wrong attempts are counted.
     """
     SetPin: _aio.UnaryUnaryMultiCallable[_customers_pb2.SetPinRequest, _customers_pb2.CustomerResponse]  # type: ignore[assignment]
+    """Sets a new PIN with a permit. The first PIN opens the account."""
     Cancel: _aio.UnaryUnaryMultiCallable[_customers_pb2.CancelRequest, _customers_pb2.CustomerResponse]  # type: ignore[assignment]
-    """"That was not me": ends the registration or the PIN reset that waits for this phone. Needs no PIN."""
+    """Cancels the phone's pending registration or PIN reset ("That was not me"). Needs no PIN."""
     GetRegistration: _aio.UnaryUnaryMultiCallable[_customers_pb2.GetRegistrationRequest, _customers_pb2.GetRegistrationResponse]  # type: ignore[assignment]
-    """Operators only."""
+    """Returns a customer's registration, including the ID details. Operators only."""
     RecordId: _aio.UnaryUnaryMultiCallable[_customers_pb2.RecordIdRequest, _customers_pb2.CustomerResponse]  # type: ignore[assignment]
-    """The ID of somebody who has an account, or its correction. Operators only."""
+    """Records or corrects the ID of a customer who has an account. Operators only."""
 
 class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
-    """How somebody becomes a customer, and comes by a PIN. A proof (the old PIN, an ID number) is answered with a permit,
-    and the permit sets one PIN: so a menu asks one question at a time and keeps no PIN.
-    A request that changed something or cost a try is answered as the first time when it comes again with its id.
+    """Registers customers and sets their PINs. A customer who proves their identity, with the old PIN or an ID number,
+    receives a permit that allows setting one PIN. A menu can therefore ask one question at a time and never store a PIN.
+    If a request changed something or used up an attempt, a retry with the same ID returns the original response.
     """
 
     @_abc_1.abstractmethod
@@ -96,7 +104,7 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _customers_pb2.GetStandingRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.Standing, _abc.Awaitable[_customers_pb2.Standing]]:
-        """What a phone's first screen must know. Tells no name and nothing of an ID."""
+        """Returns the registration and PIN state that a phone's first screen needs. Returns no name and no ID details."""
 
     @_abc_1.abstractmethod
     def Register(
@@ -104,8 +112,9 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _customers_pb2.RegisterRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.CustomerResponse, _abc.Awaitable[_customers_pb2.CustomerResponse]]:
-        """By an agent, or by people themselves. There is no account yet, so nothing can be paid to a mistyped number: it opens
-        when that phone sets its first PIN. Who registers alone gets the permit at once; others from CheckIdNumber.
+        """Registers a customer, through an agent or by self-registration. The account opens only when the phone sets its
+        first PIN, so nothing can be paid to a mistyped number. A self-registering customer receives the permit at once;
+        others get it from CheckIdNumber.
         """
 
     @_abc_1.abstractmethod
@@ -114,7 +123,9 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _customers_pb2.CheckPinRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.CustomerResponse, _abc.Awaitable[_customers_pb2.CustomerResponse]]:
-        """A permit for the right PIN, also a temporary one or that of a dormant account. Wrong tries count."""
+        """Returns a permit if the PIN is correct, even a temporary PIN or that of a dormant account. Wrong attempts are
+        counted.
+        """
 
     @_abc_1.abstractmethod
     def CheckIdNumber(
@@ -122,8 +133,8 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _customers_pb2.CheckIdNumberRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.CustomerResponse, _abc.Awaitable[_customers_pb2.CustomerResponse]]:
-        """A permit for the first PIN. For a forgotten or locked one it starts the wait, and gives the permit after it.
-        Wrong tries count.
+        """Checks the ID number and returns a permit for the first PIN. For a forgotten or locked PIN, it starts a waiting
+        period and returns the permit only after that period. Wrong attempts are counted.
         """
 
     @_abc_1.abstractmethod
@@ -131,7 +142,8 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _customers_pb2.SetPinRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_customers_pb2.CustomerResponse, _abc.Awaitable[_customers_pb2.CustomerResponse]]: ...
+    ) -> _typing.Union[_customers_pb2.CustomerResponse, _abc.Awaitable[_customers_pb2.CustomerResponse]]:
+        """Sets a new PIN with a permit. The first PIN opens the account."""
 
     @_abc_1.abstractmethod
     def Cancel(
@@ -139,7 +151,7 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _customers_pb2.CancelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.CustomerResponse, _abc.Awaitable[_customers_pb2.CustomerResponse]]:
-        """"That was not me": ends the registration or the PIN reset that waits for this phone. Needs no PIN."""
+        """Cancels the phone's pending registration or PIN reset ("That was not me"). Needs no PIN."""
 
     @_abc_1.abstractmethod
     def GetRegistration(
@@ -147,7 +159,7 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _customers_pb2.GetRegistrationRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.GetRegistrationResponse, _abc.Awaitable[_customers_pb2.GetRegistrationResponse]]:
-        """Operators only."""
+        """Returns a customer's registration, including the ID details. Operators only."""
 
     @_abc_1.abstractmethod
     def RecordId(
@@ -155,6 +167,6 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _customers_pb2.RecordIdRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.CustomerResponse, _abc.Awaitable[_customers_pb2.CustomerResponse]]:
-        """The ID of somebody who has an account, or its correction. Operators only."""
+        """Records or corrects the ID of a customer who has an account. Operators only."""
 
 def add_CustomersServiceServicer_to_server(servicer: CustomersServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

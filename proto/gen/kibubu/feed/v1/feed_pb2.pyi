@@ -31,46 +31,47 @@ class _AccountChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Account
     ACCOUNT_CHANGE_UNSPECIFIED: _AccountChange.ValueType  # 0
     ACCOUNT_CHANGE_PIN_CHANGED: _AccountChange.ValueType  # 1
     ACCOUNT_CHANGE_PIN_RESET: _AccountChange.ValueType  # 2
-    """by an operator, to a temporary one"""
+    """an operator set a temporary PIN"""
     ACCOUNT_CHANGE_BLOCKED: _AccountChange.ValueType  # 3
-    """with the PIN, from whatever phone"""
+    """the owner blocked the account with the PIN, from any phone"""
     ACCOUNT_CHANGE_REGISTERED: _AccountChange.ValueType  # 10
-    """by an agent; there is no account until this phone has chosen a PIN"""
+    """an agent registered the phone; the account opens when it sets a PIN"""
     ACCOUNT_CHANGE_OPENED: _AccountChange.ValueType  # 11
-    """with its first PIN"""
+    """the customer set the first PIN"""
     ACCOUNT_CHANGE_PIN_RESET_ASKED: _AccountChange.ValueType  # 12
-    """by ID number; until the new PIN is chosen it can be cancelled"""
+    """requested with the ID number; can be cancelled until the new PIN is set"""
     ACCOUNT_CHANGE_PIN_RESET_CANCELLED: _AccountChange.ValueType  # 13
     ACCOUNT_CHANGE_BLOCK_TRIED: _AccountChange.ValueType  # 14
     """another phone tried to block it with a wrong PIN; at most once a day"""
     ACCOUNT_CHANGE_PIN_LOCKED: _AccountChange.ValueType  # 15
     """by the third wrong PIN"""
     ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: _AccountChange.ValueType  # 20
-    """three wrong secrets were entered for a voucher that it sent"""
+    """three wrong secrets were entered for a voucher that this account sent"""
     ACCOUNT_CHANGE_VOUCHER_LOCKED: _AccountChange.ValueType  # 21
     """by the fifth wrong secret"""
 
-class AccountChange(_AccountChange, metaclass=_AccountChangeEnumTypeWrapper): ...
+class AccountChange(_AccountChange, metaclass=_AccountChangeEnumTypeWrapper):
+    """What happened to an account, its PIN or one of its vouchers."""
 
 ACCOUNT_CHANGE_UNSPECIFIED: AccountChange.ValueType  # 0
 ACCOUNT_CHANGE_PIN_CHANGED: AccountChange.ValueType  # 1
 ACCOUNT_CHANGE_PIN_RESET: AccountChange.ValueType  # 2
-"""by an operator, to a temporary one"""
+"""an operator set a temporary PIN"""
 ACCOUNT_CHANGE_BLOCKED: AccountChange.ValueType  # 3
-"""with the PIN, from whatever phone"""
+"""the owner blocked the account with the PIN, from any phone"""
 ACCOUNT_CHANGE_REGISTERED: AccountChange.ValueType  # 10
-"""by an agent; there is no account until this phone has chosen a PIN"""
+"""an agent registered the phone; the account opens when it sets a PIN"""
 ACCOUNT_CHANGE_OPENED: AccountChange.ValueType  # 11
-"""with its first PIN"""
+"""the customer set the first PIN"""
 ACCOUNT_CHANGE_PIN_RESET_ASKED: AccountChange.ValueType  # 12
-"""by ID number; until the new PIN is chosen it can be cancelled"""
+"""requested with the ID number; can be cancelled until the new PIN is set"""
 ACCOUNT_CHANGE_PIN_RESET_CANCELLED: AccountChange.ValueType  # 13
 ACCOUNT_CHANGE_BLOCK_TRIED: AccountChange.ValueType  # 14
 """another phone tried to block it with a wrong PIN; at most once a day"""
 ACCOUNT_CHANGE_PIN_LOCKED: AccountChange.ValueType  # 15
 """by the third wrong PIN"""
 ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: AccountChange.ValueType  # 20
-"""three wrong secrets were entered for a voucher that it sent"""
+"""three wrong secrets were entered for a voucher that this account sent"""
 ACCOUNT_CHANGE_VOUCHER_LOCKED: AccountChange.ValueType  # 21
 """by the fifth wrong secret"""
 Global___AccountChange: _TypeAlias = AccountChange  # noqa: Y015
@@ -85,34 +86,35 @@ class _PaymentStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PaymentS
     PAYMENT_STATE_DONE: _PaymentState.ValueType  # 1
     PAYMENT_STATE_REFUSED: _PaymentState.ValueType  # 2
     PAYMENT_STATE_HELD: _PaymentState.ValueType  # 3
-    """reserved; one of the next three follows"""
+    """the money is reserved; RELEASED, CANCELLED or EXPIRED follows"""
     PAYMENT_STATE_RELEASED: _PaymentState.ValueType  # 4
     PAYMENT_STATE_CANCELLED: _PaymentState.ValueType  # 5
     PAYMENT_STATE_EXPIRED: _PaymentState.ValueType  # 6
     PAYMENT_STATE_DECIDED: _PaymentState.ValueType  # 7
-    """done, but all it did is to end another's reservation: that one's event tells of the money"""
+    """done, but it only ended another payment's reservation, whose event reports the money"""
     PAYMENT_STATE_CHALLENGED: _PaymentState.ValueType  # 60
-    """a question was asked; another event follows if it is answered, nothing if not"""
+    """the payer got a step-up challenge; an event follows only if it is answered"""
 
-class PaymentState(_PaymentState, metaclass=_PaymentStateEnumTypeWrapper): ...
+class PaymentState(_PaymentState, metaclass=_PaymentStateEnumTypeWrapper):
+    """What a PaymentEvent reports about its payment."""
 
 PAYMENT_STATE_UNSPECIFIED: PaymentState.ValueType  # 0
 PAYMENT_STATE_DONE: PaymentState.ValueType  # 1
 PAYMENT_STATE_REFUSED: PaymentState.ValueType  # 2
 PAYMENT_STATE_HELD: PaymentState.ValueType  # 3
-"""reserved; one of the next three follows"""
+"""the money is reserved; RELEASED, CANCELLED or EXPIRED follows"""
 PAYMENT_STATE_RELEASED: PaymentState.ValueType  # 4
 PAYMENT_STATE_CANCELLED: PaymentState.ValueType  # 5
 PAYMENT_STATE_EXPIRED: PaymentState.ValueType  # 6
 PAYMENT_STATE_DECIDED: PaymentState.ValueType  # 7
-"""done, but all it did is to end another's reservation: that one's event tells of the money"""
+"""done, but it only ended another payment's reservation, whose event reports the money"""
 PAYMENT_STATE_CHALLENGED: PaymentState.ValueType  # 60
-"""a question was asked; another event follows if it is answered, nothing if not"""
+"""the payer got a step-up challenge; an event follows only if it is answered"""
 Global___PaymentState: _TypeAlias = PaymentState  # noqa: Y015
 
 @_typing.final
 class Shard(_message.Message):
-    """The accounts whose number leaves `index` when it is divided by `count`. Unset = all of them."""
+    """The accounts whose number modulo `count` equals `index`. Unset = all accounts."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -136,6 +138,8 @@ Global___Shard: _TypeAlias = Shard  # noqa: Y015
 
 @_typing.final
 class HoldLeaseRequest(_message.Message):
+    """The request of HoldLease."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     HOLDER_ID_FIELD_NUMBER: _builtins.int
@@ -148,19 +152,19 @@ class HoldLeaseRequest(_message.Message):
     holder_id: _builtins.bytes
     """16 random bytes, new with each start of an outbox"""
     sequence: _builtins.int
-    """counts its calls, so that one that arrives late changes nothing"""
+    """increases with each call, so that a delayed call changes nothing"""
     takes: _builtins.bool
-    """it wants the lease and the progress; otherwise it only renews what it holds"""
+    """acquire the lease and return the progress; false = only renew a lease that is held"""
     has_begun: _builtins.bool
-    """it has sent texts before, so it gets a cluster's first lease ahead of a new outbox"""
+    """the outbox has sent messages before, so it gets a cluster's first lease ahead of a new one"""
     gives_up: _builtins.bool
     @_builtins.property
     def progress(self) -> Global___OutboxProgress:
-        """of the holder, where there is news"""
+        """the holder's progress, if it has advanced"""
 
     @_builtins.property
     def shard(self) -> Global___Shard:
-        """each has its own lease and progress; while one is held, none of another count is given"""
+        """each shard has its own lease and progress; while one is held, no lease with another count is granted"""
 
     def __init__(
         self,
@@ -183,6 +187,8 @@ Global___HoldLeaseRequest: _TypeAlias = HoldLeaseRequest  # noqa: Y015
 
 @_typing.final
 class HoldLeaseResponse(_message.Message):
+    """The response of HoldLease."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LEASE_MS_FIELD_NUMBER: _builtins.int
@@ -191,18 +197,18 @@ class HoldLeaseResponse(_message.Message):
     OF_OTHER_COUNTS_FIELD_NUMBER: _builtins.int
     IS_WANTED_BY_ANOTHER_FIELD_NUMBER: _builtins.int
     lease_ms: _builtins.int
-    """no other outbox gets it for so long after the call began; 0 = the caller does not hold it"""
+    """the lease's duration from the start of the call; 0 = the caller does not hold the lease"""
     holder_name: _builtins.str
-    """in the holder's certificate"""
+    """the name in the holder's certificate"""
     is_wanted_by_another: _builtins.bool
-    """the holder has more than its share of the leases, and should give this one up"""
+    """the holder has more than its share of the leases and should release this one"""
     @_builtins.property
     def progress(self) -> Global___OutboxProgress:
-        """for who takes it, unless none was ever reported"""
+        """returned when the lease is acquired, if progress was ever reported"""
 
     @_builtins.property
     def of_other_counts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Shard]:
-        """for who takes it: those whose progress may know of more texts that have ended"""
+        """returned when the lease is acquired: shards whose progress may cover more messages"""
 
     def __init__(
         self,
@@ -223,6 +229,8 @@ Global___HoldLeaseResponse: _TypeAlias = HoldLeaseResponse  # noqa: Y015
 
 @_typing.final
 class GetProgressRequest(_message.Message):
+    """The request of GetProgress."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     SHARD_FIELD_NUMBER: _builtins.int
@@ -243,12 +251,14 @@ Global___GetProgressRequest: _TypeAlias = GetProgressRequest  # noqa: Y015
 
 @_typing.final
 class GetProgressResponse(_message.Message):
+    """The response of GetProgress."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROGRESS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def progress(self) -> Global___OutboxProgress:
-        """unless none was ever reported"""
+        """unset if no progress was ever reported"""
 
     def __init__(
         self,
@@ -265,7 +275,7 @@ Global___GetProgressResponse: _TypeAlias = GetProgressResponse  # noqa: Y015
 
 @_typing.final
 class OutboxProgress(_message.Message):
-    """All texts of the events before this place have ended, but for those that wait."""
+    """An outbox's checkpoint: the SMS messages of all earlier events are finished, except those in waiting_ids."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -295,6 +305,8 @@ Global___OutboxProgress: _TypeAlias = OutboxProgress  # noqa: Y015
 
 @_typing.final
 class FollowRequest(_message.Message):
+    """The request of Follow."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FROM_POSITION_FIELD_NUMBER: _builtins.int
@@ -307,28 +319,28 @@ class FollowRequest(_message.Message):
     SHARD_FIELD_NUMBER: _builtins.int
     IN_COLUMNS_FIELD_NUMBER: _builtins.int
     from_position: _builtins.int
-    """the first position wanted, 0 = 1"""
+    """the first log position to return; 0 = 1"""
     from_offset: _builtins.int
-    """the first event wanted of that position"""
+    """the first event to return within that position"""
     payments: _builtins.bool
-    """what people did; both false = both"""
+    """include payments; if this and `transfers` are both false, both are included"""
     transfers: _builtins.bool
-    """what the ledger moved"""
+    """include ledger transfers"""
     notices: _builtins.bool
-    """what people are told that is no payment; only where it is wanted by name"""
+    """include notices, which are customer notifications other than payments"""
     only_stored: _builtins.bool
-    """end where the node is when the call comes, instead of waiting for more"""
+    """end the stream at the node's current position instead of waiting for new events"""
     brief: _builtins.bool
-    """Of a payment that simply went through, only state, accounts, id, kind, amount, currency, reference, position and
-    receipt: far less work for the node. An older node tells all.
+    """For a payment that completed immediately, return only the state, accounts, ID, kind, amount, currency, reference,
+    position and receipt. This is much cheaper for the node. An older node returns all fields.
     """
     in_columns: _builtins.bool
-    """Payments that simply went through come in `plain` and not as events, and no event tells
-    `payer_can_send_today_minor`: far less work for both sides. An older node sends events.
+    """Return payments that completed immediately in `plain` instead of as events, and omit `payer_can_send_today_minor`
+    from all events. This is much cheaper for both sides. An older node sends events.
     """
     @_builtins.property
     def shard(self) -> Global___Shard:
-        """Payments of which neither account is in this shard may be left out. An older node tells all."""
+        """Allows the node to omit payments that have neither account in this shard. An older node returns all payments."""
 
     def __init__(
         self,
@@ -353,6 +365,8 @@ Global___FollowRequest: _TypeAlias = FollowRequest  # noqa: Y015
 
 @_typing.final
 class FollowResponse(_message.Message):
+    """The response of Follow."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     EVENTS_FIELD_NUMBER: _builtins.int
@@ -363,21 +377,21 @@ class FollowResponse(_message.Message):
     PLAIN_FIELD_NUMBER: _builtins.int
     IS_LEADER_FIELD_NUMBER: _builtins.int
     next_position: _builtins.int
-    """with all events before this taken in, go on here ..."""
+    """the position at which to resume after processing this response"""
     next_offset: _builtins.int
-    """... and here"""
+    """the offset at which to resume"""
     applied_position: _builtins.int
-    """how far this node is"""
+    """the last position that this node has applied"""
     applied_timestamp_ns: _builtins.int
     is_leader: _builtins.bool
-    """a reader of the whole feed should move to another node, and leave this one to the payments"""
+    """a reader of the whole feed should move to a follower, to keep load off the leader"""
     @_builtins.property
     def events(self) -> _containers.RepeatedCompositeFieldContainer[Global___Event]:
-        """may be empty: the node is there and nothing has happened"""
+        """may be empty, as a heartbeat"""
 
     @_builtins.property
     def plain(self) -> Global___PlainPayments:
-        """in order, and among `events` by position and offset"""
+        """in order; merge them with `events` by position and offset"""
 
     def __init__(
         self,
@@ -400,8 +414,8 @@ Global___FollowResponse: _TypeAlias = FollowResponse  # noqa: Y015
 
 @_typing.final
 class PlainPayments(_message.Message):
-    """What a receipt tells of payments that were done at once, in one currency, and are about no other payment. Each field
-    has a value for each of them, which is what the field of that name would be in its event.
+    """The receipt details, in columnar form, of payments that completed immediately, in one currency, and refer to no other
+    payment. Each field has one value for each payment, equal to the field of the same name in that payment's event.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -475,7 +489,7 @@ class PlainPayments(_message.Message):
     def payee_fee_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def payer(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """a business's or an agent's number, as in Payment.payer; no rows from an older node"""
+        """a business's or an agent's number, as in Payment.payer; empty from an older node"""
 
     def __init__(
         self,
@@ -514,6 +528,8 @@ Global___PlainPayments: _TypeAlias = PlainPayments  # noqa: Y015
 
 @_typing.final
 class Event(_message.Message):
+    """One item of the change feed: a payment, a transfer or a notice."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     POSITION_FIELD_NUMBER: _builtins.int
@@ -534,12 +550,12 @@ class Event(_message.Message):
     """within the position: payments first, then transfers, ended reservations, notices"""
     timestamp_ns: _builtins.int
     payment_kind: _builtins.int
-    """beside a transfer: of the payment whose leg it is, or whose reservation it ends; 0 = none"""
+    """for a transfer: the kind of the payment that it belongs to or whose reservation it ends; 0 = none"""
     @_builtins.property
     def payment(self) -> Global___PaymentEvent: ...
     @_builtins.property
     def transfer(self) -> _ledger_pb2.StoredTransfer:
-        """refused ones as well: see its status"""
+        """includes refused transfers; check the status"""
 
     @_builtins.property
     def pay_request(self) -> Global___PayRequestEvent:
@@ -547,23 +563,23 @@ class Event(_message.Message):
 
     @_builtins.property
     def account(self) -> Global___AccountEvent:
-        """a notice"""
+        """a notice: an account's PIN or block changed"""
 
     @_builtins.property
     def customer(self) -> Global___AccountEvent:
-        """a notice: the changes from 10 on, which older readers of `account` do not know"""
+        """a notice: AccountChange values from 10 on, which older readers do not expect"""
 
     @_builtins.property
     def dispute(self) -> Global___PaymentEvent:
-        """a notice: the payer of this reserved reversal has said "No, it is mine" """
+        """a notice: the receiver of the original payment disputes this pending reversal"""
 
     @_builtins.property
     def consent(self) -> Global___ConsentEvent:
-        """a notice: a mandate, link or code was asked for, approved or cancelled"""
+        """a notice: a mandate, link or authorisation code was requested, approved or cancelled"""
 
     @_builtins.property
     def copy(self) -> Global___TextCopy:
-        """a notice: customer care has a text sent again"""
+        """a notice: customer care asked for an SMS to be sent again"""
 
     @_builtins.property
     def manual_debit(self) -> Global___PaymentEvent:
@@ -598,17 +614,19 @@ Global___Event: _TypeAlias = Event  # noqa: Y015
 
 @_typing.final
 class TextCopy(_message.Message):
+    """A request by customer care to send a payment's SMS again."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ORIGINAL_FIELD_NUMBER: _builtins.int
     PARTY_FIELD_NUMBER: _builtins.int
     AUTHOR_FIELD_NUMBER: _builtins.int
     party: _builtins.str
-    """payer or payee"""
+    """who receives the copy: payer or payee"""
     author: _builtins.str
     @_builtins.property
     def original(self) -> Global___Event:
-        """of a payment"""
+        """the payment event whose SMS is sent again"""
 
     def __init__(
         self,
@@ -627,6 +645,8 @@ Global___TextCopy: _TypeAlias = TextCopy  # noqa: Y015
 
 @_typing.final
 class AccountEvent(_message.Message):
+    """A notice about an account, with the phone number and language needed to send it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -638,13 +658,13 @@ class AccountEvent(_message.Message):
     account_number: _builtins.int
     change: Global___AccountChange.ValueType
     msisdn: _builtins.str
-    """empty = it has no phone"""
+    """empty = the account has no phone number"""
     language: _builtins.str
     """empty = none chosen"""
     due_time_ns: _builtins.int
-    """when a registration expires, or the wait for a new PIN ends"""
+    """when a registration expires, or when the waiting period of a PIN reset ends"""
     currency: _builtins.str
-    """it says by whose clock to tell times"""
+    """determines the time zone in which to show times"""
     def __init__(
         self,
         *,
@@ -665,6 +685,8 @@ Global___AccountEvent: _TypeAlias = AccountEvent  # noqa: Y015
 
 @_typing.final
 class ConsentEvent(_message.Message):
+    """A notice about a consent, with the phone number and language needed to send it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CONSENT_FIELD_NUMBER: _builtins.int
@@ -672,7 +694,7 @@ class ConsentEvent(_message.Message):
     LANGUAGE_FIELD_NUMBER: _builtins.int
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
-    """that its account has now; empty = none"""
+    """the account's current phone number; empty = none"""
     language: _builtins.str
     account_number: _builtins.int
     """0 from an older node"""
@@ -696,6 +718,8 @@ Global___ConsentEvent: _TypeAlias = ConsentEvent  # noqa: Y015
 
 @_typing.final
 class PayRequestEvent(_message.Message):
+    """A notice that a customer has received a request to pay."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_FIELD_NUMBER: _builtins.int
@@ -704,7 +728,7 @@ class PayRequestEvent(_message.Message):
     payer_language: _builtins.str
     """empty = none chosen"""
     payer_account: _builtins.int
-    """0 = the number has none any more; unset from an older node"""
+    """0 = the number no longer has an account; unset from an older node"""
     @_builtins.property
     def request(self) -> _payments_pb2.PayRequest: ...
     def __init__(
@@ -726,7 +750,9 @@ Global___PayRequestEvent: _TypeAlias = PayRequestEvent  # noqa: Y015
 
 @_typing.final
 class PaymentEvent(_message.Message):
-    """Amounts and balances are of the event. Names, numbers and languages are those of the moment of reading."""
+    """A change in a payment's state. Amounts and balances are as of the event. Names, phone numbers and languages are as of
+    the time of reading.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -765,24 +791,24 @@ class PaymentEvent(_message.Message):
     payee_amount_minor: _builtins.int
     """what the payee gets, or would get"""
     payee_currency: _builtins.str
-    """another one than the payer's where money crosses a border"""
+    """differs from the payer's currency in an international payment"""
     return_number: _builtins.int
-    """as ListReturnable tells it: what the receiver of a reserved reversal agrees to"""
+    """the number under which ListReturnable shows a pending reversal to the receiver"""
     payer_left_today_minor: _builtins.int
-    """refused by a limit of the payer's tier: what could be paid on that day"""
+    """if a limit of the payer's tier refused it: what could still be paid that day"""
     decide_by_time_ns: _builtins.int
-    """of a reversal that reserved money: undecided, the money is free again then"""
+    """for a pending reversal: when the reserved money is released unless somebody decides"""
     payer_can_send_today_minor: _builtins.int
-    """Done, held or released: what the payer's tier still allowed that day after this event. Unset = it has no such limit,
-    or the event is read so late that the account no longer tells.
+    """For a done, held or released payment: how much the payer's KYC tier still allowed that day after this event. Unset
+    if the tier has no such limit, or if the event is too old for the amount to be derived from the account.
     """
     payee_business_number: _builtins.str
-    """of a reversal or refund: the payee's till, paybill or agent number, if it has one"""
+    """for a reversal or refund: the payee's till, paybill or agent number, if it has one"""
     @_builtins.property
     def payment(self) -> _payments_pb2.Payment: ...
     @_builtins.property
     def outcome(self) -> _payments_pb2.Outcome:
-        """of the payment itself; duplicate = it had been decided before"""
+        """the payment's own outcome; `duplicate` means that it had been decided before"""
 
     def __init__(
         self,

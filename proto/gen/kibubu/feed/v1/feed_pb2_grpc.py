@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class FeedServiceStub:
-    """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors, outboxes and the console.
+    """The change feed: committed events in log order, from any position, for receipts, accounting and reporting. Any node
+    serves it, and it never contains uncommitted events. For operators, auditors, SMS outboxes and the console.
     """
 
     def __init__(self, channel):
@@ -44,15 +44,15 @@ class FeedServiceStub:
 
 
 class FeedServiceServicer:
-    """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors, outboxes and the console.
+    """The change feed: committed events in log order, from any position, for receipts, accounting and reporting. Any node
+    serves it, and it never contains uncommitted events. For operators, auditors, SMS outboxes and the console.
     """
 
     def Follow(self, request, context):
-        """First what is stored, then what comes. An event is named by (position, offset) on every node and for ever: who
-        remembers the last one that was taken in resumes behind it, on any node, and meets none twice and misses none.
-        OUT_OF_RANGE: the log is no longer the one that was read, for a backup was restored; the trailer
-        kibubu-next-position, where there is one, says where to go on.
+        """Streams the stored events and then new ones as they are committed. (position, offset) identifies an event
+        permanently and on every node. A reader that resumes after its last processed event, on any node, neither misses
+        nor repeats events. OUT_OF_RANGE means that a backup was restored and the log is no longer the one that was read;
+        the trailer kibubu-next-position, if present, says where to resume.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -75,8 +75,8 @@ def add_FeedServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class FeedService:
-    """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors, outboxes and the console.
+    """The change feed: committed events in log order, from any position, for receipts, accounting and reporting. Any node
+    serves it, and it never contains uncommitted events. For operators, auditors, SMS outboxes and the console.
     """
 
     @staticmethod
@@ -108,7 +108,8 @@ class FeedService:
 
 
 class OutboxServiceStub:
-    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader.
+    """Assigns each shard of the SMS messages to one outbox by a lease, and records its progress. Only outboxes may call it,
+    and only on the leader.
     """
 
     def __init__(self, channel):
@@ -130,18 +131,20 @@ class OutboxServiceStub:
 
 
 class OutboxServiceServicer:
-    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader.
+    """Assigns each shard of the SMS messages to one outbox by a lease, and records its progress. Only outboxes may call it,
+    and only on the leader.
     """
 
     def HoldLease(self, request, context):
-        """Takes, renews or gives up the lease. Asking again is always safe.
+        """Acquires, renews or releases the lease of a shard. Retrying is always safe.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetProgress(self, request, context):
-        """Of a shard of another count, one at a time, since all of them may not fit a message.
+        """Returns the progress of one shard from an earlier shard count. Shards are read singly because all of them together
+        may not fit in one message.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -169,7 +172,8 @@ def add_OutboxServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class OutboxService:
-    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader.
+    """Assigns each shard of the SMS messages to one outbox by a lease, and records its progress. Only outboxes may call it,
+    and only on the leader.
     """
 
     @staticmethod

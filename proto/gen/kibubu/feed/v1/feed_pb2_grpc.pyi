@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class FeedServiceStub:
-    """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors, outboxes and the console.
+    """The change feed: committed events in log order, from any position, for receipts, accounting and reporting. Any node
+    serves it, and it never contains uncommitted events. For operators, auditors, SMS outboxes and the console.
     """
 
     @_typing.overload
@@ -36,29 +36,29 @@ class FeedServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> FeedServiceAsyncStub: ...
     Follow: _grpc.UnaryStreamMultiCallable[_feed_pb2.FollowRequest, _feed_pb2.FollowResponse]
-    """First what is stored, then what comes. An event is named by (position, offset) on every node and for ever: who
-    remembers the last one that was taken in resumes behind it, on any node, and meets none twice and misses none.
-    OUT_OF_RANGE: the log is no longer the one that was read, for a backup was restored; the trailer
-    kibubu-next-position, where there is one, says where to go on.
+    """Streams the stored events and then new ones as they are committed. (position, offset) identifies an event
+    permanently and on every node. A reader that resumes after its last processed event, on any node, neither misses
+    nor repeats events. OUT_OF_RANGE means that a backup was restored and the log is no longer the one that was read;
+    the trailer kibubu-next-position, if present, says where to resume.
     """
 
 @_typing.type_check_only
 class FeedServiceAsyncStub(FeedServiceStub):
-    """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors, outboxes and the console.
+    """The change feed: committed events in log order, from any position, for receipts, accounting and reporting. Any node
+    serves it, and it never contains uncommitted events. For operators, auditors, SMS outboxes and the console.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Follow: _aio.UnaryStreamMultiCallable[_feed_pb2.FollowRequest, _feed_pb2.FollowResponse]  # type: ignore[assignment]
-    """First what is stored, then what comes. An event is named by (position, offset) on every node and for ever: who
-    remembers the last one that was taken in resumes behind it, on any node, and meets none twice and misses none.
-    OUT_OF_RANGE: the log is no longer the one that was read, for a backup was restored; the trailer
-    kibubu-next-position, where there is one, says where to go on.
+    """Streams the stored events and then new ones as they are committed. (position, offset) identifies an event
+    permanently and on every node. A reader that resumes after its last processed event, on any node, neither misses
+    nor repeats events. OUT_OF_RANGE means that a backup was restored and the log is no longer the one that was read;
+    the trailer kibubu-next-position, if present, says where to resume.
     """
 
 class FeedServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors, outboxes and the console.
+    """The change feed: committed events in log order, from any position, for receipts, accounting and reporting. Any node
+    serves it, and it never contains uncommitted events. For operators, auditors, SMS outboxes and the console.
     """
 
     @_abc_1.abstractmethod
@@ -67,38 +67,48 @@ class FeedServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _feed_pb2.FollowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_feed_pb2.FollowResponse], _abc.AsyncIterator[_feed_pb2.FollowResponse]]:
-        """First what is stored, then what comes. An event is named by (position, offset) on every node and for ever: who
-        remembers the last one that was taken in resumes behind it, on any node, and meets none twice and misses none.
-        OUT_OF_RANGE: the log is no longer the one that was read, for a backup was restored; the trailer
-        kibubu-next-position, where there is one, says where to go on.
+        """Streams the stored events and then new ones as they are committed. (position, offset) identifies an event
+        permanently and on every node. A reader that resumes after its last processed event, on any node, neither misses
+        nor repeats events. OUT_OF_RANGE means that a backup was restored and the log is no longer the one that was read;
+        the trailer kibubu-next-position, if present, says where to resume.
         """
 
 def add_FeedServiceServicer_to_server(servicer: FeedServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class OutboxServiceStub:
-    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader."""
+    """Assigns each shard of the SMS messages to one outbox by a lease, and records its progress. Only outboxes may call it,
+    and only on the leader.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> OutboxServiceAsyncStub: ...
     HoldLease: _grpc.UnaryUnaryMultiCallable[_feed_pb2.HoldLeaseRequest, _feed_pb2.HoldLeaseResponse]
-    """Takes, renews or gives up the lease. Asking again is always safe."""
+    """Acquires, renews or releases the lease of a shard. Retrying is always safe."""
     GetProgress: _grpc.UnaryUnaryMultiCallable[_feed_pb2.GetProgressRequest, _feed_pb2.GetProgressResponse]
-    """Of a shard of another count, one at a time, since all of them may not fit a message."""
+    """Returns the progress of one shard from an earlier shard count. Shards are read singly because all of them together
+    may not fit in one message.
+    """
 
 @_typing.type_check_only
 class OutboxServiceAsyncStub(OutboxServiceStub):
-    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader."""
+    """Assigns each shard of the SMS messages to one outbox by a lease, and records its progress. Only outboxes may call it,
+    and only on the leader.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     HoldLease: _aio.UnaryUnaryMultiCallable[_feed_pb2.HoldLeaseRequest, _feed_pb2.HoldLeaseResponse]  # type: ignore[assignment]
-    """Takes, renews or gives up the lease. Asking again is always safe."""
+    """Acquires, renews or releases the lease of a shard. Retrying is always safe."""
     GetProgress: _aio.UnaryUnaryMultiCallable[_feed_pb2.GetProgressRequest, _feed_pb2.GetProgressResponse]  # type: ignore[assignment]
-    """Of a shard of another count, one at a time, since all of them may not fit a message."""
+    """Returns the progress of one shard from an earlier shard count. Shards are read singly because all of them together
+    may not fit in one message.
+    """
 
 class OutboxServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader."""
+    """Assigns each shard of the SMS messages to one outbox by a lease, and records its progress. Only outboxes may call it,
+    and only on the leader.
+    """
 
     @_abc_1.abstractmethod
     def HoldLease(
@@ -106,7 +116,7 @@ class OutboxServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _feed_pb2.HoldLeaseRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_feed_pb2.HoldLeaseResponse, _abc.Awaitable[_feed_pb2.HoldLeaseResponse]]:
-        """Takes, renews or gives up the lease. Asking again is always safe."""
+        """Acquires, renews or releases the lease of a shard. Retrying is always safe."""
 
     @_abc_1.abstractmethod
     def GetProgress(
@@ -114,6 +124,8 @@ class OutboxServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _feed_pb2.GetProgressRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_feed_pb2.GetProgressResponse, _abc.Awaitable[_feed_pb2.GetProgressResponse]]:
-        """Of a shard of another count, one at a time, since all of them may not fit a message."""
+        """Returns the progress of one shard from an earlier shard count. Shards are read singly because all of them together
+        may not fit in one message.
+        """
 
 def add_OutboxServiceServicer_to_server(servicer: OutboxServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -20,6 +20,8 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class ScoreRequest(_message.Message):
+    """The request of Score and ScoreStream."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FEATURE_SCHEMA_FIELD_NUMBER: _builtins.int
@@ -35,14 +37,14 @@ class ScoreRequest(_message.Message):
     features: _builtins.bytes
     """float32 little-endian, row by row"""
     is_trial: _builtins.bool
-    """past payments, for a comparison of models: they count in no metric"""
+    """past payments scored to compare models; they are left out of the metrics"""
     @_builtins.property
     def costs(self) -> Global___Costs:
-        """what a decision costs, as the ledger has it in force; without it the model's card decides"""
+        """the decision costs configured in the ledger; unset = the costs in the model card"""
 
     @_builtins.property
     def payment_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """For the sidecar's log and traces: one of each a row, or none."""
+        """For the sidecar's log and traces. Each of these two lists is empty or has one value for each row."""
 
     @_builtins.property
     def parent_span_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -69,7 +71,7 @@ Global___ScoreRequest: _TypeAlias = ScoreRequest  # noqa: Y015
 
 @_typing.final
 class Costs(_message.Message):
-    """In minor units, and shares of the amount or of 1; node/ledger/fraud_costs.py says what each means."""
+    """The costs of fraud decisions, in minor units or as fractions. node/ledger/fraud_costs.py defines each field."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -114,6 +116,8 @@ Global___Costs: _TypeAlias = Costs  # noqa: Y015
 
 @_typing.final
 class ScoreResponse(_message.Message):
+    """The response of Score and ScoreStream."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROBABILITIES_FIELD_NUMBER: _builtins.int
@@ -122,7 +126,7 @@ class ScoreResponse(_message.Message):
     MODEL_VERSION_FIELD_NUMBER: _builtins.int
     CHALLENGES_FIELD_NUMBER: _builtins.int
     probabilities: _builtins.bytes
-    """float32 little-endian, one a row"""
+    """float32 little-endian, one for each row"""
     reasons: _builtins.bytes
     """3 bytes a row: feature number + 1, strongest first, 0 = none"""
     decisions: _builtins.bytes
@@ -130,7 +134,7 @@ class ScoreResponse(_message.Message):
     model_version: _builtins.int
     """first 4 bytes of the model file's sha256"""
     challenges: _builtins.bytes
-    """1 byte a row: 1 = a question to the payer costs less than the decision; empty = none does"""
+    """1 byte a row: 1 = a step-up challenge costs less than the decision; empty = for no row"""
     def __init__(
         self,
         *,
@@ -150,6 +154,8 @@ Global___ScoreResponse: _TypeAlias = ScoreResponse  # noqa: Y015
 
 @_typing.final
 class GetModelRequest(_message.Message):
+    """The request of GetModel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -165,6 +171,8 @@ Global___GetModelRequest: _TypeAlias = GetModelRequest  # noqa: Y015
 
 @_typing.final
 class GetModelResponse(_message.Message):
+    """The response of GetModel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_VERSION_FIELD_NUMBER: _builtins.int
@@ -184,14 +192,14 @@ class GetModelResponse(_message.Message):
     refuse_threshold: _builtins.float
     """no longer set: decisions follow expected cost"""
     challenger_sha256: _builtins.str
-    """scores the same batches, is never acted on; empty = none"""
+    """the shadow model, whose scores are never acted on; empty = none"""
     previous_sha256: _builtins.str
-    """what a roll-back takes into use; empty = none"""
+    """the model that RollBackModel would activate; empty = none"""
     @_builtins.property
     def feature_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def costs(self) -> Global___Costs:
-        """of the champion's card, which decide while the ledger has no thresholds"""
+        """from the active model's card; they apply while the ledger configures no thresholds"""
 
     def __init__(
         self,
@@ -216,6 +224,8 @@ Global___GetModelResponse: _TypeAlias = GetModelResponse  # noqa: Y015
 
 @_typing.final
 class LoadModelRequest(_message.Message):
+    """The request of LoadModel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_DIR_FIELD_NUMBER: _builtins.int
@@ -239,6 +249,8 @@ Global___LoadModelRequest: _TypeAlias = LoadModelRequest  # noqa: Y015
 
 @_typing.final
 class LoadModelResponse(_message.Message):
+    """The response of LoadModel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_SHA256_FIELD_NUMBER: _builtins.int
@@ -258,6 +270,8 @@ Global___LoadModelResponse: _TypeAlias = LoadModelResponse  # noqa: Y015
 
 @_typing.final
 class RollBackModelRequest(_message.Message):
+    """The request of RollBackModel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -273,6 +287,8 @@ Global___RollBackModelRequest: _TypeAlias = RollBackModelRequest  # noqa: Y015
 
 @_typing.final
 class RollBackModelResponse(_message.Message):
+    """The response of RollBackModel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_SHA256_FIELD_NUMBER: _builtins.int

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class FraudServiceStub:
-    """The sidecar: one call scores everything that the leader is about to propose.
+    """The fraud-scoring sidecar. The leader scores each batch of payments in one call before it proposes the batch.
     """
 
     def __init__(self, channel):
@@ -63,39 +63,41 @@ class FraudServiceStub:
 
 
 class FraudServiceServicer:
-    """The sidecar: one call scores everything that the leader is about to propose.
+    """The fraud-scoring sidecar. The leader scores each batch of payments in one call before it proposes the batch.
     """
 
     def Score(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a fraud probability, reasons and a decision for each row of features.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ScoreStream(self, request_iterator, context):
-        """The same, question after question on one stream, answered in their order: half of what a call of its own takes. A
-        question that Score would refuse ends the stream.
+        """Scores requests like Score, in order, on one stream, at half the cost of separate calls. A request that Score would
+        refuse ends the stream.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetModel(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns the active model's version, feature schema and costs.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def LoadModel(self, request, context):
-        """For operators: take a model into use, or have it score in the shadow of the one in use. It is checked first (schema,
-        golden rows); one that does not pass changes nothing.
+        """Activates a model, or runs it in shadow mode beside the active one. The model's feature schema and golden rows are
+        checked first, and a model that fails changes nothing. For operators.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RollBackModel(self, request, context):
-        """For operators: the model that was in use before, at once.
+        """Immediately reactivates the previous model. For operators.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -138,7 +140,7 @@ def add_FraudServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class FraudService:
-    """The sidecar: one call scores everything that the leader is about to propose.
+    """The fraud-scoring sidecar. The leader scores each batch of payments in one call before it proposes the batch.
     """
 
     @staticmethod

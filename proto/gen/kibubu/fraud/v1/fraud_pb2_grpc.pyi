@@ -27,52 +27,57 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class FraudServiceStub:
-    """The sidecar: one call scores everything that the leader is about to propose."""
+    """The fraud-scoring sidecar. The leader scores each batch of payments in one call before it proposes the batch."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> FraudServiceAsyncStub: ...
     Score: _grpc.UnaryUnaryMultiCallable[_fraud_pb2.ScoreRequest, _fraud_pb2.ScoreResponse]
+    """Returns a fraud probability, reasons and a decision for each row of features."""
     ScoreStream: _grpc.StreamStreamMultiCallable[_fraud_pb2.ScoreRequest, _fraud_pb2.ScoreResponse]
-    """The same, question after question on one stream, answered in their order: half of what a call of its own takes. A
-    question that Score would refuse ends the stream.
+    """Scores requests like Score, in order, on one stream, at half the cost of separate calls. A request that Score would
+    refuse ends the stream.
     """
     GetModel: _grpc.UnaryUnaryMultiCallable[_fraud_pb2.GetModelRequest, _fraud_pb2.GetModelResponse]
+    """Returns the active model's version, feature schema and costs."""
     LoadModel: _grpc.UnaryUnaryMultiCallable[_fraud_pb2.LoadModelRequest, _fraud_pb2.LoadModelResponse]
-    """For operators: take a model into use, or have it score in the shadow of the one in use. It is checked first (schema,
-    golden rows); one that does not pass changes nothing.
+    """Activates a model, or runs it in shadow mode beside the active one. The model's feature schema and golden rows are
+    checked first, and a model that fails changes nothing. For operators.
     """
     RollBackModel: _grpc.UnaryUnaryMultiCallable[_fraud_pb2.RollBackModelRequest, _fraud_pb2.RollBackModelResponse]
-    """For operators: the model that was in use before, at once."""
+    """Immediately reactivates the previous model. For operators."""
 
 @_typing.type_check_only
 class FraudServiceAsyncStub(FraudServiceStub):
-    """The sidecar: one call scores everything that the leader is about to propose."""
+    """The fraud-scoring sidecar. The leader scores each batch of payments in one call before it proposes the batch."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Score: _aio.UnaryUnaryMultiCallable[_fraud_pb2.ScoreRequest, _fraud_pb2.ScoreResponse]  # type: ignore[assignment]
+    """Returns a fraud probability, reasons and a decision for each row of features."""
     ScoreStream: _aio.StreamStreamMultiCallable[_fraud_pb2.ScoreRequest, _fraud_pb2.ScoreResponse]  # type: ignore[assignment]
-    """The same, question after question on one stream, answered in their order: half of what a call of its own takes. A
-    question that Score would refuse ends the stream.
+    """Scores requests like Score, in order, on one stream, at half the cost of separate calls. A request that Score would
+    refuse ends the stream.
     """
     GetModel: _aio.UnaryUnaryMultiCallable[_fraud_pb2.GetModelRequest, _fraud_pb2.GetModelResponse]  # type: ignore[assignment]
+    """Returns the active model's version, feature schema and costs."""
     LoadModel: _aio.UnaryUnaryMultiCallable[_fraud_pb2.LoadModelRequest, _fraud_pb2.LoadModelResponse]  # type: ignore[assignment]
-    """For operators: take a model into use, or have it score in the shadow of the one in use. It is checked first (schema,
-    golden rows); one that does not pass changes nothing.
+    """Activates a model, or runs it in shadow mode beside the active one. The model's feature schema and golden rows are
+    checked first, and a model that fails changes nothing. For operators.
     """
     RollBackModel: _aio.UnaryUnaryMultiCallable[_fraud_pb2.RollBackModelRequest, _fraud_pb2.RollBackModelResponse]  # type: ignore[assignment]
-    """For operators: the model that was in use before, at once."""
+    """Immediately reactivates the previous model. For operators."""
 
 class FraudServiceServicer(metaclass=_abc_1.ABCMeta):
-    """The sidecar: one call scores everything that the leader is about to propose."""
+    """The fraud-scoring sidecar. The leader scores each batch of payments in one call before it proposes the batch."""
 
     @_abc_1.abstractmethod
     def Score(
         self,
         request: _fraud_pb2.ScoreRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_fraud_pb2.ScoreResponse, _abc.Awaitable[_fraud_pb2.ScoreResponse]]: ...
+    ) -> _typing.Union[_fraud_pb2.ScoreResponse, _abc.Awaitable[_fraud_pb2.ScoreResponse]]:
+        """Returns a fraud probability, reasons and a decision for each row of features."""
 
     @_abc_1.abstractmethod
     def ScoreStream(
@@ -80,8 +85,8 @@ class FraudServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_fraud_pb2.ScoreRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_fraud_pb2.ScoreResponse], _abc.AsyncIterator[_fraud_pb2.ScoreResponse]]:
-        """The same, question after question on one stream, answered in their order: half of what a call of its own takes. A
-        question that Score would refuse ends the stream.
+        """Scores requests like Score, in order, on one stream, at half the cost of separate calls. A request that Score would
+        refuse ends the stream.
         """
 
     @_abc_1.abstractmethod
@@ -89,7 +94,8 @@ class FraudServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _fraud_pb2.GetModelRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_fraud_pb2.GetModelResponse, _abc.Awaitable[_fraud_pb2.GetModelResponse]]: ...
+    ) -> _typing.Union[_fraud_pb2.GetModelResponse, _abc.Awaitable[_fraud_pb2.GetModelResponse]]:
+        """Returns the active model's version, feature schema and costs."""
 
     @_abc_1.abstractmethod
     def LoadModel(
@@ -97,8 +103,8 @@ class FraudServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _fraud_pb2.LoadModelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_fraud_pb2.LoadModelResponse, _abc.Awaitable[_fraud_pb2.LoadModelResponse]]:
-        """For operators: take a model into use, or have it score in the shadow of the one in use. It is checked first (schema,
-        golden rows); one that does not pass changes nothing.
+        """Activates a model, or runs it in shadow mode beside the active one. The model's feature schema and golden rows are
+        checked first, and a model that fails changes nothing. For operators.
         """
 
     @_abc_1.abstractmethod
@@ -107,6 +113,6 @@ class FraudServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _fraud_pb2.RollBackModelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_fraud_pb2.RollBackModelResponse, _abc.Awaitable[_fraud_pb2.RollBackModelResponse]]:
-        """For operators: the model that was in use before, at once."""
+        """Immediately reactivates the previous model. For operators."""
 
 def add_FraudServiceServicer_to_server(servicer: FraudServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -27,23 +27,26 @@ class _LineStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_LineState.V
     DESCRIPTOR: _descriptor.EnumDescriptor
     LINE_STATE_UNSPECIFIED: _LineState.ValueType  # 0
     LINE_STATE_PAID: _LineState.ValueType  # 1
-    """the only one in which money moves, and the only one that a payee is shown"""
+    """the only state in which money moves, and the only one that a payee sees"""
     LINE_STATE_RESERVED: _LineState.ValueType  # 2
     LINE_STATE_CANCELLED: _LineState.ValueType  # 3
-    """what was reserved is free again: stopped, refused, or run out within the span"""
+    """the reservation was released within the period: cancelled, refused or expired"""
 
-class LineState(_LineState, metaclass=_LineStateEnumTypeWrapper): ...
+class LineState(_LineState, metaclass=_LineStateEnumTypeWrapper):
+    """Whether the money of a statement line was paid, is reserved or was released."""
 
 LINE_STATE_UNSPECIFIED: LineState.ValueType  # 0
 LINE_STATE_PAID: LineState.ValueType  # 1
-"""the only one in which money moves, and the only one that a payee is shown"""
+"""the only state in which money moves, and the only one that a payee sees"""
 LINE_STATE_RESERVED: LineState.ValueType  # 2
 LINE_STATE_CANCELLED: LineState.ValueType  # 3
-"""what was reserved is free again: stopped, refused, or run out within the span"""
+"""the reservation was released within the period: cancelled, refused or expired"""
 Global___LineState: _TypeAlias = LineState  # noqa: Y015
 
 @_typing.final
 class Handle(_message.Message):
+    """An external identifier of an account, such as a phone number or a till number."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -54,7 +57,7 @@ class Handle(_message.Message):
     value: _builtins.str
     """msisdn: E.164 digits without +"""
     ledger: _builtins.int
-    """lookups: the currency, ISO 4217 number; 0 = the operator's main one. New accounts: their own"""
+    """ISO 4217 number for lookups, 0 = the operator's main currency; a new account uses its own"""
     def __init__(
         self,
         *,
@@ -72,6 +75,8 @@ Global___Handle: _TypeAlias = Handle  # noqa: Y015
 
 @_typing.final
 class Account(_message.Message):
+    """A ledger account and its balances, in minor units of its currency."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -110,14 +115,14 @@ class Account(_message.Message):
     name: _builtins.str
     pin_is_set: _builtins.bool
     last_position: _builtins.int
-    """of its newest transfer, 0 = none: the version of what is shown here"""
+    """the position of the account's latest transfer, 0 = none; serves as a version"""
     sim_swap_time_ns: _builtins.int
-    """0 = not that we know"""
+    """0 = no SIM swap is recorded"""
     @_builtins.property
     def handles(self) -> _containers.RepeatedCompositeFieldContainer[Global___Handle]: ...
     @_builtins.property
     def usage(self) -> Global___Usage:
-        """only with a tier"""
+        """set only if the account has a KYC tier"""
 
     def __init__(
         self,
@@ -151,7 +156,7 @@ Global___Account: _TypeAlias = Account  # noqa: Y015
 
 @_typing.final
 class Usage(_message.Message):
-    """What an account has used of its tier's limits, in the local day, week and month of now."""
+    """How much of its KYC tier's limits an account has used in the current local day, week and month."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -168,7 +173,7 @@ class Usage(_message.Message):
     week_minor: _builtins.int
     month_minor: _builtins.int
     left_today_minor: _builtins.int
-    """what the narrowest of day, week and month still allows; -1 = there is no limit"""
+    """what the tightest of the three limits still allows; -1 = no limit"""
     is_dormant: _builtins.bool
     def __init__(
         self,
@@ -191,6 +196,8 @@ Global___Usage: _TypeAlias = Usage  # noqa: Y015
 
 @_typing.final
 class NewAccount(_message.Message):
+    """The details of an account to create."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -238,6 +245,8 @@ Global___NewAccount: _TypeAlias = NewAccount  # noqa: Y015
 
 @_typing.final
 class CreateAccountsRequest(_message.Message):
+    """The request of CreateAccounts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNTS_FIELD_NUMBER: _builtins.int
@@ -258,6 +267,8 @@ Global___CreateAccountsRequest: _TypeAlias = CreateAccountsRequest  # noqa: Y015
 
 @_typing.final
 class CommandResult(_message.Message):
+    """The result of creating or changing one account."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -273,7 +284,7 @@ class CommandResult(_message.Message):
     position: _builtins.int
     timestamp_ns: _builtins.int
     proposal_id: _builtins.str
-    """with status 90 or 91: another person decides (ConfigService.DecideProposal), or has refused"""
+    """set with status 90 (awaits ConfigService.DecideProposal) or 91 (rejected by the approver)"""
     def __init__(
         self,
         *,
@@ -294,6 +305,8 @@ Global___CommandResult: _TypeAlias = CommandResult  # noqa: Y015
 
 @_typing.final
 class CreateAccountsResponse(_message.Message):
+    """The response of CreateAccounts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     RESULTS_FIELD_NUMBER: _builtins.int
@@ -314,6 +327,8 @@ Global___CreateAccountsResponse: _TypeAlias = CreateAccountsResponse  # noqa: Y0
 
 @_typing.final
 class AccountUpdate(_message.Message):
+    """One change to one account. request_id is its idempotency key."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -340,16 +355,16 @@ class AccountUpdate(_message.Message):
     reset_pin: _builtins.str
     """a temporary PIN, which its owner must change at its first use; unlocks the account"""
     set_sim_swap_time_ns: _builtins.int
-    """when the number's SIM was changed; 0 = it was not"""
+    """when the number's SIM was changed; 0 clears the recorded swap"""
     block: _builtins.bool
-    """true: as its owner could, with the PIN, from any phone"""
+    """true blocks the account, as its owner can with PaymentsService.BlockAccount"""
     @_builtins.property
     def add_handle(self) -> Global___Handle: ...
     @_builtins.property
     def change_flags(self) -> Global___FlagChange: ...
     @_builtins.property
     def remove_handle(self) -> Global___Handle:
-        """it names no account from now on; also of a closed account"""
+        """the handle no longer identifies any account; also works on a closed account"""
 
     def __init__(
         self,
@@ -380,7 +395,7 @@ Global___AccountUpdate: _TypeAlias = AccountUpdate  # noqa: Y015
 
 @_typing.final
 class FlagChange(_message.Message):
-    """Of the flags that set_flags takes; whatever is not named stays as it is by then."""
+    """Adds and removes some of the flags that set_flags accepts. All other flags keep their values."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -404,6 +419,8 @@ Global___FlagChange: _TypeAlias = FlagChange  # noqa: Y015
 
 @_typing.final
 class UpdateAccountsRequest(_message.Message):
+    """The request of UpdateAccounts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     UPDATES_FIELD_NUMBER: _builtins.int
@@ -424,6 +441,8 @@ Global___UpdateAccountsRequest: _TypeAlias = UpdateAccountsRequest  # noqa: Y015
 
 @_typing.final
 class UpdateAccountsResponse(_message.Message):
+    """The response of UpdateAccounts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     RESULTS_FIELD_NUMBER: _builtins.int
@@ -444,6 +463,8 @@ Global___UpdateAccountsResponse: _TypeAlias = UpdateAccountsResponse  # noqa: Y0
 
 @_typing.final
 class Transfer(_message.Message):
+    """A movement of money from the debit account to the credit account. `id` is its idempotency key."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ID_FIELD_NUMBER: _builtins.int
@@ -500,6 +521,8 @@ Global___Transfer: _TypeAlias = Transfer  # noqa: Y015
 
 @_typing.final
 class TransferResult(_message.Message):
+    """The status of a transfer, its place in the log, and both accounts' balances after it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -525,7 +548,7 @@ class TransferResult(_message.Message):
     credit_balance_minor: _builtins.int
     credit_available_minor: _builtins.int
     term: _builtins.int
-    """of the leader under whom this was answered; 0 = of a stored transfer, which has none"""
+    """the Raft term of the leader that responded; 0 for a stored transfer"""
     def __init__(
         self,
         *,
@@ -551,6 +574,8 @@ Global___TransferResult: _TypeAlias = TransferResult  # noqa: Y015
 
 @_typing.final
 class CreateTransfersRequest(_message.Message):
+    """The request of CreateTransfers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -571,6 +596,8 @@ Global___CreateTransfersRequest: _TypeAlias = CreateTransfersRequest  # noqa: Y0
 
 @_typing.final
 class CreateTransfersResponse(_message.Message):
+    """The response of CreateTransfers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     RESULTS_FIELD_NUMBER: _builtins.int
@@ -601,6 +628,8 @@ Global___CreateTransfersResponse: _TypeAlias = CreateTransfersResponse  # noqa: 
 
 @_typing.final
 class CreateTransfersPackedRequest(_message.Message):
+    """The request of CreateTransfersPacked."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -620,6 +649,8 @@ Global___CreateTransfersPackedRequest: _TypeAlias = CreateTransfersPackedRequest
 
 @_typing.final
 class CreateTransfersPackedResponse(_message.Message):
+    """The response of CreateTransfersPacked."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REPLIES_FIELD_NUMBER: _builtins.int
@@ -643,13 +674,15 @@ Global___CreateTransfersPackedResponse: _TypeAlias = CreateTransfersPackedRespon
 
 @_typing.final
 class LookupAccountsRequest(_message.Message):
+    """The request of LookupAccounts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBERS_FIELD_NUMBER: _builtins.int
     HANDLES_FIELD_NUMBER: _builtins.int
     STALE_OK_FIELD_NUMBER: _builtins.int
     stale_ok: _builtins.bool
-    """answer from this node at once, whatever its role"""
+    """read from this node even if it is not the leader; the result may be stale"""
     @_builtins.property
     def account_numbers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -671,6 +704,8 @@ Global___LookupAccountsRequest: _TypeAlias = LookupAccountsRequest  # noqa: Y015
 
 @_typing.final
 class LookupAccountsResponse(_message.Message):
+    """The response of LookupAccounts."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNTS_FIELD_NUMBER: _builtins.int
@@ -680,10 +715,10 @@ class LookupAccountsResponse(_message.Message):
     as_of_position: _builtins.int
     as_of_timestamp_ns: _builtins.int
     term: _builtins.int
-    """of the leader that answered; with stale_ok the newest that this node has heard of"""
+    """the responding leader's Raft term; with stale_ok, the latest term known to this node"""
     @_builtins.property
     def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Account]:
-        """in the order asked, numbers first; account_number 0 = not found"""
+        """in request order, numbers before handles; account_number 0 = not found"""
 
     def __init__(
         self,
@@ -703,6 +738,8 @@ Global___LookupAccountsResponse: _TypeAlias = LookupAccountsResponse  # noqa: Y0
 
 @_typing.final
 class LookupTransfersRequest(_message.Message):
+    """The request of LookupTransfers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     IDS_FIELD_NUMBER: _builtins.int
@@ -726,6 +763,8 @@ Global___LookupTransfersRequest: _TypeAlias = LookupTransfersRequest  # noqa: Y0
 
 @_typing.final
 class StoredTransfer(_message.Message):
+    """A transfer from the ledger's history, with its result."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFER_FIELD_NUMBER: _builtins.int
@@ -752,6 +791,8 @@ Global___StoredTransfer: _TypeAlias = StoredTransfer  # noqa: Y015
 
 @_typing.final
 class LookupTransfersResponse(_message.Message):
+    """The response of LookupTransfers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -761,7 +802,7 @@ class LookupTransfersResponse(_message.Message):
     as_of_position: _builtins.int
     as_of_timestamp_ns: _builtins.int
     term: _builtins.int
-    """of the leader that answered; with stale_ok the newest that this node has heard of"""
+    """the responding leader's Raft term; with stale_ok, the latest term known to this node"""
     @_builtins.property
     def transfers(self) -> _containers.RepeatedCompositeFieldContainer[Global___StoredTransfer]: ...
     def __init__(
@@ -782,6 +823,8 @@ Global___LookupTransfersResponse: _TypeAlias = LookupTransfersResponse  # noqa: 
 
 @_typing.final
 class GetStatementRequest(_message.Message):
+    """The request of GetStatement."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -798,7 +841,7 @@ class GetStatementRequest(_message.Message):
     from_time_ns: _builtins.int
     """0 = from the beginning"""
     to_time_ns: _builtins.int
-    """exclusive, 0 = up to now; a page may be empty while the way to it is walked"""
+    """exclusive, 0 = now; pages may be empty while the node skips newer transfers"""
     def __init__(
         self,
         *,
@@ -819,6 +862,8 @@ Global___GetStatementRequest: _TypeAlias = GetStatementRequest  # noqa: Y015
 
 @_typing.final
 class GetStatementResponse(_message.Message):
+    """The response of GetStatement."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -829,20 +874,20 @@ class GetStatementResponse(_message.Message):
     RECEIPTS_FIELD_NUMBER: _builtins.int
     PAYMENT_KINDS_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
-    """empty = the end"""
+    """empty on the last page"""
     as_of_position: _builtins.int
     as_of_timestamp_ns: _builtins.int
     term: _builtins.int
-    """of the leader that answered; with stale_ok the newest that this node has heard of"""
+    """the responding leader's Raft term; with stale_ok, the latest term known to this node"""
     @_builtins.property
     def transfers(self) -> _containers.RepeatedCompositeFieldContainer[Global___StoredTransfer]: ...
     @_builtins.property
     def receipts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """of the payment that each transfer is a part of; empty = of none"""
+        """for each transfer, the receipt of its payment; empty = not part of a payment"""
 
     @_builtins.property
     def payment_kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """of the same payments, as kibubu.payments.v1.PaymentKind; 0 = of none"""
+        """for each transfer, its kibubu.payments.v1.PaymentKind; 0 = not part of a payment"""
 
     def __init__(
         self,
@@ -865,6 +910,8 @@ Global___GetStatementResponse: _TypeAlias = GetStatementResponse  # noqa: Y015
 
 @_typing.final
 class GetCustomerStatementRequest(_message.Message):
+    """The request of GetCustomerStatement."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -873,7 +920,7 @@ class GetCustomerStatementRequest(_message.Message):
     FROM_TIME_NS_FIELD_NUMBER: _builtins.int
     TO_TIME_NS_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
-    """of a customer, an agent, a till or a paybill"""
+    """the account of a customer, an agent, a till or a paybill"""
     page_size: _builtins.int
     """lines: 1..1000, 0 = 50. A page may have fewer, or none, and never ends within a payment"""
     page_token: _builtins.str
@@ -900,6 +947,8 @@ Global___GetCustomerStatementRequest: _TypeAlias = GetCustomerStatementRequest  
 
 @_typing.final
 class GetCustomerStatementResponse(_message.Message):
+    """The response of GetCustomerStatement."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LINES_FIELD_NUMBER: _builtins.int
@@ -907,11 +956,11 @@ class GetCustomerStatementResponse(_message.Message):
     OWNER_NUMBER_FIELD_NUMBER: _builtins.int
     ISSUER_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
-    """empty = the end"""
+    """empty on the last page"""
     owner_number: _builtins.str
     """phone, agent's number, till or paybill"""
     issuer: _builtins.str
-    """the operator's name, by the document "statements" """
+    """the operator's name, from the document "statements" """
     @_builtins.property
     def lines(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatementLine]:
         """newest first"""
@@ -934,7 +983,9 @@ Global___GetCustomerStatementResponse: _TypeAlias = GetCustomerStatementResponse
 
 @_typing.final
 class StatementLine(_message.Message):
-    """balance_minor = the balance before + in_minor - out_minor - fee_minor + commission_minor."""
+    """One line of a customer's statement. balance_minor = the balance before + in_minor - out_minor - fee_minor +
+    commission_minor.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -956,32 +1007,32 @@ class StatementLine(_message.Message):
     RESERVATION_FIELD_NUMBER: _builtins.int
     timestamp_ns: _builtins.int
     receipt: _builtins.str
-    """empty = a transfer of the operator, which is no payment"""
+    """empty for a manual transfer by the operator"""
     kind: _builtins.int
-    """kibubu.payments.v1.PaymentKind; 0 = no payment"""
+    """kibubu.payments.v1.PaymentKind; 0 = not a payment"""
     description: _builtins.str
-    """the kind in English words, from this account's side"""
+    """the kind of payment in English, from this account's point of view"""
     other_name: _builtins.str
     """empty = the operator, or somebody without an account"""
     other_number: _builtins.str
-    """as people in the account's country write it; * stands for a hidden digit"""
+    """in the national format of the account's country; * stands for a hidden digit"""
     other_number_is_former: _builtins.bool
-    """it may be somebody else's by now"""
+    """the other party no longer has this number, and somebody else may"""
     reference: _builtins.str
-    """a bill's account, a salary's text, or the receipt of the payment that this one is about"""
+    """a bill's account number, a payout's text, or the receipt of the original payment"""
     in_minor: _builtins.int
     out_minor: _builtins.int
     fee_minor: _builtins.int
-    """with its duty; negative = given back"""
+    """includes excise duty; negative = refunded"""
     commission_minor: _builtins.int
-    """an agent's; negative = taken back"""
+    """an agent's commission; negative = reversed"""
     balance_minor: _builtins.int
-    """what is only reserved is still in it"""
+    """includes money that is reserved"""
     state: Global___LineState.ValueType
     reserved_minor: _builtins.int
-    """of a line that is not PAID, the fee included"""
+    """for a line that is not PAID: the reserved amount, including the fee"""
     reservation: _builtins.int
-    """the same in a RESERVED line and in the newer one that ends and replaces it; 0 = none"""
+    """links a RESERVED line to the later line that ends and replaces it; 0 = none"""
     def __init__(
         self,
         *,
@@ -1012,6 +1063,8 @@ Global___StatementLine: _TypeAlias = StatementLine  # noqa: Y015
 
 @_typing.final
 class GetBalanceAtRequest(_message.Message):
+    """The request of GetBalanceAt."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -1038,6 +1091,8 @@ Global___GetBalanceAtRequest: _TypeAlias = GetBalanceAtRequest  # noqa: Y015
 
 @_typing.final
 class GetBalanceAtResponse(_message.Message):
+    """The response of GetBalanceAt."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BALANCE_MINOR_FIELD_NUMBER: _builtins.int
@@ -1047,11 +1102,11 @@ class GetBalanceAtResponse(_message.Message):
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     balance_minor: _builtins.int
     position: _builtins.int
-    """of the transfer that left it, 0 = none before that moment"""
+    """the position of the last transfer before that time; 0 = none"""
     offset: _builtins.int
     timestamp_ns: _builtins.int
     next_page_token: _builtins.str
-    """not empty = that transfer is further back: ask again with it"""
+    """if not empty, the search is unfinished: call again with this token"""
     def __init__(
         self,
         *,
@@ -1071,6 +1126,8 @@ Global___GetBalanceAtResponse: _TypeAlias = GetBalanceAtResponse  # noqa: Y015
 
 @_typing.final
 class GetTrialBalanceRequest(_message.Message):
+    """The request of GetTrialBalance."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FROM_TIME_NS_FIELD_NUMBER: _builtins.int
@@ -1078,13 +1135,13 @@ class GetTrialBalanceRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     LEDGERS_FIELD_NUMBER: _builtins.int
     from_time_ns: _builtins.int
-    """the span that `span_...` is about begins here"""
+    """the start of the period that the `span_...` fields cover"""
     to_time_ns: _builtins.int
-    """exclusive; the balances are those of this moment. 0 = now"""
+    """exclusive; the balances are as of this time. 0 = now"""
     page_token: _builtins.str
     @_builtins.property
     def ledgers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """only these, whose days may end at other times than those of others; none = all"""
+        """only these currencies, whose days may end at different times; empty = all"""
 
     def __init__(
         self,
@@ -1104,6 +1161,8 @@ Global___GetTrialBalanceRequest: _TypeAlias = GetTrialBalanceRequest  # noqa: Y0
 
 @_typing.final
 class TrialBalanceRow(_message.Message):
+    """The posted totals of all accounts of one kind in one currency."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LEDGER_FIELD_NUMBER: _builtins.int
@@ -1116,10 +1175,10 @@ class TrialBalanceRow(_message.Message):
     kind: _builtins.int
     """AccountKind"""
     debits_minor: _builtins.int
-    """posted up to the moment"""
+    """posted before to_time_ns"""
     credits_minor: _builtins.int
     span_debits_minor: _builtins.int
-    """posted within the span"""
+    """posted within the period"""
     span_credits_minor: _builtins.int
     def __init__(
         self,
@@ -1141,8 +1200,9 @@ Global___TrialBalanceRow: _TypeAlias = TrialBalanceRow  # noqa: Y015
 
 @_typing.final
 class GetTrialBalanceResponse(_message.Message):
-    """The rows of all pages added up, by ledger and kind, are the answer: the first page has the sums of a moment that is
-    known, the others what was posted between it and the one that was asked about; their amounts may be negative.
+    """One page of a trial balance. Add up the rows of all pages by ledger and kind. The first page has the totals at a time
+    for which the node knows them. Later pages have the postings between that time and the requested one, so their
+    amounts may be negative.
     """
 
     DESCRIPTOR: _descriptor.Descriptor

@@ -26,8 +26,9 @@ if _version_not_supported:
 
 
 class LedgerServiceStub:
-    """The double-entry ledger: accounts, transfers, statements. Business answers are statuses in an OK response; gRPC codes
-    speak about the call: UNAVAILABLE = surely not applied, DEADLINE_EXCEEDED = unknown, ask again with the same id.
+    """The double-entry ledger: accounts, transfers and statements. A refusal is a status in an OK response. gRPC codes
+    describe the call itself: UNAVAILABLE means that it was certainly not applied, and DEADLINE_EXCEEDED that the outcome
+    is unknown, so retry with the same ID.
     """
 
     def __init__(self, channel):
@@ -89,8 +90,9 @@ class LedgerServiceStub:
 
 
 class LedgerServiceServicer:
-    """The double-entry ledger: accounts, transfers, statements. Business answers are statuses in an OK response; gRPC codes
-    speak about the call: UNAVAILABLE = surely not applied, DEADLINE_EXCEEDED = unknown, ask again with the same id.
+    """The double-entry ledger: accounts, transfers and statements. A refusal is a status in an OK response. gRPC codes
+    describe the call itself: UNAVAILABLE means that it was certainly not applied, and DEADLINE_EXCEEDED that the outcome
+    is unknown, so retry with the same ID.
     """
 
     def CreateAccounts(self, request, context):
@@ -101,66 +103,76 @@ class LedgerServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UpdateAccounts(self, request, context):
-        """Adds handles, changes flags, the overdraft limit, the PIN verifier's source. Operators only.
+        """Changes accounts: their handles, flags, overdraft limit, PIN, name or KYC tier. Operators only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateTransfers(self, request, context):
-        """The friendly form: at most 8,190 transfers. Operators only. Where a node scores raw transfers, status 120 = refused by
-        the fraud check, nothing moved; 121 = held for review: the money is reserved until an analyst or a day's time-out ends
-        it, and asking again with the same id gives the same answer.
-        Clients post and void what they have reserved themselves. 122: what is held, and reversals, end by ReviewService alone;
-        123: what other payments have reserved, by PaymentsService; 124: a code by which the platform ends reservations.
-        125: the operator wants two persons for this (ConfigService.DecideProposal); 126: the other person has refused.
+        """Creates at most 8,190 transfers. Operators only. A client may post or void only the reservations that it made
+        itself. Besides the ledger's own statuses, a result can have these:
+        - 120: the fraud check refused the transfer, and no money moved. Only nodes that score raw transfers return 120 or
+        121.
+        - 121: held for review. The money is reserved until an analyst decides or a day passes. A retry with the same ID
+        returns the same result.
+        - 122: only ReviewService can end a held payment or a reversal.
+        - 123: only PaymentsService can end the reservation of any other payment.
+        - 124: the transfer uses a code that only the platform may use, to end reservations.
+        - 125: the transfer awaits a second approver (ConfigService.DecideProposal).
+        - 126: the approver rejected the transfer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateTransfersPacked(self, request, context):
-        """The fast form: packed 128-byte records in, packed 64-byte replies out (node/ledger/records.py). Operators only.
+        """A faster form of CreateTransfers that takes packed 128-byte records and returns packed 64-byte replies
+        (node/ledger/records.py). Operators only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def LookupAccounts(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns accounts by number or by handle.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def LookupTransfers(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns transfers and their results by ID.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetStatement(self, request, context):
-        """Newest first, by the account's linked history.
+        """Returns a page of an account's transfers, newest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetCustomerStatement(self, request, context):
-        """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside.
+        """Returns a statement for the account's owner. It lists payments instead of their transfers, and hides the operator's
+        internal accounts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetBalanceAt(self, request, context):
-        """What an account had at a moment, exactly: the balance after its last transfer before then.
+        """Returns an account's exact balance at a past time: the balance after its last transfer before that time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetTrialBalance(self, request, context):
-        """Posted debits and credits by ledger and kind of account at a moment, and within a span before it.
+        """Returns the posted debits and credits by currency and account kind, up to a time and within a period that ends
+        then.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -228,8 +240,9 @@ def add_LedgerServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class LedgerService:
-    """The double-entry ledger: accounts, transfers, statements. Business answers are statuses in an OK response; gRPC codes
-    speak about the call: UNAVAILABLE = surely not applied, DEADLINE_EXCEEDED = unknown, ask again with the same id.
+    """The double-entry ledger: accounts, transfers and statements. A refusal is a status in an OK response. gRPC codes
+    describe the call itself: UNAVAILABLE means that it was certainly not applied, and DEADLINE_EXCEEDED that the outcome
+    is unknown, so retry with the same ID.
     """
 
     @staticmethod

@@ -27,8 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class LedgerServiceStub:
-    """The double-entry ledger: accounts, transfers, statements. Business answers are statuses in an OK response; gRPC codes
-    speak about the call: UNAVAILABLE = surely not applied, DEADLINE_EXCEEDED = unknown, ask again with the same id.
+    """The double-entry ledger: accounts, transfers and statements. A refusal is a status in an OK response. gRPC codes
+    describe the call itself: UNAVAILABLE means that it was certainly not applied, and DEADLINE_EXCEEDED that the outcome
+    is unknown, so retry with the same ID.
     """
 
     @_typing.overload
@@ -38,63 +39,91 @@ class LedgerServiceStub:
     CreateAccounts: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.CreateAccountsRequest, _ledger_pb2.CreateAccountsResponse]
     """Creates accounts; each request_id is an idempotency key. Operators only."""
     UpdateAccounts: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.UpdateAccountsRequest, _ledger_pb2.UpdateAccountsResponse]
-    """Adds handles, changes flags, the overdraft limit, the PIN verifier's source. Operators only."""
+    """Changes accounts: their handles, flags, overdraft limit, PIN, name or KYC tier. Operators only."""
     CreateTransfers: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.CreateTransfersRequest, _ledger_pb2.CreateTransfersResponse]
-    """The friendly form: at most 8,190 transfers. Operators only. Where a node scores raw transfers, status 120 = refused by
-    the fraud check, nothing moved; 121 = held for review: the money is reserved until an analyst or a day's time-out ends
-    it, and asking again with the same id gives the same answer.
-    Clients post and void what they have reserved themselves. 122: what is held, and reversals, end by ReviewService alone;
-    123: what other payments have reserved, by PaymentsService; 124: a code by which the platform ends reservations.
-    125: the operator wants two persons for this (ConfigService.DecideProposal); 126: the other person has refused.
+    """Creates at most 8,190 transfers. Operators only. A client may post or void only the reservations that it made
+    itself. Besides the ledger's own statuses, a result can have these:
+    - 120: the fraud check refused the transfer, and no money moved. Only nodes that score raw transfers return 120 or
+      121.
+    - 121: held for review. The money is reserved until an analyst decides or a day passes. A retry with the same ID
+      returns the same result.
+    - 122: only ReviewService can end a held payment or a reversal.
+    - 123: only PaymentsService can end the reservation of any other payment.
+    - 124: the transfer uses a code that only the platform may use, to end reservations.
+    - 125: the transfer awaits a second approver (ConfigService.DecideProposal).
+    - 126: the approver rejected the transfer.
     """
     CreateTransfersPacked: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.CreateTransfersPackedRequest, _ledger_pb2.CreateTransfersPackedResponse]
-    """The fast form: packed 128-byte records in, packed 64-byte replies out (node/ledger/records.py). Operators only."""
+    """A faster form of CreateTransfers that takes packed 128-byte records and returns packed 64-byte replies
+    (node/ledger/records.py). Operators only.
+    """
     LookupAccounts: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.LookupAccountsRequest, _ledger_pb2.LookupAccountsResponse]
+    """Returns accounts by number or by handle."""
     LookupTransfers: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.LookupTransfersRequest, _ledger_pb2.LookupTransfersResponse]
+    """Returns transfers and their results by ID."""
     GetStatement: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetStatementRequest, _ledger_pb2.GetStatementResponse]
-    """Newest first, by the account's linked history."""
+    """Returns a page of an account's transfers, newest first."""
     GetCustomerStatement: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetCustomerStatementRequest, _ledger_pb2.GetCustomerStatementResponse]
-    """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside."""
+    """Returns a statement for the account's owner. It lists payments instead of their transfers, and hides the operator's
+    internal accounts.
+    """
     GetBalanceAt: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetBalanceAtRequest, _ledger_pb2.GetBalanceAtResponse]
-    """What an account had at a moment, exactly: the balance after its last transfer before then."""
+    """Returns an account's exact balance at a past time: the balance after its last transfer before that time."""
     GetTrialBalance: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetTrialBalanceRequest, _ledger_pb2.GetTrialBalanceResponse]
-    """Posted debits and credits by ledger and kind of account at a moment, and within a span before it."""
+    """Returns the posted debits and credits by currency and account kind, up to a time and within a period that ends
+    then.
+    """
 
 @_typing.type_check_only
 class LedgerServiceAsyncStub(LedgerServiceStub):
-    """The double-entry ledger: accounts, transfers, statements. Business answers are statuses in an OK response; gRPC codes
-    speak about the call: UNAVAILABLE = surely not applied, DEADLINE_EXCEEDED = unknown, ask again with the same id.
+    """The double-entry ledger: accounts, transfers and statements. A refusal is a status in an OK response. gRPC codes
+    describe the call itself: UNAVAILABLE means that it was certainly not applied, and DEADLINE_EXCEEDED that the outcome
+    is unknown, so retry with the same ID.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateAccounts: _aio.UnaryUnaryMultiCallable[_ledger_pb2.CreateAccountsRequest, _ledger_pb2.CreateAccountsResponse]  # type: ignore[assignment]
     """Creates accounts; each request_id is an idempotency key. Operators only."""
     UpdateAccounts: _aio.UnaryUnaryMultiCallable[_ledger_pb2.UpdateAccountsRequest, _ledger_pb2.UpdateAccountsResponse]  # type: ignore[assignment]
-    """Adds handles, changes flags, the overdraft limit, the PIN verifier's source. Operators only."""
+    """Changes accounts: their handles, flags, overdraft limit, PIN, name or KYC tier. Operators only."""
     CreateTransfers: _aio.UnaryUnaryMultiCallable[_ledger_pb2.CreateTransfersRequest, _ledger_pb2.CreateTransfersResponse]  # type: ignore[assignment]
-    """The friendly form: at most 8,190 transfers. Operators only. Where a node scores raw transfers, status 120 = refused by
-    the fraud check, nothing moved; 121 = held for review: the money is reserved until an analyst or a day's time-out ends
-    it, and asking again with the same id gives the same answer.
-    Clients post and void what they have reserved themselves. 122: what is held, and reversals, end by ReviewService alone;
-    123: what other payments have reserved, by PaymentsService; 124: a code by which the platform ends reservations.
-    125: the operator wants two persons for this (ConfigService.DecideProposal); 126: the other person has refused.
+    """Creates at most 8,190 transfers. Operators only. A client may post or void only the reservations that it made
+    itself. Besides the ledger's own statuses, a result can have these:
+    - 120: the fraud check refused the transfer, and no money moved. Only nodes that score raw transfers return 120 or
+      121.
+    - 121: held for review. The money is reserved until an analyst decides or a day passes. A retry with the same ID
+      returns the same result.
+    - 122: only ReviewService can end a held payment or a reversal.
+    - 123: only PaymentsService can end the reservation of any other payment.
+    - 124: the transfer uses a code that only the platform may use, to end reservations.
+    - 125: the transfer awaits a second approver (ConfigService.DecideProposal).
+    - 126: the approver rejected the transfer.
     """
     CreateTransfersPacked: _aio.UnaryUnaryMultiCallable[_ledger_pb2.CreateTransfersPackedRequest, _ledger_pb2.CreateTransfersPackedResponse]  # type: ignore[assignment]
-    """The fast form: packed 128-byte records in, packed 64-byte replies out (node/ledger/records.py). Operators only."""
+    """A faster form of CreateTransfers that takes packed 128-byte records and returns packed 64-byte replies
+    (node/ledger/records.py). Operators only.
+    """
     LookupAccounts: _aio.UnaryUnaryMultiCallable[_ledger_pb2.LookupAccountsRequest, _ledger_pb2.LookupAccountsResponse]  # type: ignore[assignment]
+    """Returns accounts by number or by handle."""
     LookupTransfers: _aio.UnaryUnaryMultiCallable[_ledger_pb2.LookupTransfersRequest, _ledger_pb2.LookupTransfersResponse]  # type: ignore[assignment]
+    """Returns transfers and their results by ID."""
     GetStatement: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetStatementRequest, _ledger_pb2.GetStatementResponse]  # type: ignore[assignment]
-    """Newest first, by the account's linked history."""
+    """Returns a page of an account's transfers, newest first."""
     GetCustomerStatement: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetCustomerStatementRequest, _ledger_pb2.GetCustomerStatementResponse]  # type: ignore[assignment]
-    """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside."""
+    """Returns a statement for the account's owner. It lists payments instead of their transfers, and hides the operator's
+    internal accounts.
+    """
     GetBalanceAt: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetBalanceAtRequest, _ledger_pb2.GetBalanceAtResponse]  # type: ignore[assignment]
-    """What an account had at a moment, exactly: the balance after its last transfer before then."""
+    """Returns an account's exact balance at a past time: the balance after its last transfer before that time."""
     GetTrialBalance: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetTrialBalanceRequest, _ledger_pb2.GetTrialBalanceResponse]  # type: ignore[assignment]
-    """Posted debits and credits by ledger and kind of account at a moment, and within a span before it."""
+    """Returns the posted debits and credits by currency and account kind, up to a time and within a period that ends
+    then.
+    """
 
 class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
-    """The double-entry ledger: accounts, transfers, statements. Business answers are statuses in an OK response; gRPC codes
-    speak about the call: UNAVAILABLE = surely not applied, DEADLINE_EXCEEDED = unknown, ask again with the same id.
+    """The double-entry ledger: accounts, transfers and statements. A refusal is a status in an OK response. gRPC codes
+    describe the call itself: UNAVAILABLE means that it was certainly not applied, and DEADLINE_EXCEEDED that the outcome
+    is unknown, so retry with the same ID.
     """
 
     @_abc_1.abstractmethod
@@ -111,7 +140,7 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _ledger_pb2.UpdateAccountsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.UpdateAccountsResponse, _abc.Awaitable[_ledger_pb2.UpdateAccountsResponse]]:
-        """Adds handles, changes flags, the overdraft limit, the PIN verifier's source. Operators only."""
+        """Changes accounts: their handles, flags, overdraft limit, PIN, name or KYC tier. Operators only."""
 
     @_abc_1.abstractmethod
     def CreateTransfers(
@@ -119,12 +148,17 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _ledger_pb2.CreateTransfersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.CreateTransfersResponse, _abc.Awaitable[_ledger_pb2.CreateTransfersResponse]]:
-        """The friendly form: at most 8,190 transfers. Operators only. Where a node scores raw transfers, status 120 = refused by
-        the fraud check, nothing moved; 121 = held for review: the money is reserved until an analyst or a day's time-out ends
-        it, and asking again with the same id gives the same answer.
-        Clients post and void what they have reserved themselves. 122: what is held, and reversals, end by ReviewService alone;
-        123: what other payments have reserved, by PaymentsService; 124: a code by which the platform ends reservations.
-        125: the operator wants two persons for this (ConfigService.DecideProposal); 126: the other person has refused.
+        """Creates at most 8,190 transfers. Operators only. A client may post or void only the reservations that it made
+        itself. Besides the ledger's own statuses, a result can have these:
+        - 120: the fraud check refused the transfer, and no money moved. Only nodes that score raw transfers return 120 or
+          121.
+        - 121: held for review. The money is reserved until an analyst decides or a day passes. A retry with the same ID
+          returns the same result.
+        - 122: only ReviewService can end a held payment or a reversal.
+        - 123: only PaymentsService can end the reservation of any other payment.
+        - 124: the transfer uses a code that only the platform may use, to end reservations.
+        - 125: the transfer awaits a second approver (ConfigService.DecideProposal).
+        - 126: the approver rejected the transfer.
         """
 
     @_abc_1.abstractmethod
@@ -133,21 +167,25 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _ledger_pb2.CreateTransfersPackedRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.CreateTransfersPackedResponse, _abc.Awaitable[_ledger_pb2.CreateTransfersPackedResponse]]:
-        """The fast form: packed 128-byte records in, packed 64-byte replies out (node/ledger/records.py). Operators only."""
+        """A faster form of CreateTransfers that takes packed 128-byte records and returns packed 64-byte replies
+        (node/ledger/records.py). Operators only.
+        """
 
     @_abc_1.abstractmethod
     def LookupAccounts(
         self,
         request: _ledger_pb2.LookupAccountsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_ledger_pb2.LookupAccountsResponse, _abc.Awaitable[_ledger_pb2.LookupAccountsResponse]]: ...
+    ) -> _typing.Union[_ledger_pb2.LookupAccountsResponse, _abc.Awaitable[_ledger_pb2.LookupAccountsResponse]]:
+        """Returns accounts by number or by handle."""
 
     @_abc_1.abstractmethod
     def LookupTransfers(
         self,
         request: _ledger_pb2.LookupTransfersRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_ledger_pb2.LookupTransfersResponse, _abc.Awaitable[_ledger_pb2.LookupTransfersResponse]]: ...
+    ) -> _typing.Union[_ledger_pb2.LookupTransfersResponse, _abc.Awaitable[_ledger_pb2.LookupTransfersResponse]]:
+        """Returns transfers and their results by ID."""
 
     @_abc_1.abstractmethod
     def GetStatement(
@@ -155,7 +193,7 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _ledger_pb2.GetStatementRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.GetStatementResponse, _abc.Awaitable[_ledger_pb2.GetStatementResponse]]:
-        """Newest first, by the account's linked history."""
+        """Returns a page of an account's transfers, newest first."""
 
     @_abc_1.abstractmethod
     def GetCustomerStatement(
@@ -163,7 +201,9 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _ledger_pb2.GetCustomerStatementRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.GetCustomerStatementResponse, _abc.Awaitable[_ledger_pb2.GetCustomerStatementResponse]]:
-        """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside."""
+        """Returns a statement for the account's owner. It lists payments instead of their transfers, and hides the operator's
+        internal accounts.
+        """
 
     @_abc_1.abstractmethod
     def GetBalanceAt(
@@ -171,7 +211,7 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _ledger_pb2.GetBalanceAtRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.GetBalanceAtResponse, _abc.Awaitable[_ledger_pb2.GetBalanceAtResponse]]:
-        """What an account had at a moment, exactly: the balance after its last transfer before then."""
+        """Returns an account's exact balance at a past time: the balance after its last transfer before that time."""
 
     @_abc_1.abstractmethod
     def GetTrialBalance(
@@ -179,6 +219,8 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _ledger_pb2.GetTrialBalanceRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.GetTrialBalanceResponse, _abc.Awaitable[_ledger_pb2.GetTrialBalanceResponse]]:
-        """Posted debits and credits by ledger and kind of account at a moment, and within a span before it."""
+        """Returns the posted debits and credits by currency and account kind, up to a time and within a period that ends
+        then.
+        """
 
 def add_LedgerServiceServicer_to_server(servicer: LedgerServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -42,23 +42,26 @@ class _PaymentKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PaymentKi
     PAYMENT_KIND_MERCHANT_PAYOUT: _PaymentKind.ValueType  # 10
     """payer: a till or paybill; payee: a customer's number"""
     PAYMENT_KIND_REDEEM_VOUCHER: _PaymentKind.ValueType  # 11
-    """payer: the agent who hands out the cash and enters the PIN; original: the voucher; payee: the receiver's number, if
-    the nodes ask for it. Where payer_msisdn is the voucher's own number, it goes to that account and needs no PIN.
+    """payer: the agent who pays out the cash and enters the PIN; original: the voucher; payee: the receiver's number, if
+    the nodes require it. If payer_msisdn is the number that the voucher was sent to, the money goes to that account
+    and no PIN is needed.
     """
     PAYMENT_KIND_REVERSAL: _PaymentKind.ValueType  # 12
-    """payer: who asks. The original's payer has what the receiver still has reserved, within a day; the original's payee
-    gives back at once; and whose money a reversal (named as original) has reserved agrees to it.
+    """payer: the party that makes the request. The original's payer can, within a day, have the money reserved that the
+    receiver still holds. The original's payee returns the money at once. A receiver agrees to a pending reversal by
+    naming that reversal as the original.
     """
     PAYMENT_KIND_REFUND: _PaymentKind.ValueType  # 13
     """payer: the till or paybill that was paid"""
     PAYMENT_KIND_REMITTANCE: _PaymentKind.ValueType  # 14
     """payee: a number in the ledger of payee_currency; needs a quote"""
     PAYMENT_KIND_PAY_REQUEST: _PaymentKind.ValueType  # 15
-    """original: the request, which says merchant, amount and reference; amount 0 = its own"""
+    """original: the request, which gives merchant, amount and reference; amount 0 = the requested amount"""
     PAYMENT_KIND_BULK_PAYOUT: _PaymentKind.ValueType  # 16
     """only as a row of an approved batch (kibubu.bulk.v1)"""
 
-class PaymentKind(_PaymentKind, metaclass=_PaymentKindEnumTypeWrapper): ...
+class PaymentKind(_PaymentKind, metaclass=_PaymentKindEnumTypeWrapper):
+    """The kinds of payment. The kind determines what Payment's payer and payee fields identify."""
 
 PAYMENT_KIND_UNSPECIFIED: PaymentKind.ValueType  # 0
 PAYMENT_KIND_SEND_MONEY: PaymentKind.ValueType  # 1
@@ -76,19 +79,21 @@ PAYMENT_KIND_AGENT_FLOAT: PaymentKind.ValueType  # 9
 PAYMENT_KIND_MERCHANT_PAYOUT: PaymentKind.ValueType  # 10
 """payer: a till or paybill; payee: a customer's number"""
 PAYMENT_KIND_REDEEM_VOUCHER: PaymentKind.ValueType  # 11
-"""payer: the agent who hands out the cash and enters the PIN; original: the voucher; payee: the receiver's number, if
-the nodes ask for it. Where payer_msisdn is the voucher's own number, it goes to that account and needs no PIN.
+"""payer: the agent who pays out the cash and enters the PIN; original: the voucher; payee: the receiver's number, if
+the nodes require it. If payer_msisdn is the number that the voucher was sent to, the money goes to that account
+and no PIN is needed.
 """
 PAYMENT_KIND_REVERSAL: PaymentKind.ValueType  # 12
-"""payer: who asks. The original's payer has what the receiver still has reserved, within a day; the original's payee
-gives back at once; and whose money a reversal (named as original) has reserved agrees to it.
+"""payer: the party that makes the request. The original's payer can, within a day, have the money reserved that the
+receiver still holds. The original's payee returns the money at once. A receiver agrees to a pending reversal by
+naming that reversal as the original.
 """
 PAYMENT_KIND_REFUND: PaymentKind.ValueType  # 13
 """payer: the till or paybill that was paid"""
 PAYMENT_KIND_REMITTANCE: PaymentKind.ValueType  # 14
 """payee: a number in the ledger of payee_currency; needs a quote"""
 PAYMENT_KIND_PAY_REQUEST: PaymentKind.ValueType  # 15
-"""original: the request, which says merchant, amount and reference; amount 0 = its own"""
+"""original: the request, which gives merchant, amount and reference; amount 0 = the requested amount"""
 PAYMENT_KIND_BULK_PAYOUT: PaymentKind.ValueType  # 16
 """only as a row of an approved batch (kibubu.bulk.v1)"""
 Global___PaymentKind: _TypeAlias = PaymentKind  # noqa: Y015
@@ -101,30 +106,32 @@ class _QuestionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Question.Val
     DESCRIPTOR: _descriptor.EnumDescriptor
     QUESTION_UNSPECIFIED: _Question.ValueType  # 0
     QUESTION_STRANGER: _Question.ValueType  # 1
-    """did a stranger, or somebody who says to be customer care, tell you to send this? 1 yes, 2 no"""
+    """Did a stranger, or somebody claiming to be customer care, ask you to send this? 1 yes, 2 no"""
     QUESTION_MONEY_BACK: _Question.ValueType  # 2
-    """did somebody say that money came to you by mistake, and ask for it back? 1 yes, 2 no"""
+    """Did somebody claim to have sent you money by mistake, and ask for it back? 1 yes, 2 no"""
     QUESTION_RECEIVER_DIGITS: _Question.ValueType  # 3
-    """the last three digits of the number that is paid"""
+    """the last three digits of the payee's number"""
     QUESTION_RECENT_DIGITS: _Question.ValueType  # 4
     """the last three digits of a number that was paid long ago; or 1: somebody told me to pay"""
     QUESTION_ID_DIGITS: _Question.ValueType  # 5
-    """the last three digits of the ID that the account was opened with; or 1, likewise"""
+    """the last three digits of the account holder's ID number; or 1: somebody told me to pay"""
 
 class Question(_Question, metaclass=_QuestionEnumTypeWrapper):
-    """What the fraud check asks before a payment is made. The answer 9 is always possible: do not ask, check it."""
+    """A step-up challenge that the fraud check puts to the payer before a payment is made. The payer can always answer 9,
+    which skips the question and asks for the payment to be reviewed.
+    """
 
 QUESTION_UNSPECIFIED: Question.ValueType  # 0
 QUESTION_STRANGER: Question.ValueType  # 1
-"""did a stranger, or somebody who says to be customer care, tell you to send this? 1 yes, 2 no"""
+"""Did a stranger, or somebody claiming to be customer care, ask you to send this? 1 yes, 2 no"""
 QUESTION_MONEY_BACK: Question.ValueType  # 2
-"""did somebody say that money came to you by mistake, and ask for it back? 1 yes, 2 no"""
+"""Did somebody claim to have sent you money by mistake, and ask for it back? 1 yes, 2 no"""
 QUESTION_RECEIVER_DIGITS: Question.ValueType  # 3
-"""the last three digits of the number that is paid"""
+"""the last three digits of the payee's number"""
 QUESTION_RECENT_DIGITS: Question.ValueType  # 4
 """the last three digits of a number that was paid long ago; or 1: somebody told me to pay"""
 QUESTION_ID_DIGITS: Question.ValueType  # 5
-"""the last three digits of the ID that the account was opened with; or 1, likewise"""
+"""the last three digits of the account holder's ID number; or 1: somebody told me to pay"""
 Global___Question: _TypeAlias = Question  # noqa: Y015
 
 class _PaymentEnd:
@@ -134,17 +141,17 @@ class _PaymentEnd:
 class _PaymentEndEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PaymentEnd.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     PAYMENT_END_UNSPECIFIED: _PaymentEnd.ValueType  # 0
-    """nothing was reserved: the outcome says all"""
+    """nothing was reserved, so the outcome is final"""
     PAYMENT_END_WAITS: _PaymentEnd.ValueType  # 1
     PAYMENT_END_POSTED: _PaymentEnd.ValueType  # 2
     PAYMENT_END_VOIDED: _PaymentEnd.ValueType  # 3
     PAYMENT_END_EXPIRED: _PaymentEnd.ValueType  # 4
 
 class PaymentEnd(_PaymentEnd, metaclass=_PaymentEndEnumTypeWrapper):
-    """What became of money that was reserved: held for review, a reversal, a voucher, a purchase under way."""
+    """How a payment's reservation ended. Held payments, reversals, vouchers and purchases in progress reserve money."""
 
 PAYMENT_END_UNSPECIFIED: PaymentEnd.ValueType  # 0
-"""nothing was reserved: the outcome says all"""
+"""nothing was reserved, so the outcome is final"""
 PAYMENT_END_WAITS: PaymentEnd.ValueType  # 1
 PAYMENT_END_POSTED: PaymentEnd.ValueType  # 2
 PAYMENT_END_VOIDED: PaymentEnd.ValueType  # 3
@@ -163,9 +170,10 @@ class _PayRequestStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PayRe
     PAY_REQUEST_STATE_DECLINED: _PayRequestState.ValueType  # 3
     PAY_REQUEST_STATE_EXPIRED: _PayRequestState.ValueType  # 4
     PAY_REQUEST_STATE_HELD: _PayRequestState.ValueType  # 5
-    """the customer has paid, and an analyst decides first"""
+    """the customer has paid, and the payment is held for fraud review"""
 
-class PayRequestState(_PayRequestState, metaclass=_PayRequestStateEnumTypeWrapper): ...
+class PayRequestState(_PayRequestState, metaclass=_PayRequestStateEnumTypeWrapper):
+    """The state of a request to pay."""
 
 PAY_REQUEST_STATE_UNSPECIFIED: PayRequestState.ValueType  # 0
 PAY_REQUEST_STATE_OPEN: PayRequestState.ValueType  # 1
@@ -173,7 +181,7 @@ PAY_REQUEST_STATE_PAID: PayRequestState.ValueType  # 2
 PAY_REQUEST_STATE_DECLINED: PayRequestState.ValueType  # 3
 PAY_REQUEST_STATE_EXPIRED: PayRequestState.ValueType  # 4
 PAY_REQUEST_STATE_HELD: PayRequestState.ValueType  # 5
-"""the customer has paid, and an analyst decides first"""
+"""the customer has paid, and the payment is held for fraud review"""
 Global___PayRequestState: _TypeAlias = PayRequestState  # noqa: Y015
 
 class _PinState:
@@ -189,7 +197,8 @@ class _PinStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PinState.Val
     PIN_STATE_TEMPORARY: _PinState.ValueType  # 3
     PIN_STATE_LOCKED: _PinState.ValueType  # 4
 
-class PinState(_PinState, metaclass=_PinStateEnumTypeWrapper): ...
+class PinState(_PinState, metaclass=_PinStateEnumTypeWrapper):
+    """The state of an account's PIN."""
 
 PIN_STATE_UNSPECIFIED: PinState.ValueType  # 0
 """no account"""
@@ -201,6 +210,8 @@ Global___PinState: _TypeAlias = PinState  # noqa: Y015
 
 @_typing.final
 class Payment(_message.Message):
+    """A payment to quote or make."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     QUESTION_MAX_FIELD_NUMBER: _builtins.int
@@ -225,7 +236,7 @@ class Payment(_message.Message):
     SAVE_BILLER_FIELD_NUMBER: _builtins.int
     QUOTED_PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     question_max: Global___Question.ValueType
-    """the last question that the caller can show; those up to 4 are asked of every caller"""
+    """the highest Question that the caller can display; every caller must support those up to 4"""
     payment_id: _builtins.bytes
     """16 bytes, big-endian: the idempotency key"""
     kind: Global___PaymentKind.ValueType
@@ -239,36 +250,38 @@ class Payment(_message.Message):
     reference: _builtins.str
     """bill account, at most 20 bytes"""
     payer: _builtins.str
-    """the payer's agent, till or paybill number, where that names the account and not payer_msisdn"""
+    """the payer's agent, till or paybill number, as an alternative to payer_msisdn"""
     original_payment_id: _builtins.bytes
-    """Reversal, refund: what is taken back, amount 0 = all that is left of it; of a remittance, in the receiver's currency.
-    Redemption: the voucher, amount 0 = its own.
-    What paid a request to pay: the request.
+    """For a reversal or refund: the payment to take back. An amount of 0 means all that remains, and a remittance's
+    amount is in the receiver's currency. For a redemption: the voucher; an amount of 0 means its full value. For the
+    payment of a request to pay: the request.
     """
     original_receipt: _builtins.str
-    """instead of the id"""
+    """instead of original_payment_id"""
     original_number: _builtins.int
-    """instead of both, of a reversal: as ListReturnable tells it"""
+    """for a reversal, instead of the ID or receipt: the number from ListReturnable"""
     quote: _builtins.bytes
-    """remittance: as QuotePayment gave it for this very payment"""
+    """remittance: the quote that QuotePayment returned for this payment"""
     payee_currency: _builtins.str
-    """remittance"""
+    """remittance: the currency that the payee receives"""
     pay_request_number: _builtins.int
-    """instead of the id of a request to pay: the customer's own numbering of them"""
+    """instead of the ID of a request to pay: its PayRequest.number"""
     quoted_fee_minor: _builtins.int
-    """The fee that the payer was told, as QuotePayment gave it. Where it would be more by now, nothing is paid and the status
-    is price_has_changed. Unset = whatever it costs.
+    """The fee that QuotePayment returned and the payer saw. If the fee is now higher, nothing is paid and the status is
+    price_has_changed. Unset = accept any fee.
     """
     refuse_repeat: _builtins.bool
-    """Refuse it as same_payment_was_just_made if the payer paid the same within five minutes. A payer's rule
-    (SetRepeatRule) does so unasked.
+    """Refuse the payment with same_payment_was_just_made if the payer made the same payment within five minutes. A
+    payer's SetRepeatRule has this effect without the flag.
     """
     again: _builtins.bool
-    """"yes, again": the payer knows of the earlier payment. After a refusal it needs a new id"""
+    """the payer has confirmed the duplicate; after a refusal, the payment needs a new ID"""
     as_of_ns: _builtins.int
-    """When the payer's session began; 0 = now. A quote tells only of a payment up to then, and `again` excuses no later one."""
+    """When the payer's session began; 0 = now. A quote warns only of duplicates made up to this time, and `again` does
+    not cover a later one.
+    """
     save_biller: _builtins.bool
-    """of a bill: keep paybill and account number on the payer's list (GetHabits)"""
+    """for a bill: add the paybill and account number to the payer's saved billers (GetHabits)"""
     quoted_payee_account: _builtins.int
     """The quote's `payee_account`. If the payee's number belongs to another account by now, nothing is paid and the status
     is quote_has_expired. 0 = pay whoever holds the number.
@@ -310,6 +323,8 @@ Global___Payment: _TypeAlias = Payment  # noqa: Y015
 
 @_typing.final
 class Outcome(_message.Message):
+    """The result of a payment: its status, fees, receipt and the payer's balance."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -362,7 +377,7 @@ class Outcome(_message.Message):
     """excise included"""
     excise_minor: _builtins.int
     payer_balance_minor: _builtins.int
-    """after"""
+    """the payer's balance after the payment"""
     payer_available_minor: _builtins.int
     payee_name: _builtins.str
     decision: _builtins.int
@@ -374,38 +389,44 @@ class Outcome(_message.Message):
     """the GSMA Mobile Money API's error code for a refusal, "" otherwise"""
     gsma_category: _builtins.str
     commission_minor: _builtins.int
-    """what the operator paid the agent for it"""
+    """the commission that the operator paid the agent"""
     payee_fee_minor: _builtins.int
-    """the payee's share of the charge, out of the amount, duty included"""
+    """the payee's share of the fee, deducted from the amount; includes excise duty"""
     voucher_secret: _builtins.str
-    """for the sender alone, to pass on; the receipt is the voucher's token"""
+    """for the sender only, who passes it to the receiver; the receipt identifies the voucher"""
     payee_amount_minor: _builtins.int
     """remittance: what the receiver gets, in minor units of payee_currency"""
     payee_currency: _builtins.str
     expire_time_ns: _builtins.int
-    """of what is reserved, 0 = nothing is"""
+    """when the reservation expires; 0 = nothing is reserved"""
     receipt: _builtins.str
-    """ten letters and digits that lead back to this payment; empty = refused"""
+    """the receipt code, ten letters and digits; empty if the payment was refused"""
     question: Global___Question.ValueType
-    """status payment_challenged: what the payer must answer, in MakePaymentRequest.answer"""
+    """with status payment_challenged: the question to answer in MakePaymentRequest.answer"""
     answer_by_time_ns: _builtins.int
-    """... and until when; later it is too late, and nothing was paid"""
+    """the deadline for the answer; without an answer by then, nothing is paid"""
     stop_until_ns: _builtins.int
-    """so long its payer may stop it, then it moves; 0 = it was never so"""
+    """the payer may cancel until this time, and the money then moves; 0 = not cancellable"""
     payer_left_today_minor: _builtins.int
-    """Refused by a limit of the payer's tier: what could still be paid on that day, and the limit itself."""
+    """If a limit of the payer's KYC tier refused the payment: how much could still be paid that day, and the limit
+    itself.
+    """
     payer_limit_minor: _builtins.int
     payer_has_minor: _builtins.int
-    """Status insufficient_funds, with the right PIN: what can be spent now. It would cost amount_minor + fee_minor."""
+    """The payer's available balance, set with status insufficient_funds if the PIN was correct. The payment needs
+    amount_minor + fee_minor.
+    """
     request_reference: _builtins.str
-    """of a request to pay a till or paybill: the account or order that is paid"""
+    """for a request to pay a till or paybill: the account or order that is paid"""
     request_kind: Global___PaymentKind.ValueType
-    """Set where a request to pay is for a withdrawal or a transfer, and where a reversal takes a voucher back."""
+    """The kind of the underlying payment. Set if a request to pay is for a withdrawal or a transfer, or if a reversal
+    takes back a voucher.
+    """
     balance_is_withheld: _builtins.bool
     """a retry without the right PIN gets neither the balance nor a voucher's secret"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment:
-        """status same_payment_was_just_made"""
+        """set with status same_payment_was_just_made"""
 
     def __init__(
         self,
@@ -468,7 +489,7 @@ Global___Outcome: _TypeAlias = Outcome  # noqa: Y015
 
 @_typing.final
 class EarlierPayment(_message.Message):
-    """The newest payment of the last minutes with the same payer, payee and amount; of a bill, the same account number."""
+    """A possible duplicate: the latest recent payment with the same payer, payee, amount and, for a bill, account number."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -496,6 +517,8 @@ Global___EarlierPayment: _TypeAlias = EarlierPayment  # noqa: Y015
 
 @_typing.final
 class QuotePaymentRequest(_message.Message):
+    """The request of QuotePayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_FIELD_NUMBER: _builtins.int
@@ -516,6 +539,8 @@ Global___QuotePaymentRequest: _TypeAlias = QuotePaymentRequest  # noqa: Y015
 
 @_typing.final
 class QuotePaymentResponse(_message.Message):
+    """The response of QuotePayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -560,31 +585,31 @@ class QuotePaymentResponse(_message.Message):
     commission_minor: _builtins.int
     payee_fee_minor: _builtins.int
     amount_minor: _builtins.int
-    """where the request may leave it open"""
+    """the amount, for kinds whose request may leave it at 0"""
     payee_amount_minor: _builtins.int
     payee_currency: _builtins.str
     expire_time_ns: _builtins.int
-    """of the quote"""
+    """when the quote expires"""
     quote: _builtins.bytes
-    """remittance: goes into the payment"""
+    """remittance: pass it in Payment.quote"""
     asked_name: _builtins.str
-    """reversal: who has the money and is asked, where it does not go back at once"""
+    """reversal: the name of the receiver who must agree, unless the money returns at once"""
     stop_s: _builtins.int
-    """for so long its payer may stop it"""
+    """how long the payer will be able to cancel the payment"""
     rate: _builtins.str
-    """remittance: what the receiver gets for one unit of the payer's, a decimal number"""
+    """remittance: units of the payee's currency for one unit of the payer's, as a decimal number"""
     payer_left_today_minor: _builtins.int
     """as in Outcome"""
     payer_limit_minor: _builtins.int
-    """or the least or most that has a price; or an agent's float"""
+    """as in Outcome; or the tariff's minimum or maximum amount; or an agent's float"""
     payee_number: _builtins.str
     """beside payee_name: a phone's E.164 digits, or a till, paybill or agent number"""
     asked_number: _builtins.str
-    """beside asked_name"""
+    """the number that belongs to asked_name"""
     request_kind: Global___PaymentKind.ValueType
     """as in Outcome"""
     requester_name: _builtins.str
-    """the business that has made the request, where it is not the payee"""
+    """the business that made the request to pay, if it is not the payee"""
     requester_number: _builtins.str
     request_reference: _builtins.str
     """as in Outcome"""
@@ -647,6 +672,8 @@ Global___QuotePaymentResponse: _TypeAlias = QuotePaymentResponse  # noqa: Y015
 
 @_typing.final
 class QuotePaymentsRequest(_message.Message):
+    """The request of QuotePayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -667,6 +694,8 @@ Global___QuotePaymentsRequest: _TypeAlias = QuotePaymentsRequest  # noqa: Y015
 
 @_typing.final
 class QuotePaymentsResponse(_message.Message):
+    """The response of QuotePayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     QUOTES_FIELD_NUMBER: _builtins.int
@@ -687,6 +716,8 @@ Global___QuotePaymentsResponse: _TypeAlias = QuotePaymentsResponse  # noqa: Y015
 
 @_typing.final
 class MakePaymentRequest(_message.Message):
+    """The request of MakePayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_FIELD_NUMBER: _builtins.int
@@ -696,11 +727,11 @@ class MakePaymentRequest(_message.Message):
     PARENT_SPAN_ID_FIELD_NUMBER: _builtins.int
     pin: _builtins.str
     secret: _builtins.str
-    """of the voucher that is redeemed"""
+    """the secret of the voucher that is redeemed"""
     answer: _builtins.str
-    """to the question about this very payment; then the PIN is not needed again"""
+    """the answer to this payment's step-up challenge; the PIN is then not needed again"""
     parent_span_id: _builtins.int
-    """the caller's span, in the trace whose id is the payment's; 0 = none"""
+    """the caller's span in the trace whose ID is the payment ID; 0 = none"""
     @_builtins.property
     def payment(self) -> Global___Payment: ...
     def __init__(
@@ -722,6 +753,8 @@ Global___MakePaymentRequest: _TypeAlias = MakePaymentRequest  # noqa: Y015
 
 @_typing.final
 class MakePaymentResponse(_message.Message):
+    """The response of MakePayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     OUTCOME_FIELD_NUMBER: _builtins.int
@@ -742,6 +775,8 @@ Global___MakePaymentResponse: _TypeAlias = MakePaymentResponse  # noqa: Y015
 
 @_typing.final
 class MakePaymentsRequest(_message.Message):
+    """The request of MakePayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -762,12 +797,14 @@ Global___MakePaymentsRequest: _TypeAlias = MakePaymentsRequest  # noqa: Y015
 
 @_typing.final
 class MakePaymentsResponse(_message.Message):
+    """The response of MakePayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
     class Item(_message.Message):
-        """One per payment, in order. error_code is a gRPC code where this one payment has no outcome (14 = surely not
-        applied, 4 = unknown), 0 otherwise.
+        """The result of one payment, in request order. If the payment has no outcome, error_code is a gRPC code: 14 means
+        that it was certainly not applied, and 4 that the outcome is unknown. Otherwise error_code is 0.
         """
 
         DESCRIPTOR: _descriptor.Descriptor
@@ -810,6 +847,8 @@ Global___MakePaymentsResponse: _TypeAlias = MakePaymentsResponse  # noqa: Y015
 
 @_typing.final
 class LookupPaymentRequest(_message.Message):
+    """The request of LookupPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -817,9 +856,11 @@ class LookupPaymentRequest(_message.Message):
     MSISDN_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     receipt: _builtins.str
-    """instead of the id"""
+    """instead of payment_id"""
     msisdn: _builtins.str
-    """The phone that asks. An edge is told of payments that it is a party of; without it, by the id alone and the outcome only."""
+    """The phone on whose behalf an edge asks. The edge sees only payments in which this phone is a party. Without this
+    field, an edge can look up only by ID and receives only the outcome.
+    """
     def __init__(
         self,
         *,
@@ -837,6 +878,8 @@ Global___LookupPaymentRequest: _TypeAlias = LookupPaymentRequest  # noqa: Y015
 
 @_typing.final
 class LookupPaymentResponse(_message.Message):
+    """The response of LookupPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -847,18 +890,20 @@ class LookupPaymentResponse(_message.Message):
     FIRST_QUOTE_FIELD_NUMBER: _builtins.int
     found: _builtins.bool
     end: Global___PaymentEnd.ValueType
-    """by now"""
+    """the current state of the reservation"""
     stop_left_ms: _builtins.int
-    """so long it may still be stopped; 0 = it may not, or will be posted any moment"""
+    """the time left to cancel; 0 = it cannot be cancelled, or is about to be posted"""
     @_builtins.property
     def payment(self) -> Global___Payment: ...
     @_builtins.property
     def outcome(self) -> Global___Outcome:
-        """the first one"""
+        """the original outcome"""
 
     @_builtins.property
     def first_quote(self) -> Global___QuotePaymentResponse:
-        """Where none is found: this node's first quote under this id in the last five minutes, if refused or with `earlier`."""
+        """If no payment is found: the first quote that this node gave under this ID in the last five minutes, provided that
+        the quote was a refusal or had `earlier` set.
+        """
 
     def __init__(
         self,
@@ -880,6 +925,8 @@ Global___LookupPaymentResponse: _TypeAlias = LookupPaymentResponse  # noqa: Y015
 
 @_typing.final
 class StopPaymentRequest(_message.Message):
+    """The request of StopPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYER_MSISDN_FIELD_NUMBER: _builtins.int
@@ -892,9 +939,9 @@ class StopPaymentRequest(_message.Message):
     payment_id: _builtins.bytes
     """16 bytes"""
     receipt: _builtins.str
-    """instead of the id"""
+    """instead of payment_id"""
     number: _builtins.int
-    """instead of both: as ListStoppable tells it"""
+    """instead of the ID or receipt: the number from ListStoppable"""
     def __init__(
         self,
         *,
@@ -914,6 +961,8 @@ Global___StopPaymentRequest: _TypeAlias = StopPaymentRequest  # noqa: Y015
 
 @_typing.final
 class StopPaymentResponse(_message.Message):
+    """The response of StopPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -925,16 +974,16 @@ class StopPaymentResponse(_message.Message):
     PAYMENT_FIELD_NUMBER: _builtins.int
     PAYER_AVAILABLE_MINOR_FIELD_NUMBER: _builtins.int
     status: _builtins.int
-    """PaymentStatus; OK = stopped, now or before"""
+    """PaymentStatus; OK = cancelled, by this call or an earlier one"""
     status_name: _builtins.str
     gsma_code: _builtins.str
     gsma_category: _builtins.str
     position: _builtins.int
-    """where it was stopped"""
+    """the log position of the cancellation"""
     duplicate: _builtins.bool
-    """it had been stopped before"""
+    """the payment had already been cancelled"""
     payer_available_minor: _builtins.int
-    """now"""
+    """the payer's current available balance"""
     @_builtins.property
     def payment(self) -> Global___Stoppable: ...
     def __init__(
@@ -959,6 +1008,8 @@ Global___StopPaymentResponse: _TypeAlias = StopPaymentResponse  # noqa: Y015
 
 @_typing.final
 class Stoppable(_message.Message):
+    """A payment that its payer can still cancel."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -975,7 +1026,7 @@ class Stoppable(_message.Message):
     fee_minor: _builtins.int
     left_ms: _builtins.int
     number: _builtins.int
-    """two digits, for a phone: the same for as long as the payment waits"""
+    """two digits for a USSD menu; does not change while the payment is pending"""
     def __init__(
         self,
         *,
@@ -997,6 +1048,8 @@ Global___Stoppable: _TypeAlias = Stoppable  # noqa: Y015
 
 @_typing.final
 class ListStoppableRequest(_message.Message):
+    """The request of ListStoppable."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1019,6 +1072,8 @@ Global___ListStoppableRequest: _TypeAlias = ListStoppableRequest  # noqa: Y015
 
 @_typing.final
 class ListStoppableResponse(_message.Message):
+    """The response of ListStoppable."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -1039,6 +1094,8 @@ Global___ListStoppableResponse: _TypeAlias = ListStoppableResponse  # noqa: Y015
 
 @_typing.final
 class ListReturnableRequest(_message.Message):
+    """The request of ListReturnable."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1048,7 +1105,7 @@ class ListReturnableRequest(_message.Message):
     msisdn: _builtins.str
     currency: _builtins.str
     as_of_ns: _builtins.int
-    """leave out what is newer; 0 = nothing"""
+    """omit payments newer than this; 0 = omit none"""
     with_received: _builtins.bool
     """also list the last day's payments to this phone, after the others"""
     def __init__(
@@ -1069,6 +1126,8 @@ Global___ListReturnableRequest: _TypeAlias = ListReturnableRequest  # noqa: Y015
 
 @_typing.final
 class ListReturnableResponse(_message.Message):
+    """The response of ListReturnable."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -1089,6 +1148,8 @@ Global___ListReturnableResponse: _TypeAlias = ListReturnableResponse  # noqa: Y0
 
 @_typing.final
 class Returnable(_message.Message):
+    """A payment that a customer can return or ask to have reversed."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     NUMBER_FIELD_NUMBER: _builtins.int
@@ -1102,18 +1163,18 @@ class Returnable(_message.Message):
     RECEIPT_FIELD_NUMBER: _builtins.int
     IS_RECEIVED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
-    """three digits, for a phone"""
+    """three digits, for a USSD menu"""
     other_name: _builtins.str
     amount_minor: _builtins.int
-    """what is left of it"""
+    """the amount that has not been returned yet"""
     is_asked: _builtins.bool
-    """the other wants it back, and it is reserved; else it was sent to the other"""
+    """true = the other party asked for a reversal and the money is reserved; false = this phone paid them"""
     pay_time_ns: _builtins.int
     other_number: _builtins.str
     expire_time_ns: _builtins.int
-    """is_asked: it is decided by then"""
+    """with is_asked: the deadline for a decision"""
     is_disputed: _builtins.bool
-    """is_asked: this phone has said "No, it is mine" """
+    """with is_asked: this customer has disputed the reversal"""
     receipt: _builtins.str
     is_received: _builtins.bool
     """the other party paid it to this phone, which can give it back without a fee"""
@@ -1141,6 +1202,8 @@ Global___Returnable: _TypeAlias = Returnable  # noqa: Y015
 
 @_typing.final
 class CheckBalanceRequest(_message.Message):
+    """The request of CheckBalance."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1151,16 +1214,16 @@ class CheckBalanceRequest(_message.Message):
     WITH_RESERVED_FIELD_NUMBER: _builtins.int
     WITH_VOUCHERS_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
-    """16 bytes: a retry of the same step is not a second PIN try"""
+    """16 bytes; a retry with the same ID does not count as another PIN attempt"""
     msisdn: _builtins.str
     currency: _builtins.str
     pin: _builtins.str
     recent_max: _builtins.int
-    """tell so many of the last payments, too: at most 10"""
+    """also return this many recent payments; at most 10"""
     with_reserved: _builtins.bool
-    """... with those whose money is reserved, so that the list fits available_minor"""
+    """include payments whose money is reserved, so that the list matches available_minor"""
     with_vouchers: _builtins.bool
-    """tell the vouchers that wait, with their secrets"""
+    """also return unredeemed vouchers, with their secrets"""
     def __init__(
         self,
         *,
@@ -1182,6 +1245,8 @@ Global___CheckBalanceRequest: _TypeAlias = CheckBalanceRequest  # noqa: Y015
 
 @_typing.final
 class RecentPayment(_message.Message):
+    """One line of a mini statement."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
@@ -1193,16 +1258,16 @@ class RecentPayment(_message.Message):
     COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
     timestamp_ns: _builtins.int
     amount_minor: _builtins.int
-    """what came in, or, below zero, went out with its fee; without a commission"""
+    """positive = received; negative = paid, including the fee; excludes commission"""
     other_name: _builtins.str
-    """for airtime and vouchers the number; empty = the operator"""
+    """for airtime and vouchers, the phone number; empty = the operator"""
     kind: Global___PaymentKind.ValueType
     """unspecified = a transfer by the operator"""
     other_number: _builtins.str
     waits: _builtins.bool
-    """reserved"""
+    """the money is still reserved"""
     commission_minor: _builtins.int
-    """what an agent earned by it; below zero, gave back"""
+    """the commission that an agent earned; negative = reversed"""
     def __init__(
         self,
         *,
@@ -1224,6 +1289,8 @@ Global___RecentPayment: _TypeAlias = RecentPayment  # noqa: Y015
 
 @_typing.final
 class WaitingVoucher(_message.Message):
+    """A voucher that the customer has sent and that has not been redeemed."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     RECEIPT_FIELD_NUMBER: _builtins.int
@@ -1259,6 +1326,8 @@ Global___WaitingVoucher: _TypeAlias = WaitingVoucher  # noqa: Y015
 
 @_typing.final
 class CheckBalanceResponse(_message.Message):
+    """The response of CheckBalance."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -1309,6 +1378,8 @@ Global___CheckBalanceResponse: _TypeAlias = CheckBalanceResponse  # noqa: Y015
 
 @_typing.final
 class SetLanguageRequest(_message.Message):
+    """The request of SetLanguage."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1320,7 +1391,7 @@ class SetLanguageRequest(_message.Message):
     msisdn: _builtins.str
     currency: _builtins.str
     language: _builtins.str
-    """en, sw, fr ...: two or three small letters (ISO 639)"""
+    """two or three lowercase letters (ISO 639), such as en, sw or fr"""
     def __init__(
         self,
         *,
@@ -1339,6 +1410,8 @@ Global___SetLanguageRequest: _TypeAlias = SetLanguageRequest  # noqa: Y015
 
 @_typing.final
 class SetLanguageResponse(_message.Message):
+    """The response of SetLanguage."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -1365,6 +1438,8 @@ Global___SetLanguageResponse: _TypeAlias = SetLanguageResponse  # noqa: Y015
 
 @_typing.final
 class GetLanguageRequest(_message.Message):
+    """The request of GetLanguage."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1387,6 +1462,8 @@ Global___GetLanguageRequest: _TypeAlias = GetLanguageRequest  # noqa: Y015
 
 @_typing.final
 class GetLanguageResponse(_message.Message):
+    """The response of GetLanguage."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LANGUAGE_FIELD_NUMBER: _builtins.int
@@ -1406,6 +1483,8 @@ Global___GetLanguageResponse: _TypeAlias = GetLanguageResponse  # noqa: Y015
 
 @_typing.final
 class PayRequest(_message.Message):
+    """A merchant's request that a customer pay an amount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1432,15 +1511,16 @@ class PayRequest(_message.Message):
     ask_time_ns: _builtins.int
     expire_time_ns: _builtins.int
     merchant_name: _builtins.str
-    """in lists"""
+    """set only in lists"""
     number: _builtins.int
-    """1, 2, 3 ... of those to this customer: short enough for a phone"""
+    """numbers the requests to this customer from 1; short enough for a USSD menu"""
     kind: Global___PaymentKind.ValueType
-    """Set where a business asks through the API: what the payment will be. Such a request ends with its first refusal,
-    a wrong PIN too, and `merchant` is who asks: perhaps an agent, and of a transfer not the payee.
+    """The kind of the resulting payment; set if a business made the request through the API. Such a request ends at its
+    first refusal, including a wrong PIN. `merchant` is then the requester, which may be an agent and, for a transfer,
+    is not the payee.
     """
     payer_account: _builtins.int
-    """beside `kind`"""
+    """set together with `kind`"""
     merchant_account: _builtins.int
     whole_reference: _builtins.str
     """set where `reference` holds only its first 20 bytes"""
@@ -1472,7 +1552,7 @@ Global___PayRequest: _TypeAlias = PayRequest  # noqa: Y015
 
 @_typing.final
 class OpenPayRequests(_message.Message):
-    """How the node keeps what is open for a customer."""
+    """Storage format: a customer's open requests to pay."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1482,7 +1562,7 @@ class OpenPayRequests(_message.Message):
     def pay_request_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
     @_builtins.property
     def businesses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """none, or one for each id: who asks through the API, else empty"""
+        """empty, or for each ID the business that asked through the API ("" for other requests)"""
 
     def __init__(
         self,
@@ -1500,6 +1580,8 @@ Global___OpenPayRequests: _TypeAlias = OpenPayRequests  # noqa: Y015
 
 @_typing.final
 class RequestPaymentRequest(_message.Message):
+    """The request of RequestPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1524,7 +1606,7 @@ class RequestPaymentRequest(_message.Message):
     merchant_msisdn: _builtins.str
     """instead of `merchant`: the phone of a till or paybill"""
     pin: _builtins.str
-    """the merchant's; only operators' certificates need none. Wrong tries count"""
+    """the merchant's PIN, required unless an operator calls; wrong attempts are counted"""
     def __init__(
         self,
         *,
@@ -1548,6 +1630,8 @@ Global___RequestPaymentRequest: _TypeAlias = RequestPaymentRequest  # noqa: Y015
 
 @_typing.final
 class RequestPaymentResponse(_message.Message):
+    """The response of RequestPayment, DeclinePayRequest and GetPayRequest."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -1593,6 +1677,8 @@ Global___RequestPaymentResponse: _TypeAlias = RequestPaymentResponse  # noqa: Y0
 
 @_typing.final
 class DeclinePayRequestRequest(_message.Message):
+    """The request of DeclinePayRequest."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1602,7 +1688,7 @@ class DeclinePayRequestRequest(_message.Message):
     pay_request_id: _builtins.bytes
     payer_msisdn: _builtins.str
     number: _builtins.int
-    """instead of the id, with the currency"""
+    """with currency, instead of pay_request_id"""
     currency: _builtins.str
     def __init__(
         self,
@@ -1622,6 +1708,8 @@ Global___DeclinePayRequestRequest: _TypeAlias = DeclinePayRequestRequest  # noqa
 
 @_typing.final
 class GetPayRequestRequest(_message.Message):
+    """The request of GetPayRequest."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1641,6 +1729,8 @@ Global___GetPayRequestRequest: _TypeAlias = GetPayRequestRequest  # noqa: Y015
 
 @_typing.final
 class ListWaitingRequest(_message.Message):
+    """The request of ListWaiting."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1663,6 +1753,8 @@ Global___ListWaitingRequest: _TypeAlias = ListWaitingRequest  # noqa: Y015
 
 @_typing.final
 class WaitingReversal(_message.Message):
+    """A pending reversal that has reserved the customer's money."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -1671,11 +1763,11 @@ class WaitingReversal(_message.Message):
     PAYER_NAME_FIELD_NUMBER: _builtins.int
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
-    """of the reversal: what a payment of PAYMENT_KIND_REVERSAL names to agree"""
+    """the reversal's ID; to agree, name it as the original of a PAYMENT_KIND_REVERSAL payment"""
     original_payment_id: _builtins.bytes
     amount_minor: _builtins.int
     payer_name: _builtins.str
-    """who gets it back"""
+    """the original payer, who would get the money back"""
     expire_time_ns: _builtins.int
     def __init__(
         self,
@@ -1696,6 +1788,8 @@ Global___WaitingReversal: _TypeAlias = WaitingReversal  # noqa: Y015
 
 @_typing.final
 class ListWaitingResponse(_message.Message):
+    """The response of ListWaiting."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUESTS_FIELD_NUMBER: _builtins.int
@@ -1724,6 +1818,8 @@ Global___ListWaitingResponse: _TypeAlias = ListWaitingResponse  # noqa: Y015
 
 @_typing.final
 class GetLanguagesRequest(_message.Message):
+    """The request of GetLanguages."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     CUSTOMERS_FIELD_NUMBER: _builtins.int
@@ -1744,6 +1840,8 @@ Global___GetLanguagesRequest: _TypeAlias = GetLanguagesRequest  # noqa: Y015
 
 @_typing.final
 class GetLanguagesResponse(_message.Message):
+    """The response of GetLanguages."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LANGUAGES_FIELD_NUMBER: _builtins.int
@@ -1764,6 +1862,8 @@ Global___GetLanguagesResponse: _TypeAlias = GetLanguagesResponse  # noqa: Y015
 
 @_typing.final
 class ChangePinRequest(_message.Message):
+    """The request of ChangePin."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1772,7 +1872,7 @@ class ChangePinRequest(_message.Message):
     PIN_FIELD_NUMBER: _builtins.int
     NEW_PIN_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
-    """16 bytes: a retry of the same step is not a second PIN try"""
+    """16 bytes; a retry with the same ID does not count as another PIN attempt"""
     msisdn: _builtins.str
     currency: _builtins.str
     pin: _builtins.str
@@ -1796,6 +1896,8 @@ Global___ChangePinRequest: _TypeAlias = ChangePinRequest  # noqa: Y015
 
 @_typing.final
 class BlockAccountRequest(_message.Message):
+    """The request of BlockAccount."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1808,7 +1910,7 @@ class BlockAccountRequest(_message.Message):
     currency: _builtins.str
     pin: _builtins.str
     from_msisdn: _builtins.str
-    """the phone that is used; wrong PINs count against that phone, three a day, not against the account"""
+    """the calling phone; wrong PINs count against it (three a day), not against the account"""
     def __init__(
         self,
         *,
@@ -1828,6 +1930,8 @@ Global___BlockAccountRequest: _TypeAlias = BlockAccountRequest  # noqa: Y015
 
 @_typing.final
 class OwnAccountResponse(_message.Message):
+    """The response of ChangePin, BlockAccount, ForgetBiller and SetRepeatRule."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -1861,6 +1965,8 @@ Global___OwnAccountResponse: _TypeAlias = OwnAccountResponse  # noqa: Y015
 
 @_typing.final
 class Phone(_message.Message):
+    """Identifies a customer by phone number and currency."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1883,6 +1989,8 @@ Global___Phone: _TypeAlias = Phone  # noqa: Y015
 
 @_typing.final
 class GetProfilesRequest(_message.Message):
+    """The request of GetProfiles."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PHONES_FIELD_NUMBER: _builtins.int
@@ -1903,6 +2011,8 @@ Global___GetProfilesRequest: _TypeAlias = GetProfilesRequest  # noqa: Y015
 
 @_typing.final
 class GetProfilesResponse(_message.Message):
+    """The response of GetProfiles."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PROFILES_FIELD_NUMBER: _builtins.int
@@ -1923,6 +2033,8 @@ Global___GetProfilesResponse: _TypeAlias = GetProfilesResponse  # noqa: Y015
 
 @_typing.final
 class Profile(_message.Message):
+    """What the USSD menu needs to know about a phone to show its first screen."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     HAS_ACCOUNT_FIELD_NUMBER: _builtins.int
@@ -1942,16 +2054,16 @@ class Profile(_message.Message):
     """empty = none chosen"""
     pin_state: Global___PinState.ValueType
     has_reserved: _builtins.bool
-    """false = there is nothing to stop, and nobody asks money back"""
+    """false = the customer has no cancellable payment and no pending reversal"""
     last_pay_time_ns: _builtins.int
-    """0 = it has never paid, so it has no habits"""
+    """0 = the account has never paid, so GetHabits has nothing to return"""
     as_of_ns: _builtins.int
-    """now, by the ledger's clock: for the as_of_ns of this session's other calls"""
+    """the ledger's current time; pass it as as_of_ns in the session's other calls"""
     repeat_window_s: _builtins.int
-    """of its rule (SetRepeatRule), 0 = it has none"""
+    """the period set by SetRepeatRule; 0 = no rule"""
     @_builtins.property
     def standing(self) -> _customers_pb2.Standing:
-        """also without an account"""
+        """set even if the phone has no account"""
 
     def __init__(
         self,
@@ -1977,6 +2089,8 @@ Global___Profile: _TypeAlias = Profile  # noqa: Y015
 
 @_typing.final
 class HabitsQuery(_message.Message):
+    """Selects one customer's recent payees and saved billers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1986,9 +2100,9 @@ class HabitsQuery(_message.Message):
     msisdn: _builtins.str
     currency: _builtins.str
     as_of_ns: _builtins.int
-    """the lists as they were then, so that a key means the same throughout a session; 0 = now"""
+    """return the lists as of this time, so that menu keys stay stable in a session; 0 = now"""
     only: Global___PaymentKind.ValueType
-    """SEND_MONEY, PAY_TILL or PAY_BILL: just that list, which costs less; else all, and `last`"""
+    """SEND_MONEY, PAY_TILL or PAY_BILL returns only that list, which is cheaper; unspecified = all, and `last`"""
     def __init__(
         self,
         *,
@@ -2007,6 +2121,8 @@ Global___HabitsQuery: _TypeAlias = HabitsQuery  # noqa: Y015
 
 @_typing.final
 class GetHabitsRequest(_message.Message):
+    """The request of GetHabits."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     QUERIES_FIELD_NUMBER: _builtins.int
@@ -2027,6 +2143,8 @@ Global___GetHabitsRequest: _TypeAlias = GetHabitsRequest  # noqa: Y015
 
 @_typing.final
 class GetHabitsResponse(_message.Message):
+    """The response of GetHabits."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     HABITS_FIELD_NUMBER: _builtins.int
@@ -2047,7 +2165,9 @@ Global___GetHabitsResponse: _TypeAlias = GetHabitsResponse  # noqa: Y015
 
 @_typing.final
 class Habits(_message.Message):
-    """Without payments that were stopped or asked back, and numbers that have gone to somebody else."""
+    """A customer's recent payees and saved billers. Omits payments that were cancelled or that the payer asked to reverse,
+    and numbers that now belong to somebody else.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -2057,22 +2177,22 @@ class Habits(_message.Message):
     TILLS_FIELD_NUMBER: _builtins.int
     IS_BUSY_FIELD_NUMBER: _builtins.int
     is_busy: _builtins.bool
-    """nothing was read, for payments come first: do without the lists"""
+    """the node was too busy with payments to read the lists; continue without them"""
     @_builtins.property
     def payees(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
         """the last three people that money was sent to, newest first"""
 
     @_builtins.property
     def billers(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
-        """saved ones, newest first, at most 8: each the payment that saved it"""
+        """at most 8 saved billers, newest first; each is the payment that saved it"""
 
     @_builtins.property
     def last(self) -> Global___PastPayment:
-        """the last send, till, bill or airtime"""
+        """the latest send, till, bill or airtime payment"""
 
     @_builtins.property
     def tills(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
-        """the last three, newest first"""
+        """the last three tills paid, newest first"""
 
     def __init__(
         self,
@@ -2093,7 +2213,7 @@ Global___Habits: _TypeAlias = Habits  # noqa: Y015
 
 @_typing.final
 class PastPayment(_message.Message):
-    """Kind, payee, reference and amount are as Payment takes them."""
+    """An earlier payment. Its kind, payee, reference and amount can be copied into a new Payment."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -2129,12 +2249,14 @@ Global___PastPayment: _TypeAlias = PastPayment  # noqa: Y015
 
 @_typing.final
 class SavedBillers(_message.Message):
-    """How the node keeps a customer's billers, newest first."""
+    """Storage format: a customer's saved billers, newest first."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
     class Biller(_message.Message):
+        """A paybill's ledger account, the customer's account number there, and the payment that saved it."""
+
         DESCRIPTOR: _descriptor.Descriptor
 
         ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -2174,6 +2296,8 @@ Global___SavedBillers: _TypeAlias = SavedBillers  # noqa: Y015
 
 @_typing.final
 class ForgetBillerRequest(_message.Message):
+    """The request of ForgetBiller."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -2202,14 +2326,16 @@ Global___ForgetBillerRequest: _TypeAlias = ForgetBillerRequest  # noqa: Y015
 
 @_typing.final
 class TypedNumber(_message.Message):
+    """A number as a customer typed it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     NUMBER_FIELD_NUMBER: _builtins.int
     CURRENCY_FIELD_NUMBER: _builtins.int
     number: _builtins.str
-    """in any form"""
+    """in any format"""
     currency: _builtins.str
-    """the payer's"""
+    """the payer's currency"""
     def __init__(
         self,
         *,
@@ -2226,6 +2352,8 @@ Global___TypedNumber: _TypeAlias = TypedNumber  # noqa: Y015
 
 @_typing.final
 class IdentifyNumbersRequest(_message.Message):
+    """The request of IdentifyNumbers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     NUMBERS_FIELD_NUMBER: _builtins.int
@@ -2246,6 +2374,8 @@ Global___IdentifyNumbersRequest: _TypeAlias = IdentifyNumbersRequest  # noqa: Y0
 
 @_typing.final
 class IdentifyNumbersResponse(_message.Message):
+    """The response of IdentifyNumbers."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     IDENTITIES_FIELD_NUMBER: _builtins.int
@@ -2266,6 +2396,8 @@ Global___IdentifyNumbersResponse: _TypeAlias = IdentifyNumbersResponse  # noqa: 
 
 @_typing.final
 class NumberIdentity(_message.Message):
+    """The phone, till, paybill or agent that a typed number identifies."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -2276,15 +2408,17 @@ class NumberIdentity(_message.Message):
     PAYBILL_FIELD_NUMBER: _builtins.int
     AGENT_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
-    """E.164 digits; empty = it is no mobile number"""
+    """E.164 digits; empty = not a mobile number"""
     has_account: _builtins.bool
-    """the phone has one: in the payer's currency, or, where it is abroad, in payee_currency"""
+    """the phone has an account in the payer's currency or, if it is abroad, in payee_currency"""
     is_abroad: _builtins.bool
-    """of another country, and without an account in the payer's currency"""
+    """the number is foreign and has no account in the payer's currency"""
     payee_currency: _builtins.str
-    """is_abroad: that country's; empty = no books are kept in it"""
+    """with is_abroad: that country's currency; empty = the ledger does not hold it"""
     till: _builtins.str
-    """Each is the number itself where it is such a one, or that of the phone's owner; else empty."""
+    """Each field holds the typed number if it is a number of that kind, or else the number of that kind that belongs to
+    the phone's owner. Otherwise it is empty.
+    """
     paybill: _builtins.str
     agent: _builtins.str
     def __init__(
@@ -2308,6 +2442,8 @@ Global___NumberIdentity: _TypeAlias = NumberIdentity  # noqa: Y015
 
 @_typing.final
 class DisputeReversalRequest(_message.Message):
+    """The request of DisputeReversal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -2318,11 +2454,11 @@ class DisputeReversalRequest(_message.Message):
     msisdn: _builtins.str
     currency: _builtins.str
     payment_id: _builtins.bytes
-    """of the reversal"""
+    """the reversal's ID"""
     number: _builtins.int
-    """instead of the id: as ListReturnable tells it"""
+    """instead of payment_id: the number from ListReturnable"""
     receipt: _builtins.str
-    """instead of both"""
+    """instead of payment_id or number"""
     def __init__(
         self,
         *,
@@ -2342,13 +2478,15 @@ Global___DisputeReversalRequest: _TypeAlias = DisputeReversalRequest  # noqa: Y0
 
 @_typing.final
 class DisputeReversalResponse(_message.Message):
+    """The response of DisputeReversal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
     STATUS_NAME_FIELD_NUMBER: _builtins.int
     REVERSAL_FIELD_NUMBER: _builtins.int
     status: _builtins.int
-    """PaymentStatus; original_is_not_reversible = it is decided already"""
+    """PaymentStatus; original_is_not_reversible = the reversal is already decided"""
     status_name: _builtins.str
     @_builtins.property
     def reversal(self) -> Global___Returnable: ...
@@ -2369,6 +2507,8 @@ Global___DisputeReversalResponse: _TypeAlias = DisputeReversalResponse  # noqa: 
 
 @_typing.final
 class SetRepeatRuleRequest(_message.Message):
+    """The request of SetRepeatRule."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -2385,9 +2525,9 @@ class SetRepeatRuleRequest(_message.Message):
     window_s: _builtins.int
     """at most 3,600; 0 = no rule"""
     pin: _builtins.str
-    """the business's; only operators' certificates need none. Wrong tries count"""
+    """the business's PIN, required unless an operator calls; wrong attempts are counted"""
     handle_key: _builtins.str
-    """till, paybill or agent: needed where two of them have this number"""
+    """till, paybill or agent; required if accounts of two kinds have this number"""
     def __init__(
         self,
         *,

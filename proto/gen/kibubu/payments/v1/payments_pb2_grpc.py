@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class PaymentsServiceStub:
-    """What a person does. A payment becomes linked transfers: principal, fee, excise duty; all or none.
+    """Payments and account services for customers, agents and businesses. A payment becomes linked transfers for the
+    principal, the fee and the excise duty. Either all of them are applied or none is.
     """
 
     def __init__(self, channel):
@@ -138,143 +139,150 @@ class PaymentsServiceStub:
 
 
 class PaymentsServiceServicer:
-    """What a person does. A payment becomes linked transfers: principal, fee, excise duty; all or none.
+    """Payments and account services for customers, agents and businesses. A payment becomes linked transfers for the
+    principal, the fee and the excise duty. Either all of them are applied or none is.
     """
 
     def QuotePayment(self, request, context):
-        """Names the payee and the fee, moves nothing.
+        """Returns the payee's name and the fee of a payment. No money moves.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def QuotePayments(self, request, context):
-        """Many people's questions in one call, each on its own: what the client sends when calls come together.
+        """Quotes many independent payments in one call. The client uses it to batch concurrent calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MakePayment(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Makes one payment. A retry with the same payment_id returns the original outcome and does not pay twice.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MakePayments(self, request, context):
-        """Many people's payments in one call, each on its own: what the client sends when calls come together.
+        """Makes many payments in one call; each succeeds or fails independently. The client uses it to batch concurrent
+        calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def LookupPayment(self, request, context):
-        """The outcome of a payment id: what to ask after an unknown outcome.
+        """Returns the outcome of a payment. Call it when MakePayment ended with an unknown outcome.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def StopPayment(self, request, context):
-        """Of a send that may still be stopped (its outcome says so): the money goes back to its payer's account. Needs no PIN.
-        Idempotent. What the log has first counts: a stop that comes too late says so and changes nothing.
+        """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
+        PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListStoppable(self, request, context):
-        """What a phone may still stop, newest first.
+        """Lists the payments that a customer can still cancel, newest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListReturnable(self, request, context):
-        """What a phone may give back or ask back, newest first.
+        """Lists the payments that a customer can return or ask to have reversed, newest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckBalance(self, request, context):
-        """Needs the PIN; wrong tries count.
+        """Returns an account's balance. Needs the PIN, and a wrong PIN counts towards locking it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangePin(self, request, context):
-        """A new PIN for the old one, which may be a temporary one; wrong tries count.
+        """Replaces the PIN, which may be a temporary one. A wrong PIN counts towards locking it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BlockAccount(self, request, context):
-        """Of one's own account, from whatever phone: nothing goes out any more until an operator resets the PIN.
+        """Lets an owner block their account from any phone. No money can leave it until an operator resets the PIN.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetLanguage(self, request, context):
-        """In which language a customer is spoken to, on the phone's screen and by SMS.
+        """Sets the language of a customer's USSD screens and SMS messages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetLanguage(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a customer's language.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetLanguages(self, request, context):
-        """of many customers, in order
+        """Returns the languages of many customers, in order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetProfiles(self, request, context):
-        """What a first screen needs, of many phones, in order. It may be a moment old.
+        """Returns what the first USSD screen needs for each of many phones, in order. The data may be slightly stale.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetHabits(self, request, context):
-        """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS.
+        """Returns the recent payees and saved billers of each of many phones, in order. Needs no PIN, because the phone has
+        already received the same details by SMS.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ForgetBiller(self, request, context):
-        """Takes a biller's account number off a phone's list. Idempotent.
+        """Removes a biller's account number from a customer's saved billers. Idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def IdentifyNumbers(self, request, context):
-        """What the numbers are that people have typed, in order, before there is an amount to quote.
+        """Identifies each typed number as a phone, till, paybill or agent, in order. Use it before there is an amount to
+        quote.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DisputeReversal(self, request, context):
-        """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent.
+        """Records that the customer whose money a reversal has reserved objects to it. No money moves, so it needs no PIN.
+        Idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetRepeatRule(self, request, context):
-        """A business or an agent has its own payments refused where they repeat one of the last minutes.
+        """Sets the period within which a business's or an agent's duplicate payments are refused.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -392,7 +400,8 @@ def add_PaymentsServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PaymentsService:
-    """What a person does. A payment becomes linked transfers: principal, fee, excise duty; all or none.
+    """Payments and account services for customers, agents and businesses. A payment becomes linked transfers for the
+    principal, the fee and the excise duty. Either all of them are applied or none is.
     """
 
     @staticmethod
@@ -973,25 +982,28 @@ class PayRequestsServiceServicer:
     """
 
     def RequestPayment(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Creates a request to pay.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeclinePayRequest(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Declines a request to pay on behalf of the customer.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetPayRequest(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a request to pay and its state.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListWaiting(self, request, context):
-        """What a customer has to decide: open requests, and reversals that have their money reserved.
+        """Lists what a customer has to decide: open requests to pay, and reversals that have reserved the customer's money.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

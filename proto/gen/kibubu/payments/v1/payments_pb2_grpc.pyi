@@ -27,101 +27,127 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class PaymentsServiceStub:
-    """What a person does. A payment becomes linked transfers: principal, fee, excise duty; all or none."""
+    """Payments and account services for customers, agents and businesses. A payment becomes linked transfers for the
+    principal, the fee and the excise duty. Either all of them are applied or none is.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> PaymentsServiceAsyncStub: ...
     QuotePayment: _grpc.UnaryUnaryMultiCallable[_payments_pb2.QuotePaymentRequest, _payments_pb2.QuotePaymentResponse]
-    """Names the payee and the fee, moves nothing."""
+    """Returns the payee's name and the fee of a payment. No money moves."""
     QuotePayments: _grpc.UnaryUnaryMultiCallable[_payments_pb2.QuotePaymentsRequest, _payments_pb2.QuotePaymentsResponse]
-    """Many people's questions in one call, each on its own: what the client sends when calls come together."""
+    """Quotes many independent payments in one call. The client uses it to batch concurrent calls."""
     MakePayment: _grpc.UnaryUnaryMultiCallable[_payments_pb2.MakePaymentRequest, _payments_pb2.MakePaymentResponse]
+    """Makes one payment. A retry with the same payment_id returns the original outcome and does not pay twice."""
     MakePayments: _grpc.UnaryUnaryMultiCallable[_payments_pb2.MakePaymentsRequest, _payments_pb2.MakePaymentsResponse]
-    """Many people's payments in one call, each on its own: what the client sends when calls come together."""
+    """Makes many payments in one call; each succeeds or fails independently. The client uses it to batch concurrent
+    calls.
+    """
     LookupPayment: _grpc.UnaryUnaryMultiCallable[_payments_pb2.LookupPaymentRequest, _payments_pb2.LookupPaymentResponse]
-    """The outcome of a payment id: what to ask after an unknown outcome."""
+    """Returns the outcome of a payment. Call it when MakePayment ended with an unknown outcome."""
     StopPayment: _grpc.UnaryUnaryMultiCallable[_payments_pb2.StopPaymentRequest, _payments_pb2.StopPaymentResponse]
-    """Of a send that may still be stopped (its outcome says so): the money goes back to its payer's account. Needs no PIN.
-    Idempotent. What the log has first counts: a stop that comes too late says so and changes nothing.
+    """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
+    PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
     """
     ListStoppable: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ListStoppableRequest, _payments_pb2.ListStoppableResponse]
-    """What a phone may still stop, newest first."""
+    """Lists the payments that a customer can still cancel, newest first."""
     ListReturnable: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ListReturnableRequest, _payments_pb2.ListReturnableResponse]
-    """What a phone may give back or ask back, newest first."""
+    """Lists the payments that a customer can return or ask to have reversed, newest first."""
     CheckBalance: _grpc.UnaryUnaryMultiCallable[_payments_pb2.CheckBalanceRequest, _payments_pb2.CheckBalanceResponse]
-    """Needs the PIN; wrong tries count."""
+    """Returns an account's balance. Needs the PIN, and a wrong PIN counts towards locking it."""
     ChangePin: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ChangePinRequest, _payments_pb2.OwnAccountResponse]
-    """A new PIN for the old one, which may be a temporary one; wrong tries count."""
+    """Replaces the PIN, which may be a temporary one. A wrong PIN counts towards locking it."""
     BlockAccount: _grpc.UnaryUnaryMultiCallable[_payments_pb2.BlockAccountRequest, _payments_pb2.OwnAccountResponse]
-    """Of one's own account, from whatever phone: nothing goes out any more until an operator resets the PIN."""
+    """Lets an owner block their account from any phone. No money can leave it until an operator resets the PIN."""
     SetLanguage: _grpc.UnaryUnaryMultiCallable[_payments_pb2.SetLanguageRequest, _payments_pb2.SetLanguageResponse]
-    """In which language a customer is spoken to, on the phone's screen and by SMS."""
+    """Sets the language of a customer's USSD screens and SMS messages."""
     GetLanguage: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetLanguageRequest, _payments_pb2.GetLanguageResponse]
+    """Returns a customer's language."""
     GetLanguages: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]
-    """of many customers, in order"""
+    """Returns the languages of many customers, in order."""
     GetProfiles: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetProfilesRequest, _payments_pb2.GetProfilesResponse]
-    """What a first screen needs, of many phones, in order. It may be a moment old."""
+    """Returns what the first USSD screen needs for each of many phones, in order. The data may be slightly stale."""
     GetHabits: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetHabitsRequest, _payments_pb2.GetHabitsResponse]
-    """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
+    """Returns the recent payees and saved billers of each of many phones, in order. Needs no PIN, because the phone has
+    already received the same details by SMS.
+    """
     ForgetBiller: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ForgetBillerRequest, _payments_pb2.OwnAccountResponse]
-    """Takes a biller's account number off a phone's list. Idempotent."""
+    """Removes a biller's account number from a customer's saved billers. Idempotent."""
     IdentifyNumbers: _grpc.UnaryUnaryMultiCallable[_payments_pb2.IdentifyNumbersRequest, _payments_pb2.IdentifyNumbersResponse]
-    """What the numbers are that people have typed, in order, before there is an amount to quote."""
+    """Identifies each typed number as a phone, till, paybill or agent, in order. Use it before there is an amount to
+    quote.
+    """
     DisputeReversal: _grpc.UnaryUnaryMultiCallable[_payments_pb2.DisputeReversalRequest, _payments_pb2.DisputeReversalResponse]
-    """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent."""
+    """Records that the customer whose money a reversal has reserved objects to it. No money moves, so it needs no PIN.
+    Idempotent.
+    """
     SetRepeatRule: _grpc.UnaryUnaryMultiCallable[_payments_pb2.SetRepeatRuleRequest, _payments_pb2.OwnAccountResponse]
-    """A business or an agent has its own payments refused where they repeat one of the last minutes."""
+    """Sets the period within which a business's or an agent's duplicate payments are refused."""
 
 @_typing.type_check_only
 class PaymentsServiceAsyncStub(PaymentsServiceStub):
-    """What a person does. A payment becomes linked transfers: principal, fee, excise duty; all or none."""
+    """Payments and account services for customers, agents and businesses. A payment becomes linked transfers for the
+    principal, the fee and the excise duty. Either all of them are applied or none is.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     QuotePayment: _aio.UnaryUnaryMultiCallable[_payments_pb2.QuotePaymentRequest, _payments_pb2.QuotePaymentResponse]  # type: ignore[assignment]
-    """Names the payee and the fee, moves nothing."""
+    """Returns the payee's name and the fee of a payment. No money moves."""
     QuotePayments: _aio.UnaryUnaryMultiCallable[_payments_pb2.QuotePaymentsRequest, _payments_pb2.QuotePaymentsResponse]  # type: ignore[assignment]
-    """Many people's questions in one call, each on its own: what the client sends when calls come together."""
+    """Quotes many independent payments in one call. The client uses it to batch concurrent calls."""
     MakePayment: _aio.UnaryUnaryMultiCallable[_payments_pb2.MakePaymentRequest, _payments_pb2.MakePaymentResponse]  # type: ignore[assignment]
+    """Makes one payment. A retry with the same payment_id returns the original outcome and does not pay twice."""
     MakePayments: _aio.UnaryUnaryMultiCallable[_payments_pb2.MakePaymentsRequest, _payments_pb2.MakePaymentsResponse]  # type: ignore[assignment]
-    """Many people's payments in one call, each on its own: what the client sends when calls come together."""
+    """Makes many payments in one call; each succeeds or fails independently. The client uses it to batch concurrent
+    calls.
+    """
     LookupPayment: _aio.UnaryUnaryMultiCallable[_payments_pb2.LookupPaymentRequest, _payments_pb2.LookupPaymentResponse]  # type: ignore[assignment]
-    """The outcome of a payment id: what to ask after an unknown outcome."""
+    """Returns the outcome of a payment. Call it when MakePayment ended with an unknown outcome."""
     StopPayment: _aio.UnaryUnaryMultiCallable[_payments_pb2.StopPaymentRequest, _payments_pb2.StopPaymentResponse]  # type: ignore[assignment]
-    """Of a send that may still be stopped (its outcome says so): the money goes back to its payer's account. Needs no PIN.
-    Idempotent. What the log has first counts: a stop that comes too late says so and changes nothing.
+    """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
+    PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
     """
     ListStoppable: _aio.UnaryUnaryMultiCallable[_payments_pb2.ListStoppableRequest, _payments_pb2.ListStoppableResponse]  # type: ignore[assignment]
-    """What a phone may still stop, newest first."""
+    """Lists the payments that a customer can still cancel, newest first."""
     ListReturnable: _aio.UnaryUnaryMultiCallable[_payments_pb2.ListReturnableRequest, _payments_pb2.ListReturnableResponse]  # type: ignore[assignment]
-    """What a phone may give back or ask back, newest first."""
+    """Lists the payments that a customer can return or ask to have reversed, newest first."""
     CheckBalance: _aio.UnaryUnaryMultiCallable[_payments_pb2.CheckBalanceRequest, _payments_pb2.CheckBalanceResponse]  # type: ignore[assignment]
-    """Needs the PIN; wrong tries count."""
+    """Returns an account's balance. Needs the PIN, and a wrong PIN counts towards locking it."""
     ChangePin: _aio.UnaryUnaryMultiCallable[_payments_pb2.ChangePinRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
-    """A new PIN for the old one, which may be a temporary one; wrong tries count."""
+    """Replaces the PIN, which may be a temporary one. A wrong PIN counts towards locking it."""
     BlockAccount: _aio.UnaryUnaryMultiCallable[_payments_pb2.BlockAccountRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
-    """Of one's own account, from whatever phone: nothing goes out any more until an operator resets the PIN."""
+    """Lets an owner block their account from any phone. No money can leave it until an operator resets the PIN."""
     SetLanguage: _aio.UnaryUnaryMultiCallable[_payments_pb2.SetLanguageRequest, _payments_pb2.SetLanguageResponse]  # type: ignore[assignment]
-    """In which language a customer is spoken to, on the phone's screen and by SMS."""
+    """Sets the language of a customer's USSD screens and SMS messages."""
     GetLanguage: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetLanguageRequest, _payments_pb2.GetLanguageResponse]  # type: ignore[assignment]
+    """Returns a customer's language."""
     GetLanguages: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]  # type: ignore[assignment]
-    """of many customers, in order"""
+    """Returns the languages of many customers, in order."""
     GetProfiles: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetProfilesRequest, _payments_pb2.GetProfilesResponse]  # type: ignore[assignment]
-    """What a first screen needs, of many phones, in order. It may be a moment old."""
+    """Returns what the first USSD screen needs for each of many phones, in order. The data may be slightly stale."""
     GetHabits: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetHabitsRequest, _payments_pb2.GetHabitsResponse]  # type: ignore[assignment]
-    """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
+    """Returns the recent payees and saved billers of each of many phones, in order. Needs no PIN, because the phone has
+    already received the same details by SMS.
+    """
     ForgetBiller: _aio.UnaryUnaryMultiCallable[_payments_pb2.ForgetBillerRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
-    """Takes a biller's account number off a phone's list. Idempotent."""
+    """Removes a biller's account number from a customer's saved billers. Idempotent."""
     IdentifyNumbers: _aio.UnaryUnaryMultiCallable[_payments_pb2.IdentifyNumbersRequest, _payments_pb2.IdentifyNumbersResponse]  # type: ignore[assignment]
-    """What the numbers are that people have typed, in order, before there is an amount to quote."""
+    """Identifies each typed number as a phone, till, paybill or agent, in order. Use it before there is an amount to
+    quote.
+    """
     DisputeReversal: _aio.UnaryUnaryMultiCallable[_payments_pb2.DisputeReversalRequest, _payments_pb2.DisputeReversalResponse]  # type: ignore[assignment]
-    """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent."""
+    """Records that the customer whose money a reversal has reserved objects to it. No money moves, so it needs no PIN.
+    Idempotent.
+    """
     SetRepeatRule: _aio.UnaryUnaryMultiCallable[_payments_pb2.SetRepeatRuleRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
-    """A business or an agent has its own payments refused where they repeat one of the last minutes."""
+    """Sets the period within which a business's or an agent's duplicate payments are refused."""
 
 class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What a person does. A payment becomes linked transfers: principal, fee, excise duty; all or none."""
+    """Payments and account services for customers, agents and businesses. A payment becomes linked transfers for the
+    principal, the fee and the excise duty. Either all of them are applied or none is.
+    """
 
     @_abc_1.abstractmethod
     def QuotePayment(
@@ -129,7 +155,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.QuotePaymentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.QuotePaymentResponse, _abc.Awaitable[_payments_pb2.QuotePaymentResponse]]:
-        """Names the payee and the fee, moves nothing."""
+        """Returns the payee's name and the fee of a payment. No money moves."""
 
     @_abc_1.abstractmethod
     def QuotePayments(
@@ -137,14 +163,15 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.QuotePaymentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.QuotePaymentsResponse, _abc.Awaitable[_payments_pb2.QuotePaymentsResponse]]:
-        """Many people's questions in one call, each on its own: what the client sends when calls come together."""
+        """Quotes many independent payments in one call. The client uses it to batch concurrent calls."""
 
     @_abc_1.abstractmethod
     def MakePayment(
         self,
         request: _payments_pb2.MakePaymentRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_payments_pb2.MakePaymentResponse, _abc.Awaitable[_payments_pb2.MakePaymentResponse]]: ...
+    ) -> _typing.Union[_payments_pb2.MakePaymentResponse, _abc.Awaitable[_payments_pb2.MakePaymentResponse]]:
+        """Makes one payment. A retry with the same payment_id returns the original outcome and does not pay twice."""
 
     @_abc_1.abstractmethod
     def MakePayments(
@@ -152,7 +179,9 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.MakePaymentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.MakePaymentsResponse, _abc.Awaitable[_payments_pb2.MakePaymentsResponse]]:
-        """Many people's payments in one call, each on its own: what the client sends when calls come together."""
+        """Makes many payments in one call; each succeeds or fails independently. The client uses it to batch concurrent
+        calls.
+        """
 
     @_abc_1.abstractmethod
     def LookupPayment(
@@ -160,7 +189,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.LookupPaymentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.LookupPaymentResponse, _abc.Awaitable[_payments_pb2.LookupPaymentResponse]]:
-        """The outcome of a payment id: what to ask after an unknown outcome."""
+        """Returns the outcome of a payment. Call it when MakePayment ended with an unknown outcome."""
 
     @_abc_1.abstractmethod
     def StopPayment(
@@ -168,8 +197,8 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.StopPaymentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.StopPaymentResponse, _abc.Awaitable[_payments_pb2.StopPaymentResponse]]:
-        """Of a send that may still be stopped (its outcome says so): the money goes back to its payer's account. Needs no PIN.
-        Idempotent. What the log has first counts: a stop that comes too late says so and changes nothing.
+        """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
+        PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
         """
 
     @_abc_1.abstractmethod
@@ -178,7 +207,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.ListStoppableRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.ListStoppableResponse, _abc.Awaitable[_payments_pb2.ListStoppableResponse]]:
-        """What a phone may still stop, newest first."""
+        """Lists the payments that a customer can still cancel, newest first."""
 
     @_abc_1.abstractmethod
     def ListReturnable(
@@ -186,7 +215,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.ListReturnableRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.ListReturnableResponse, _abc.Awaitable[_payments_pb2.ListReturnableResponse]]:
-        """What a phone may give back or ask back, newest first."""
+        """Lists the payments that a customer can return or ask to have reversed, newest first."""
 
     @_abc_1.abstractmethod
     def CheckBalance(
@@ -194,7 +223,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.CheckBalanceRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.CheckBalanceResponse, _abc.Awaitable[_payments_pb2.CheckBalanceResponse]]:
-        """Needs the PIN; wrong tries count."""
+        """Returns an account's balance. Needs the PIN, and a wrong PIN counts towards locking it."""
 
     @_abc_1.abstractmethod
     def ChangePin(
@@ -202,7 +231,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.ChangePinRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.OwnAccountResponse, _abc.Awaitable[_payments_pb2.OwnAccountResponse]]:
-        """A new PIN for the old one, which may be a temporary one; wrong tries count."""
+        """Replaces the PIN, which may be a temporary one. A wrong PIN counts towards locking it."""
 
     @_abc_1.abstractmethod
     def BlockAccount(
@@ -210,7 +239,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.BlockAccountRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.OwnAccountResponse, _abc.Awaitable[_payments_pb2.OwnAccountResponse]]:
-        """Of one's own account, from whatever phone: nothing goes out any more until an operator resets the PIN."""
+        """Lets an owner block their account from any phone. No money can leave it until an operator resets the PIN."""
 
     @_abc_1.abstractmethod
     def SetLanguage(
@@ -218,14 +247,15 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.SetLanguageRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.SetLanguageResponse, _abc.Awaitable[_payments_pb2.SetLanguageResponse]]:
-        """In which language a customer is spoken to, on the phone's screen and by SMS."""
+        """Sets the language of a customer's USSD screens and SMS messages."""
 
     @_abc_1.abstractmethod
     def GetLanguage(
         self,
         request: _payments_pb2.GetLanguageRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_payments_pb2.GetLanguageResponse, _abc.Awaitable[_payments_pb2.GetLanguageResponse]]: ...
+    ) -> _typing.Union[_payments_pb2.GetLanguageResponse, _abc.Awaitable[_payments_pb2.GetLanguageResponse]]:
+        """Returns a customer's language."""
 
     @_abc_1.abstractmethod
     def GetLanguages(
@@ -233,7 +263,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.GetLanguagesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.GetLanguagesResponse, _abc.Awaitable[_payments_pb2.GetLanguagesResponse]]:
-        """of many customers, in order"""
+        """Returns the languages of many customers, in order."""
 
     @_abc_1.abstractmethod
     def GetProfiles(
@@ -241,7 +271,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.GetProfilesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.GetProfilesResponse, _abc.Awaitable[_payments_pb2.GetProfilesResponse]]:
-        """What a first screen needs, of many phones, in order. It may be a moment old."""
+        """Returns what the first USSD screen needs for each of many phones, in order. The data may be slightly stale."""
 
     @_abc_1.abstractmethod
     def GetHabits(
@@ -249,7 +279,9 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.GetHabitsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.GetHabitsResponse, _abc.Awaitable[_payments_pb2.GetHabitsResponse]]:
-        """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
+        """Returns the recent payees and saved billers of each of many phones, in order. Needs no PIN, because the phone has
+        already received the same details by SMS.
+        """
 
     @_abc_1.abstractmethod
     def ForgetBiller(
@@ -257,7 +289,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.ForgetBillerRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.OwnAccountResponse, _abc.Awaitable[_payments_pb2.OwnAccountResponse]]:
-        """Takes a biller's account number off a phone's list. Idempotent."""
+        """Removes a biller's account number from a customer's saved billers. Idempotent."""
 
     @_abc_1.abstractmethod
     def IdentifyNumbers(
@@ -265,7 +297,9 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.IdentifyNumbersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.IdentifyNumbersResponse, _abc.Awaitable[_payments_pb2.IdentifyNumbersResponse]]:
-        """What the numbers are that people have typed, in order, before there is an amount to quote."""
+        """Identifies each typed number as a phone, till, paybill or agent, in order. Use it before there is an amount to
+        quote.
+        """
 
     @_abc_1.abstractmethod
     def DisputeReversal(
@@ -273,7 +307,9 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.DisputeReversalRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.DisputeReversalResponse, _abc.Awaitable[_payments_pb2.DisputeReversalResponse]]:
-        """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent."""
+        """Records that the customer whose money a reversal has reserved objects to it. No money moves, so it needs no PIN.
+        Idempotent.
+        """
 
     @_abc_1.abstractmethod
     def SetRepeatRule(
@@ -281,7 +317,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.SetRepeatRuleRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.OwnAccountResponse, _abc.Awaitable[_payments_pb2.OwnAccountResponse]]:
-        """A business or an agent has its own payments refused where they repeat one of the last minutes."""
+        """Sets the period within which a business's or an agent's duplicate payments are refused."""
 
 def add_PaymentsServiceServicer_to_server(servicer: PaymentsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
@@ -293,10 +329,13 @@ class PayRequestsServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> PayRequestsServiceAsyncStub: ...
     RequestPayment: _grpc.UnaryUnaryMultiCallable[_payments_pb2.RequestPaymentRequest, _payments_pb2.RequestPaymentResponse]
+    """Creates a request to pay."""
     DeclinePayRequest: _grpc.UnaryUnaryMultiCallable[_payments_pb2.DeclinePayRequestRequest, _payments_pb2.RequestPaymentResponse]
+    """Declines a request to pay on behalf of the customer."""
     GetPayRequest: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetPayRequestRequest, _payments_pb2.RequestPaymentResponse]
+    """Returns a request to pay and its state."""
     ListWaiting: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ListWaitingRequest, _payments_pb2.ListWaitingResponse]
-    """What a customer has to decide: open requests, and reversals that have their money reserved."""
+    """Lists what a customer has to decide: open requests to pay, and reversals that have reserved the customer's money."""
 
 @_typing.type_check_only
 class PayRequestsServiceAsyncStub(PayRequestsServiceStub):
@@ -304,10 +343,13 @@ class PayRequestsServiceAsyncStub(PayRequestsServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     RequestPayment: _aio.UnaryUnaryMultiCallable[_payments_pb2.RequestPaymentRequest, _payments_pb2.RequestPaymentResponse]  # type: ignore[assignment]
+    """Creates a request to pay."""
     DeclinePayRequest: _aio.UnaryUnaryMultiCallable[_payments_pb2.DeclinePayRequestRequest, _payments_pb2.RequestPaymentResponse]  # type: ignore[assignment]
+    """Declines a request to pay on behalf of the customer."""
     GetPayRequest: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetPayRequestRequest, _payments_pb2.RequestPaymentResponse]  # type: ignore[assignment]
+    """Returns a request to pay and its state."""
     ListWaiting: _aio.UnaryUnaryMultiCallable[_payments_pb2.ListWaitingRequest, _payments_pb2.ListWaitingResponse]  # type: ignore[assignment]
-    """What a customer has to decide: open requests, and reversals that have their money reserved."""
+    """Lists what a customer has to decide: open requests to pay, and reversals that have reserved the customer's money."""
 
 class PayRequestsServiceServicer(metaclass=_abc_1.ABCMeta):
     """Requests to pay: a merchant asks, the customer pays (PAYMENT_KIND_PAY_REQUEST), declines, or lets it expire."""
@@ -317,21 +359,24 @@ class PayRequestsServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _payments_pb2.RequestPaymentRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_payments_pb2.RequestPaymentResponse, _abc.Awaitable[_payments_pb2.RequestPaymentResponse]]: ...
+    ) -> _typing.Union[_payments_pb2.RequestPaymentResponse, _abc.Awaitable[_payments_pb2.RequestPaymentResponse]]:
+        """Creates a request to pay."""
 
     @_abc_1.abstractmethod
     def DeclinePayRequest(
         self,
         request: _payments_pb2.DeclinePayRequestRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_payments_pb2.RequestPaymentResponse, _abc.Awaitable[_payments_pb2.RequestPaymentResponse]]: ...
+    ) -> _typing.Union[_payments_pb2.RequestPaymentResponse, _abc.Awaitable[_payments_pb2.RequestPaymentResponse]]:
+        """Declines a request to pay on behalf of the customer."""
 
     @_abc_1.abstractmethod
     def GetPayRequest(
         self,
         request: _payments_pb2.GetPayRequestRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_payments_pb2.RequestPaymentResponse, _abc.Awaitable[_payments_pb2.RequestPaymentResponse]]: ...
+    ) -> _typing.Union[_payments_pb2.RequestPaymentResponse, _abc.Awaitable[_payments_pb2.RequestPaymentResponse]]:
+        """Returns a request to pay and its state."""
 
     @_abc_1.abstractmethod
     def ListWaiting(
@@ -339,6 +384,6 @@ class PayRequestsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.ListWaitingRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.ListWaitingResponse, _abc.Awaitable[_payments_pb2.ListWaitingResponse]]:
-        """What a customer has to decide: open requests, and reversals that have their money reserved."""
+        """Lists what a customer has to decide: open requests to pay, and reversals that have reserved the customer's money."""
 
 def add_PayRequestsServiceServicer_to_server(servicer: PayRequestsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -20,6 +20,8 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class LinkFrame(_message.Message):
+    """One packed Raft frame."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FRAME_FIELD_NUMBER: _builtins.int
@@ -115,7 +117,9 @@ Global___AuditRecord: _TypeAlias = AuditRecord  # noqa: Y015
 
 @_typing.final
 class WrittenCommands(_message.Message):
-    """The same bytes, each command as it was written: by these, and not by what a library makes of them, a retry is known."""
+    """A view of Commands that keeps each command's original bytes. Retries are recognised by these bytes, so the result
+    does not depend on how a protobuf library serialises them.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -137,6 +141,8 @@ Global___WrittenCommands: _TypeAlias = WrittenCommands  # noqa: Y015
 
 @_typing.final
 class Command(_message.Message):
+    """A change to an account or a document, as the log stores it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -219,6 +225,8 @@ Global___Command: _TypeAlias = Command  # noqa: Y015
 
 @_typing.final
 class AccountHandle(_message.Message):
+    """An external identifier of an account, such as a phone number."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -241,6 +249,8 @@ Global___AccountHandle: _TypeAlias = AccountHandle  # noqa: Y015
 
 @_typing.final
 class CreateAccount(_message.Message):
+    """Creates an account."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LEDGER_FIELD_NUMBER: _builtins.int
@@ -284,6 +294,8 @@ Global___CreateAccount: _TypeAlias = CreateAccount  # noqa: Y015
 
 @_typing.final
 class AddHandle(_message.Message):
+    """Adds a handle to an account."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -307,7 +319,7 @@ Global___AddHandle: _TypeAlias = AddHandle  # noqa: Y015
 
 @_typing.final
 class RemoveHandle(_message.Message):
-    """It names no account from now on, and may name another one: operators give silent phone numbers to new customers."""
+    """Removes a handle so that it can be given to another account, as when a mobile operator recycles a phone number."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -332,7 +344,7 @@ Global___RemoveHandle: _TypeAlias = RemoveHandle  # noqa: Y015
 
 @_typing.final
 class ChangeFlags(_message.Message):
-    """What is neither added nor removed stays as it is by then."""
+    """Adds and removes account flags. All other flags keep their values."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -359,6 +371,8 @@ Global___ChangeFlags: _TypeAlias = ChangeFlags  # noqa: Y015
 
 @_typing.final
 class SetFlags(_message.Message):
+    """Replaces an account's flags."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -381,6 +395,8 @@ Global___SetFlags: _TypeAlias = SetFlags  # noqa: Y015
 
 @_typing.final
 class SetOverdraftLimit(_message.Message):
+    """Sets how far an account may be overdrawn."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -403,6 +419,8 @@ Global___SetOverdraftLimit: _TypeAlias = SetOverdraftLimit  # noqa: Y015
 
 @_typing.final
 class SetPinVerifier(_message.Message):
+    """Sets the keyed hash against which an account's PIN is checked."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -411,7 +429,7 @@ class SetPinVerifier(_message.Message):
     account_number: _builtins.int
     pin_verifier: _builtins.bytes
     temporary: _builtins.bool
-    """must be changed before it is good for anything else"""
+    """the PIN must be changed before it can be used for anything else"""
     def __init__(
         self,
         *,
@@ -429,13 +447,15 @@ Global___SetPinVerifier: _TypeAlias = SetPinVerifier  # noqa: Y015
 
 @_typing.final
 class SetSimSwapTime(_message.Message):
+    """Records when the SIM of an account's phone number was changed."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     SWAPPED_S_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     swapped_s: _builtins.int
-    """Unix time; 0 = it was none"""
+    """Unix time; 0 clears the recorded swap"""
     def __init__(
         self,
         *,
@@ -452,7 +472,7 @@ Global___SetSimSwapTime: _TypeAlias = SetSimSwapTime  # noqa: Y015
 
 @_typing.final
 class BlockAccount(_message.Message):
-    """Its PIN is good for nothing until an operator resets it; money still comes in."""
+    """Blocks an account's PIN until an operator resets it. The account can still receive money."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -473,6 +493,8 @@ Global___BlockAccount: _TypeAlias = BlockAccount  # noqa: Y015
 
 @_typing.final
 class SetTier(_message.Message):
+    """Sets an account's KYC tier."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -495,6 +517,8 @@ Global___SetTier: _TypeAlias = SetTier  # noqa: Y015
 
 @_typing.final
 class SetName(_message.Message):
+    """Sets an account's name."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -517,7 +541,7 @@ Global___SetName: _TypeAlias = SetName  # noqa: Y015
 
 @_typing.final
 class PutDocument(_message.Message):
-    """A new version of a document: configuration that every node has (node/ledger/documents.py)."""
+    """Writes a new version of a replicated document (node/ledger/documents.py)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -530,9 +554,9 @@ class PutDocument(_message.Message):
     key: _builtins.str
     body: _builtins.bytes
     author: _builtins.str
-    """who answers for it"""
+    """who is responsible for the change"""
     replaces_version: _builtins.int
-    """refused unless this is the version in force; 0 = there is none yet"""
+    """refuse the command unless this is the current version; 0 = no version exists"""
     def __init__(
         self,
         *,
@@ -554,7 +578,9 @@ Global___PutDocument: _TypeAlias = PutDocument  # noqa: Y015
 
 @_typing.final
 class Proposed(_message.Message):
-    """What waits for a second person, compressed, as the body of a document (node/service/approvals/proposals.py)."""
+    """A change that awaits a second approver. It is stored, compressed, as the body of a document
+    (node/service/approvals/proposals.py).
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -584,6 +610,8 @@ Global___Proposed: _TypeAlias = Proposed  # noqa: Y015
 
 @_typing.final
 class SetLanguage(_message.Message):
+    """Sets the language of an account's screens and messages."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -606,16 +634,18 @@ Global___SetLanguage: _TypeAlias = SetLanguage  # noqa: Y015
 
 @_typing.final
 class NoteWrongSecret(_message.Message):
-    """Somebody tried to redeem a voucher with a wrong secret. That it was applied is the count: its id follows from the number."""
+    """Records an attempt to redeem a voucher with a wrong secret. The command's ID is derived from the attempt's number, so
+    the node counts attempts by checking which IDs have been applied.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
-    """of the voucher"""
+    """the voucher's payment ID"""
     number: _builtins.int
-    """from 0"""
+    """the attempt's number, from 0"""
     def __init__(
         self,
         *,
@@ -632,7 +662,9 @@ Global___NoteWrongSecret: _TypeAlias = NoteWrongSecret  # noqa: Y015
 
 @_typing.final
 class NoteDeclined(_message.Message):
-    """A customer declined a request to pay. That it was applied is what there is to know; its id follows from the request's."""
+    """Records that a customer declined a request to pay. The command's ID is derived from the request's ID, so the node
+    only has to check whether that ID has been applied.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 

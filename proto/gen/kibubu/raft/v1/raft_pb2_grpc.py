@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class RaftServiceStub:
-    """Node to node. One ordered stream for each direction of a pair; frames are packed (node/consensus/frames.py).
+    """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
+    packed binary (node/consensus/frames.py).
     """
 
     def __init__(self, channel):
@@ -43,11 +44,12 @@ class RaftServiceStub:
 
 
 class RaftServiceServicer:
-    """Node to node. One ordered stream for each direction of a pair; frames are packed (node/consensus/frames.py).
+    """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
+    packed binary (node/consensus/frames.py).
     """
 
     def Link(self, request_iterator, context):
-        """The caller sends frames, the callee answers only with its hello; each direction has its own stream.
+        """Opens a one-way link. The caller sends frames, and the callee responds only with its hello frame.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -70,7 +72,8 @@ def add_RaftServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class RaftService:
-    """Node to node. One ordered stream for each direction of a pair; frames are packed (node/consensus/frames.py).
+    """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
+    packed binary (node/consensus/frames.py).
     """
 
     @staticmethod

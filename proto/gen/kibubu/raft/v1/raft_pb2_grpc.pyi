@@ -27,25 +27,31 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class RaftServiceStub:
-    """Node to node. One ordered stream for each direction of a pair; frames are packed (node/consensus/frames.py)."""
+    """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
+    packed binary (node/consensus/frames.py).
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> RaftServiceAsyncStub: ...
     Link: _grpc.StreamStreamMultiCallable[_raft_pb2.LinkFrame, _raft_pb2.LinkFrame]
-    """The caller sends frames, the callee answers only with its hello; each direction has its own stream."""
+    """Opens a one-way link. The caller sends frames, and the callee responds only with its hello frame."""
 
 @_typing.type_check_only
 class RaftServiceAsyncStub(RaftServiceStub):
-    """Node to node. One ordered stream for each direction of a pair; frames are packed (node/consensus/frames.py)."""
+    """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
+    packed binary (node/consensus/frames.py).
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Link: _aio.StreamStreamMultiCallable[_raft_pb2.LinkFrame, _raft_pb2.LinkFrame]  # type: ignore[assignment]
-    """The caller sends frames, the callee answers only with its hello; each direction has its own stream."""
+    """Opens a one-way link. The caller sends frames, and the callee responds only with its hello frame."""
 
 class RaftServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Node to node. One ordered stream for each direction of a pair; frames are packed (node/consensus/frames.py)."""
+    """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
+    packed binary (node/consensus/frames.py).
+    """
 
     @_abc_1.abstractmethod
     def Link(
@@ -53,6 +59,6 @@ class RaftServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_raft_pb2.LinkFrame],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_raft_pb2.LinkFrame], _abc.AsyncIterator[_raft_pb2.LinkFrame]]:
-        """The caller sends frames, the callee answers only with its hello; each direction has its own stream."""
+        """Opens a one-way link. The caller sends frames, and the callee responds only with its hello frame."""
 
 def add_RaftServiceServicer_to_server(servicer: RaftServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -28,17 +28,18 @@ class _VerdictEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Verdict.Value
     DESCRIPTOR: _descriptor.EnumDescriptor
     VERDICT_UNSPECIFIED: _Verdict.ValueType  # 0
     VERDICT_RELEASE: _Verdict.ValueType  # 1
-    """the money goes where it was sent; the payment counts as honest"""
+    """the payee receives the money, and the payment is labelled legitimate"""
     VERDICT_REFUSE: _Verdict.ValueType  # 2
-    """the money stays with the payer; the payment counts as fraud"""
+    """the payer keeps the money, and the payment is labelled fraud"""
 
-class Verdict(_Verdict, metaclass=_VerdictEnumTypeWrapper): ...
+class Verdict(_Verdict, metaclass=_VerdictEnumTypeWrapper):
+    """A decision about a held payment or a pending reversal."""
 
 VERDICT_UNSPECIFIED: Verdict.ValueType  # 0
 VERDICT_RELEASE: Verdict.ValueType  # 1
-"""the money goes where it was sent; the payment counts as honest"""
+"""the payee receives the money, and the payment is labelled legitimate"""
 VERDICT_REFUSE: Verdict.ValueType  # 2
-"""the money stays with the payer; the payment counts as fraud"""
+"""the payer keeps the money, and the payment is labelled fraud"""
 Global___Verdict: _TypeAlias = Verdict  # noqa: Y015
 
 class _ReviewState:
@@ -54,7 +55,8 @@ class _ReviewStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ReviewSta
     REVIEW_STATE_EXPIRED: _ReviewState.ValueType  # 4
     """nobody decided in time; the money stayed with the payer"""
 
-class ReviewState(_ReviewState, metaclass=_ReviewStateEnumTypeWrapper): ...
+class ReviewState(_ReviewState, metaclass=_ReviewStateEnumTypeWrapper):
+    """The state of a held payment or a reversal."""
 
 REVIEW_STATE_UNSPECIFIED: ReviewState.ValueType  # 0
 REVIEW_STATE_WAITING: ReviewState.ValueType  # 1
@@ -66,6 +68,8 @@ Global___ReviewState: _TypeAlias = ReviewState  # noqa: Y015
 
 @_typing.final
 class Party(_message.Message):
+    """The payer's or the payee's account."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -83,7 +87,7 @@ class Party(_message.Message):
     available_minor: _builtins.int
     create_time_ns: _builtins.int
     currency: _builtins.str
-    """of this account, which may be abroad; empty = of an older node: the payment's"""
+    """this account's currency; empty from an older node, in which case use the payment's"""
     def __init__(
         self,
         *,
@@ -105,6 +109,8 @@ Global___Party: _TypeAlias = Party  # noqa: Y015
 
 @_typing.final
 class HeldPayment(_message.Message):
+    """A payment that the fraud check has held, with its score and the state of its review."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -142,15 +148,15 @@ class HeldPayment(_message.Message):
     score_ppm: _builtins.int
     model_version: _builtins.str
     analyst: _builtins.str
-    """who decided"""
+    """the analyst who decided"""
     thresholds_version: _builtins.int
-    """of the document whose costs decided; 0 = the model's card"""
+    """the version of the document whose costs were used; 0 = the model card's costs"""
     question: _payments_pb2.Question.ValueType
-    """what the payer was asked before it was held"""
+    """the step-up challenge that the payer received before the hold"""
     answer: _builtins.int
-    """0 = nothing was asked, 1 right, 2 wrong, 3 yes: somebody told the payer to, 4 wants it checked"""
+    """0 no challenge, 1 correct, 2 wrong, 3 somebody told the payer to pay, 4 the payer asked for a review"""
     analysts_needed: _builtins.int
-    """so many must agree: two above review's amount, else one"""
+    """how many analysts must agree: two above the configured amount, otherwise one"""
     @_builtins.property
     def payer(self) -> Global___Party: ...
     @_builtins.property
@@ -161,7 +167,7 @@ class HeldPayment(_message.Message):
 
     @_builtins.property
     def opinions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Opinion]:
-        """each analyst's newest"""
+        """the latest opinion of each analyst"""
 
     def __init__(
         self,
@@ -197,7 +203,7 @@ Global___HeldPayment: _TypeAlias = HeldPayment  # noqa: Y015
 
 @_typing.final
 class Opinion(_message.Message):
-    """What an analyst said of a held payment. In the ledger, every version, as a document of the kind "review"."""
+    """An analyst's opinion of a held payment. Every version is stored as a document of the kind "review"."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -224,7 +230,9 @@ Global___Opinion: _TypeAlias = Opinion  # noqa: Y015
 
 @_typing.final
 class Link(_message.Message):
-    """Who paid whom around a held payment: its two accounts, those that they dealt with lately, and these among each other."""
+    """An edge of the payment graph around a held payment. The graph covers the payer, the payee and their recent
+    counterparties.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -242,7 +250,7 @@ class Link(_message.Message):
     to_name: _builtins.str
     payments: _builtins.int
     amount_minor: _builtins.int
-    """of all these payments"""
+    """the total of these payments"""
     last_time_ns: _builtins.int
     currency: _builtins.str
     """as in Party"""
@@ -268,6 +276,8 @@ Global___Link: _TypeAlias = Link  # noqa: Y015
 
 @_typing.final
 class HistoryItem(_message.Message):
+    """One recent transfer of the payer or the payee."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
@@ -285,9 +295,9 @@ class HistoryItem(_message.Message):
     other_name: _builtins.str
     balance_after_minor: _builtins.int
     is_pending: _builtins.bool
-    """reserved, and still so"""
+    """the money is still reserved"""
     came_back: _builtins.bool
-    """was reserved, and stayed with who pays"""
+    """the money was reserved and then released to the payer"""
     def __init__(
         self,
         *,
@@ -310,6 +320,8 @@ Global___HistoryItem: _TypeAlias = HistoryItem  # noqa: Y015
 
 @_typing.final
 class Label(_message.Message):
+    """Whether a payment turned out to be fraud, and the source of that finding."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -334,7 +346,7 @@ class Label(_message.Message):
     """FraudDecision"""
     score_ppm: _builtins.int
     model_version: _builtins.str
-    """empty = it was not scored"""
+    """empty = the payment was not scored"""
     def __init__(
         self,
         *,
@@ -359,16 +371,18 @@ Global___Label: _TypeAlias = Label  # noqa: Y015
 
 @_typing.final
 class ListLabelsRequest(_message.Message):
+    """The request of ListLabels."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     UNTIL_NS_FIELD_NUMBER: _builtins.int
     page_size: _builtins.int
-    """documents looked at; 0 = 50, at most 500"""
+    """how many documents to examine; 0 = 50, at most 500"""
     page_token: _builtins.str
     until_ns: _builtins.int
-    """labels given later are left out: they may still be taken back; 0 = all"""
+    """omit labels given after this time, which may still be retracted; 0 = omit none"""
     def __init__(
         self,
         *,
@@ -386,6 +400,8 @@ Global___ListLabelsRequest: _TypeAlias = ListLabelsRequest  # noqa: Y015
 
 @_typing.final
 class ListLabelsResponse(_message.Message):
+    """The response of ListLabels."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     LABELS_FIELD_NUMBER: _builtins.int
@@ -409,6 +425,8 @@ Global___ListLabelsResponse: _TypeAlias = ListLabelsResponse  # noqa: Y015
 
 @_typing.final
 class ListHeldPaymentsRequest(_message.Message):
+    """The request of ListHeldPayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
@@ -428,6 +446,8 @@ Global___ListHeldPaymentsRequest: _TypeAlias = ListHeldPaymentsRequest  # noqa: 
 
 @_typing.final
 class ListHeldPaymentsResponse(_message.Message):
+    """The response of ListHeldPayments."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -451,6 +471,8 @@ Global___ListHeldPaymentsResponse: _TypeAlias = ListHeldPaymentsResponse  # noqa
 
 @_typing.final
 class GetHeldPaymentRequest(_message.Message):
+    """The request of GetHeldPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -470,6 +492,8 @@ Global___GetHeldPaymentRequest: _TypeAlias = GetHeldPaymentRequest  # noqa: Y015
 
 @_typing.final
 class GetHeldPaymentResponse(_message.Message):
+    """The response of GetHeldPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -507,6 +531,8 @@ Global___GetHeldPaymentResponse: _TypeAlias = GetHeldPaymentResponse  # noqa: Y0
 
 @_typing.final
 class DecideHeldPaymentRequest(_message.Message):
+    """The request of DecideHeldPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -516,7 +542,7 @@ class DecideHeldPaymentRequest(_message.Message):
     payment_id: _builtins.bytes
     verdict: Global___Verdict.ValueType
     analyst: _builtins.str
-    """the name in the caller's certificate, or empty: nobody speaks for another"""
+    """must be empty or the name in the caller's certificate"""
     comment: _builtins.str
     """at most 500 bytes, kept with the opinion"""
     def __init__(
@@ -537,6 +563,8 @@ Global___DecideHeldPaymentRequest: _TypeAlias = DecideHeldPaymentRequest  # noqa
 
 @_typing.final
 class DecideHeldPaymentResponse(_message.Message):
+    """The response of DecideHeldPayment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -546,13 +574,13 @@ class DecideHeldPaymentResponse(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     ANALYSTS_MISSING_FIELD_NUMBER: _builtins.int
     status: _builtins.int
-    """Status of the ledger; 0 = done"""
+    """the ledger's Status; 0 = success"""
     status_name: _builtins.str
     state: Global___ReviewState.ValueType
     duplicate: _builtins.bool
     position: _builtins.int
     analysts_missing: _builtins.int
-    """the opinion is recorded; the payment waits for so many others to agree"""
+    """the opinion is recorded, and this many more analysts must agree"""
     def __init__(
         self,
         *,
@@ -573,6 +601,8 @@ Global___DecideHeldPaymentResponse: _TypeAlias = DecideHeldPaymentResponse  # no
 
 @_typing.final
 class Reversal(_message.Message):
+    """A pending reversal, with the facts that an operator needs to decide it."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -592,7 +622,7 @@ class Reversal(_message.Message):
     PAYER_AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
     SENT_BACK_IS_UNKNOWN_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
-    """of the reversal"""
+    """the reversal's ID"""
     original_payment_id: _builtins.bytes
     amount_minor: _builtins.int
     currency: _builtins.str
@@ -601,30 +631,30 @@ class Reversal(_message.Message):
     maker: _builtins.str
     """the operator who proposed it; empty = the payer asked"""
     dispute_time_ns: _builtins.int
-    """when the receiver said "No, it is mine"; 0 = has not"""
+    """when the receiver disputed the reversal; 0 = not disputed"""
     fee_minor: _builtins.int
-    """what the payer gets back of the fee, beside the amount, in the payer's currency"""
+    """the part of the fee that is also returned, in the payer's currency"""
     sent_back_minor: _builtins.int
     """what the receiver has returned by ordinary payments since the original"""
     payer_amount_minor: _builtins.int
     """the amount in the payer's currency; it differs from amount_minor only for a remittance"""
     sent_back_is_unknown: _builtins.bool
-    """both parties have had too many transfers since the original to tell"""
+    """both parties have too many transfers since the original to compute sent_back_minor"""
     @_builtins.property
     def receiver(self) -> Global___Party:
-        """whose money is reserved"""
+        """the party whose money is reserved"""
 
     @_builtins.property
     def payer(self) -> Global___Party:
-        """who gets it back"""
+        """the party that would get the money back"""
 
     @_builtins.property
     def earlier(self) -> _containers.RepeatedCompositeFieldContainer[Global___EarlierReversal]:
-        """of the same payment, oldest first"""
+        """earlier reversals of the same payment, oldest first"""
 
     @_builtins.property
     def sent_back_receipts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """of those payments, newest first"""
+        """the receipts of those payments, newest first"""
 
     def __init__(
         self,
@@ -656,6 +686,8 @@ Global___Reversal: _TypeAlias = Reversal  # noqa: Y015
 
 @_typing.final
 class EarlierReversal(_message.Message):
+    """An earlier reversal of the same payment."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     RECEIPT_FIELD_NUMBER: _builtins.int
@@ -688,6 +720,8 @@ Global___EarlierReversal: _TypeAlias = EarlierReversal  # noqa: Y015
 
 @_typing.final
 class ListReversalsRequest(_message.Message):
+    """The request of ListReversals."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
@@ -695,7 +729,7 @@ class ListReversalsRequest(_message.Message):
     page_size: _builtins.int
     """0 = 50, at most 500"""
     payment_id: _builtins.bytes
-    """only this one, if it waits"""
+    """list only this reversal, if it is pending"""
     def __init__(
         self,
         *,
@@ -712,6 +746,8 @@ Global___ListReversalsRequest: _TypeAlias = ListReversalsRequest  # noqa: Y015
 
 @_typing.final
 class ListReversalsResponse(_message.Message):
+    """The response of ListReversals."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REVERSALS_FIELD_NUMBER: _builtins.int
@@ -735,6 +771,8 @@ Global___ListReversalsResponse: _TypeAlias = ListReversalsResponse  # noqa: Y015
 
 @_typing.final
 class ProposeReversalRequest(_message.Message):
+    """The request of ProposeReversal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -743,12 +781,12 @@ class ProposeReversalRequest(_message.Message):
     RETURN_FEE_FIELD_NUMBER: _builtins.int
     MAKER_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
-    """of the reversal: the idempotency key"""
+    """the reversal's ID: the idempotency key"""
     original_payment_id: _builtins.bytes
     amount_minor: _builtins.int
     """0 = all that is left, or as much of it as the receiver has; in the receiver's currency"""
     return_fee: _builtins.bool
-    """the payer's fee and duty as well; only with the whole or 0, and where nothing went back before"""
+    """also return the fee and duty; only for a full reversal (or amount 0) if nothing was returned before"""
     maker: _builtins.str
     """the name in the caller's certificate, or empty; 1 to 20 printable bytes"""
     def __init__(
@@ -770,6 +808,8 @@ Global___ProposeReversalRequest: _TypeAlias = ProposeReversalRequest  # noqa: Y0
 
 @_typing.final
 class ProposeReversalResponse(_message.Message):
+    """The response of ProposeReversal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     OUTCOME_FIELD_NUMBER: _builtins.int
@@ -790,17 +830,19 @@ Global___ProposeReversalResponse: _TypeAlias = ProposeReversalResponse  # noqa: 
 
 @_typing.final
 class DecideReversalRequest(_message.Message):
+    """The request of DecideReversal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
     APPROVER_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
-    """of the reversal; or of the original, unless several reversals of it wait"""
+    """the reversal's ID, or the original's ID if it has only one pending reversal"""
     verdict: Global___Verdict.ValueType
     """release = the payer gets the money back; refuse = it stays with the receiver"""
     approver: _builtins.str
-    """the name in the caller's certificate, or empty; not who proposed it"""
+    """must be empty or the name in the caller's certificate; cannot be the proposer"""
     def __init__(
         self,
         *,
@@ -818,6 +860,8 @@ Global___DecideReversalRequest: _TypeAlias = DecideReversalRequest  # noqa: Y015
 
 @_typing.final
 class DecideReversalResponse(_message.Message):
+    """The response of DecideReversal."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -827,13 +871,13 @@ class DecideReversalResponse(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     ANALYSTS_MISSING_FIELD_NUMBER: _builtins.int
     status: _builtins.int
-    """Status of the ledger; 0 = done"""
+    """the ledger's Status; 0 = success"""
     status_name: _builtins.str
     state: Global___ReviewState.ValueType
     duplicate: _builtins.bool
     position: _builtins.int
     analysts_missing: _builtins.int
-    """the opinion is recorded; the payment waits for so many others to agree"""
+    """the opinion is recorded, and this many more people must agree"""
     def __init__(
         self,
         *,

@@ -26,8 +26,9 @@ if _version_not_supported:
 
 
 class ReviewServiceStub:
-    """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
+    """Fraud review and reversals, for operators and console users. A payment that the fraud check holds is a pending
+    transfer, which an analyst posts or voids, or which expires. Every decision is a ledger transfer that records who
+    made it.
     """
 
     def __init__(self, channel):
@@ -74,54 +75,59 @@ class ReviewServiceStub:
 
 
 class ReviewServiceServicer:
-    """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
+    """Fraud review and reversals, for operators and console users. A payment that the fraud check holds is a pending
+    transfer, which an analyst posts or voids, or which expires. Every decision is a ledger transfer that records who
+    made it.
     """
 
     def ListHeldPayments(self, request, context):
-        """What waits, oldest first.
+        """Lists the held payments that await review, oldest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetHeldPayment(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a held payment with both parties' recent history and the payment graph around it.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DecideHeldPayment(self, request, context):
-        """Records the analyst's opinion, and carries it out once as many analysts as are needed agree. Once: the same verdict
-        again is answered with its first outcome, another one with already decided.
+        """Records an analyst's verdict, and applies it once enough analysts agree. The decision is final: repeating the same
+        verdict returns the original outcome, and a different verdict is refused as already decided.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListLabels(self, request, context):
-        """What payments turned out to be: verdicts, and documents of the kind "fraud_label", which stand above them.
+        """Lists the fraud labels of payments. Labels come from analysts' verdicts and from documents of the kind
+        "fraud_label", which override verdicts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListReversals(self, request, context):
-        """Reversals that have the receiver's money reserved, asked for by payers or proposed by operators, oldest first.
+        """Lists the pending reversals that payers requested or operators proposed, oldest first. Each reserves the receiver's
+        money.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ProposeReversal(self, request, context):
-        """An operator's proposal reserves the money; another operator decides.
+        """Proposes a reversal and reserves the receiver's money. Another operator must decide it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DecideReversal(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Approves or refuses a pending reversal.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -173,8 +179,9 @@ def add_ReviewServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ReviewService:
-    """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
+    """Fraud review and reversals, for operators and console users. A payment that the fraud check holds is a pending
+    transfer, which an analyst posts or voids, or which expires. Every decision is a ledger transfer that records who
+    made it.
     """
 
     @staticmethod

@@ -27,8 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ReviewServiceStub:
-    """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
+    """Fraud review and reversals, for operators and console users. A payment that the fraud check holds is a pending
+    transfer, which an analyst posts or voids, or which expires. Every decision is a ledger transfer that records who
+    made it.
     """
 
     @_typing.overload
@@ -36,45 +37,59 @@ class ReviewServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ReviewServiceAsyncStub: ...
     ListHeldPayments: _grpc.UnaryUnaryMultiCallable[_review_pb2.ListHeldPaymentsRequest, _review_pb2.ListHeldPaymentsResponse]
-    """What waits, oldest first."""
+    """Lists the held payments that await review, oldest first."""
     GetHeldPayment: _grpc.UnaryUnaryMultiCallable[_review_pb2.GetHeldPaymentRequest, _review_pb2.GetHeldPaymentResponse]
+    """Returns a held payment with both parties' recent history and the payment graph around it."""
     DecideHeldPayment: _grpc.UnaryUnaryMultiCallable[_review_pb2.DecideHeldPaymentRequest, _review_pb2.DecideHeldPaymentResponse]
-    """Records the analyst's opinion, and carries it out once as many analysts as are needed agree. Once: the same verdict
-    again is answered with its first outcome, another one with already decided.
+    """Records an analyst's verdict, and applies it once enough analysts agree. The decision is final: repeating the same
+    verdict returns the original outcome, and a different verdict is refused as already decided.
     """
     ListLabels: _grpc.UnaryUnaryMultiCallable[_review_pb2.ListLabelsRequest, _review_pb2.ListLabelsResponse]
-    """What payments turned out to be: verdicts, and documents of the kind "fraud_label", which stand above them."""
+    """Lists the fraud labels of payments. Labels come from analysts' verdicts and from documents of the kind
+    "fraud_label", which override verdicts.
+    """
     ListReversals: _grpc.UnaryUnaryMultiCallable[_review_pb2.ListReversalsRequest, _review_pb2.ListReversalsResponse]
-    """Reversals that have the receiver's money reserved, asked for by payers or proposed by operators, oldest first."""
+    """Lists the pending reversals that payers requested or operators proposed, oldest first. Each reserves the receiver's
+    money.
+    """
     ProposeReversal: _grpc.UnaryUnaryMultiCallable[_review_pb2.ProposeReversalRequest, _review_pb2.ProposeReversalResponse]
-    """An operator's proposal reserves the money; another operator decides."""
+    """Proposes a reversal and reserves the receiver's money. Another operator must decide it."""
     DecideReversal: _grpc.UnaryUnaryMultiCallable[_review_pb2.DecideReversalRequest, _review_pb2.DecideReversalResponse]
+    """Approves or refuses a pending reversal."""
 
 @_typing.type_check_only
 class ReviewServiceAsyncStub(ReviewServiceStub):
-    """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
+    """Fraud review and reversals, for operators and console users. A payment that the fraud check holds is a pending
+    transfer, which an analyst posts or voids, or which expires. Every decision is a ledger transfer that records who
+    made it.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListHeldPayments: _aio.UnaryUnaryMultiCallable[_review_pb2.ListHeldPaymentsRequest, _review_pb2.ListHeldPaymentsResponse]  # type: ignore[assignment]
-    """What waits, oldest first."""
+    """Lists the held payments that await review, oldest first."""
     GetHeldPayment: _aio.UnaryUnaryMultiCallable[_review_pb2.GetHeldPaymentRequest, _review_pb2.GetHeldPaymentResponse]  # type: ignore[assignment]
+    """Returns a held payment with both parties' recent history and the payment graph around it."""
     DecideHeldPayment: _aio.UnaryUnaryMultiCallable[_review_pb2.DecideHeldPaymentRequest, _review_pb2.DecideHeldPaymentResponse]  # type: ignore[assignment]
-    """Records the analyst's opinion, and carries it out once as many analysts as are needed agree. Once: the same verdict
-    again is answered with its first outcome, another one with already decided.
+    """Records an analyst's verdict, and applies it once enough analysts agree. The decision is final: repeating the same
+    verdict returns the original outcome, and a different verdict is refused as already decided.
     """
     ListLabels: _aio.UnaryUnaryMultiCallable[_review_pb2.ListLabelsRequest, _review_pb2.ListLabelsResponse]  # type: ignore[assignment]
-    """What payments turned out to be: verdicts, and documents of the kind "fraud_label", which stand above them."""
+    """Lists the fraud labels of payments. Labels come from analysts' verdicts and from documents of the kind
+    "fraud_label", which override verdicts.
+    """
     ListReversals: _aio.UnaryUnaryMultiCallable[_review_pb2.ListReversalsRequest, _review_pb2.ListReversalsResponse]  # type: ignore[assignment]
-    """Reversals that have the receiver's money reserved, asked for by payers or proposed by operators, oldest first."""
+    """Lists the pending reversals that payers requested or operators proposed, oldest first. Each reserves the receiver's
+    money.
+    """
     ProposeReversal: _aio.UnaryUnaryMultiCallable[_review_pb2.ProposeReversalRequest, _review_pb2.ProposeReversalResponse]  # type: ignore[assignment]
-    """An operator's proposal reserves the money; another operator decides."""
+    """Proposes a reversal and reserves the receiver's money. Another operator must decide it."""
     DecideReversal: _aio.UnaryUnaryMultiCallable[_review_pb2.DecideReversalRequest, _review_pb2.DecideReversalResponse]  # type: ignore[assignment]
+    """Approves or refuses a pending reversal."""
 
 class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
+    """Fraud review and reversals, for operators and console users. A payment that the fraud check holds is a pending
+    transfer, which an analyst posts or voids, or which expires. Every decision is a ledger transfer that records who
+    made it.
     """
 
     @_abc_1.abstractmethod
@@ -83,14 +98,15 @@ class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _review_pb2.ListHeldPaymentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_review_pb2.ListHeldPaymentsResponse, _abc.Awaitable[_review_pb2.ListHeldPaymentsResponse]]:
-        """What waits, oldest first."""
+        """Lists the held payments that await review, oldest first."""
 
     @_abc_1.abstractmethod
     def GetHeldPayment(
         self,
         request: _review_pb2.GetHeldPaymentRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_review_pb2.GetHeldPaymentResponse, _abc.Awaitable[_review_pb2.GetHeldPaymentResponse]]: ...
+    ) -> _typing.Union[_review_pb2.GetHeldPaymentResponse, _abc.Awaitable[_review_pb2.GetHeldPaymentResponse]]:
+        """Returns a held payment with both parties' recent history and the payment graph around it."""
 
     @_abc_1.abstractmethod
     def DecideHeldPayment(
@@ -98,8 +114,8 @@ class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _review_pb2.DecideHeldPaymentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_review_pb2.DecideHeldPaymentResponse, _abc.Awaitable[_review_pb2.DecideHeldPaymentResponse]]:
-        """Records the analyst's opinion, and carries it out once as many analysts as are needed agree. Once: the same verdict
-        again is answered with its first outcome, another one with already decided.
+        """Records an analyst's verdict, and applies it once enough analysts agree. The decision is final: repeating the same
+        verdict returns the original outcome, and a different verdict is refused as already decided.
         """
 
     @_abc_1.abstractmethod
@@ -108,7 +124,9 @@ class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _review_pb2.ListLabelsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_review_pb2.ListLabelsResponse, _abc.Awaitable[_review_pb2.ListLabelsResponse]]:
-        """What payments turned out to be: verdicts, and documents of the kind "fraud_label", which stand above them."""
+        """Lists the fraud labels of payments. Labels come from analysts' verdicts and from documents of the kind
+        "fraud_label", which override verdicts.
+        """
 
     @_abc_1.abstractmethod
     def ListReversals(
@@ -116,7 +134,9 @@ class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _review_pb2.ListReversalsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_review_pb2.ListReversalsResponse, _abc.Awaitable[_review_pb2.ListReversalsResponse]]:
-        """Reversals that have the receiver's money reserved, asked for by payers or proposed by operators, oldest first."""
+        """Lists the pending reversals that payers requested or operators proposed, oldest first. Each reserves the receiver's
+        money.
+        """
 
     @_abc_1.abstractmethod
     def ProposeReversal(
@@ -124,13 +144,14 @@ class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _review_pb2.ProposeReversalRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_review_pb2.ProposeReversalResponse, _abc.Awaitable[_review_pb2.ProposeReversalResponse]]:
-        """An operator's proposal reserves the money; another operator decides."""
+        """Proposes a reversal and reserves the receiver's money. Another operator must decide it."""
 
     @_abc_1.abstractmethod
     def DecideReversal(
         self,
         request: _review_pb2.DecideReversalRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_review_pb2.DecideReversalResponse, _abc.Awaitable[_review_pb2.DecideReversalResponse]]: ...
+    ) -> _typing.Union[_review_pb2.DecideReversalResponse, _abc.Awaitable[_review_pb2.DecideReversalResponse]]:
+        """Approves or refuses a pending reversal."""
 
 def add_ReviewServiceServicer_to_server(servicer: ReviewServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

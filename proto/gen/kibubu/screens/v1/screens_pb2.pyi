@@ -21,7 +21,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class ReadRequest(_message.Message):
-    """At most 512 reads in all."""
+    """A batch of at most 512 reads in total."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -98,7 +98,7 @@ Global___ReadResponse: _TypeAlias = ReadResponse  # noqa: Y015
 
 @_typing.final
 class Dial(_message.Message):
-    """What a session needs when it starts."""
+    """The data that a USSD session needs when it starts."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -20,6 +20,8 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class MoveFloatRequest(_message.Message):
+    """The request of MoveFloat."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFER_ID_FIELD_NUMBER: _builtins.int
@@ -29,11 +31,11 @@ class MoveFloatRequest(_message.Message):
     transfer_id: _builtins.bytes
     """16 bytes: the idempotency key"""
     account_number: _builtins.int
-    """of an agent, a business or the operator"""
+    """the account of an agent, a business or the operator"""
     amount_minor: _builtins.int
-    """below zero: out of the account, and to its owner's bank"""
+    """negative = redeem e-money from the account and pay its owner's bank"""
     reference: _builtins.str
-    """as the bank statement has it; at most 32 bytes"""
+    """the reference on the bank statement; at most 32 bytes"""
     def __init__(
         self,
         *,
@@ -52,12 +54,14 @@ Global___MoveFloatRequest: _TypeAlias = MoveFloatRequest  # noqa: Y015
 
 @_typing.final
 class MoveFloatResponse(_message.Message):
+    """The response of MoveFloat."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_NAME_FIELD_NUMBER: _builtins.int
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
     status_name: _builtins.str
-    """of the ledger's Status"""
+    """the name of the ledger's Status"""
     proposal_id: _builtins.str
     def __init__(
         self,
@@ -75,14 +79,18 @@ Global___MoveFloatResponse: _TypeAlias = MoveFloatResponse  # noqa: Y015
 
 @_typing.final
 class PayInterestRequest(_message.Message):
+    """The request of PayInterest."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
     SHARES_FIELD_NUMBER: _builtins.int
     key: _builtins.str
-    """of the document"""
+    """the key of the interest document"""
     shares: _builtins.bytes
-    """account number and amount, 8 bytes each and little-endian, by rising number; its digest is in the document"""
+    """pairs of account number and amount, 8 bytes each, little-endian, sorted by account; must match a digest in the
+    document
+    """
     def __init__(
         self,
         *,
@@ -99,6 +107,8 @@ Global___PayInterestRequest: _TypeAlias = PayInterestRequest  # noqa: Y015
 
 @_typing.final
 class PayInterestResponse(_message.Message):
+    """The response of PayInterest."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -124,10 +134,10 @@ class PayInterestResponse(_message.Message):
     PAID_MINOR_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
     paid_minor: _builtins.int
-    """now or before"""
+    """the total paid, by this call or earlier ones"""
     @_builtins.property
     def refused(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
-        """the status, by account number"""
+        """the status of each refused share, by account number"""
 
     def __init__(
         self,
@@ -145,6 +155,8 @@ Global___PayInterestResponse: _TypeAlias = PayInterestResponse  # noqa: Y015
 
 @_typing.final
 class TextAgainRequest(_message.Message):
+    """The request of TextAgain."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -154,10 +166,10 @@ class TextAgainRequest(_message.Message):
     request_id: _builtins.bytes
     """16 bytes: the idempotency key"""
     position: _builtins.int
-    """of a payment's event"""
+    """the log position of the payment's event"""
     offset: _builtins.int
     party: _builtins.str
-    """payer or payee"""
+    """who receives the copy: payer or payee"""
     def __init__(
         self,
         *,
@@ -176,6 +188,8 @@ Global___TextAgainRequest: _TypeAlias = TextAgainRequest  # noqa: Y015
 
 @_typing.final
 class TextAgainResponse(_message.Message):
+    """The response of TextAgain."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(

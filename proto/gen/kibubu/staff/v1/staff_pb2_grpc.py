@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class StaffServiceStub:
-    """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/staff/console.md.
+    """Back-office actions for console users, who may not send raw transfers or documents as operators can.
+    docs/staff/console.md lists the methods that each role may call.
     """
 
     def __init__(self, channel):
@@ -54,28 +54,29 @@ class StaffServiceStub:
 
 
 class StaffServiceServicer:
-    """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/staff/console.md.
+    """Back-office actions for console users, who may not send raw transfers or documents as operators can.
+    docs/staff/console.md lists the methods that each role may call.
     """
 
     def MoveFloat(self, request, context):
-        """Issues e-money for what has reached the trust account, or takes it back for what leaves it. It waits for another
-        person (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's allowance for the day.
+        """Issues e-money for a deposit into the trust account, or redeems e-money for a withdrawal from it. The transfer
+        needs a second approver (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's daily
+        allowance.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PayInterest(self, request, context):
-        """Pays one page of a document of the kind "interest", which two persons have put. Nobody is paid twice, whoever asks
-        again; who was refused is tried again.
+        """Pays one page of an interest distribution, which is an approved document of the kind "interest". Repeating the call
+        never pays an account twice, but retries the accounts that were refused.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TextAgain(self, request, context):
-        """Has the SMS of one event of the feed sent once more, marked as a copy.
+        """Sends the SMS of one feed event again, marked as a copy.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -108,8 +109,8 @@ def add_StaffServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class StaffService:
-    """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/staff/console.md.
+    """Back-office actions for console users, who may not send raw transfers or documents as operators can.
+    docs/staff/console.md lists the methods that each role may call.
     """
 
     @staticmethod

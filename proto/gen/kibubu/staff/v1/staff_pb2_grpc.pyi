@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class StaffServiceStub:
-    """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/staff/console.md.
+    """Back-office actions for console users, who may not send raw transfers or documents as operators can.
+    docs/staff/console.md lists the methods that each role may call.
     """
 
     @_typing.overload
@@ -36,37 +36,39 @@ class StaffServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> StaffServiceAsyncStub: ...
     MoveFloat: _grpc.UnaryUnaryMultiCallable[_staff_pb2.MoveFloatRequest, _staff_pb2.MoveFloatResponse]
-    """Issues e-money for what has reached the trust account, or takes it back for what leaves it. It waits for another
-    person (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's allowance for the day.
+    """Issues e-money for a deposit into the trust account, or redeems e-money for a withdrawal from it. The transfer
+    needs a second approver (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's daily
+    allowance.
     """
     PayInterest: _grpc.UnaryUnaryMultiCallable[_staff_pb2.PayInterestRequest, _staff_pb2.PayInterestResponse]
-    """Pays one page of a document of the kind "interest", which two persons have put. Nobody is paid twice, whoever asks
-    again; who was refused is tried again.
+    """Pays one page of an interest distribution, which is an approved document of the kind "interest". Repeating the call
+    never pays an account twice, but retries the accounts that were refused.
     """
     TextAgain: _grpc.UnaryUnaryMultiCallable[_staff_pb2.TextAgainRequest, _staff_pb2.TextAgainResponse]
-    """Has the SMS of one event of the feed sent once more, marked as a copy."""
+    """Sends the SMS of one feed event again, marked as a copy."""
 
 @_typing.type_check_only
 class StaffServiceAsyncStub(StaffServiceStub):
-    """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/staff/console.md.
+    """Back-office actions for console users, who may not send raw transfers or documents as operators can.
+    docs/staff/console.md lists the methods that each role may call.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     MoveFloat: _aio.UnaryUnaryMultiCallable[_staff_pb2.MoveFloatRequest, _staff_pb2.MoveFloatResponse]  # type: ignore[assignment]
-    """Issues e-money for what has reached the trust account, or takes it back for what leaves it. It waits for another
-    person (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's allowance for the day.
+    """Issues e-money for a deposit into the trust account, or redeems e-money for a withdrawal from it. The transfer
+    needs a second approver (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's daily
+    allowance.
     """
     PayInterest: _aio.UnaryUnaryMultiCallable[_staff_pb2.PayInterestRequest, _staff_pb2.PayInterestResponse]  # type: ignore[assignment]
-    """Pays one page of a document of the kind "interest", which two persons have put. Nobody is paid twice, whoever asks
-    again; who was refused is tried again.
+    """Pays one page of an interest distribution, which is an approved document of the kind "interest". Repeating the call
+    never pays an account twice, but retries the accounts that were refused.
     """
     TextAgain: _aio.UnaryUnaryMultiCallable[_staff_pb2.TextAgainRequest, _staff_pb2.TextAgainResponse]  # type: ignore[assignment]
-    """Has the SMS of one event of the feed sent once more, marked as a copy."""
+    """Sends the SMS of one feed event again, marked as a copy."""
 
 class StaffServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/staff/console.md.
+    """Back-office actions for console users, who may not send raw transfers or documents as operators can.
+    docs/staff/console.md lists the methods that each role may call.
     """
 
     @_abc_1.abstractmethod
@@ -75,8 +77,9 @@ class StaffServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _staff_pb2.MoveFloatRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_staff_pb2.MoveFloatResponse, _abc.Awaitable[_staff_pb2.MoveFloatResponse]]:
-        """Issues e-money for what has reached the trust account, or takes it back for what leaves it. It waits for another
-        person (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's allowance for the day.
+        """Issues e-money for a deposit into the trust account, or redeems e-money for a withdrawal from it. The transfer
+        needs a second approver (kibubu.config.v1.ConfigService.DecideProposal) unless it is within the caller's daily
+        allowance.
         """
 
     @_abc_1.abstractmethod
@@ -85,8 +88,8 @@ class StaffServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _staff_pb2.PayInterestRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_staff_pb2.PayInterestResponse, _abc.Awaitable[_staff_pb2.PayInterestResponse]]:
-        """Pays one page of a document of the kind "interest", which two persons have put. Nobody is paid twice, whoever asks
-        again; who was refused is tried again.
+        """Pays one page of an interest distribution, which is an approved document of the kind "interest". Repeating the call
+        never pays an account twice, but retries the accounts that were refused.
         """
 
     @_abc_1.abstractmethod
@@ -95,6 +98,6 @@ class StaffServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _staff_pb2.TextAgainRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_staff_pb2.TextAgainResponse, _abc.Awaitable[_staff_pb2.TextAgainResponse]]:
-        """Has the SMS of one event of the feed sent once more, marked as a copy."""
+        """Sends the SMS of one feed event again, marked as a copy."""
 
 def add_StaffServiceServicer_to_server(servicer: StaffServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
