@@ -1,4 +1,4 @@
-"""`kibubu approvals`: one list of all requests that need a second person."""
+"""`kibubu approvals`: one list of all requests that need a second approver."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _STATES = {"waits": "pending", "refused": "rejected", "lapsed": "expired"}
 
 @click.group()
 def approvals() -> None:
-    """List everything that needs a second person's approval.
+    """List everything that needs a second approver.
 
     This covers configuration, float, manual transfers, reversals, bulk payments, held payments and businesses' payouts.
     To reject a request with a reason, pass --reason to the command that rejects it."""

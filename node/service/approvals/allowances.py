@@ -1,4 +1,4 @@
-"""Daily allowances: how much money one console user may move without a second person.
+"""Daily allowances: how much money one console user may move without a second approver.
 
 The limit is a daily total, so splitting a large amount into small ones gains nothing. The document `allowances` has a
 currency as its key:

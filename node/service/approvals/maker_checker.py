@@ -54,7 +54,7 @@ class Request:
     expire_time_ns: int = 0  # 0 if the request never expires
     state: State = State.PENDING  # as stored; `state_at` also considers the expiry time
     digest: str = ""  # of what the checker sees; empty if the request ID alone fixes the content
-    allowance_use: Use | None = None  # set if an allowance can replace the second person
+    allowance_use: Use | None = None  # set if an allowance can replace the second approver
     approvers: tuple[str, ...] = ()  # who has approved so far
     approvers_needed: int = 1
     checker: str = ""
@@ -130,7 +130,7 @@ class MakerChecker:
     async def check(self, policy: Policy, request: Request, decision: Decision, *, dry_run: bool = False) -> Objection:
         """Return the objections to a decision. Raises a ServiceError.
 
-        If only a second person is missing, the checker's allowance may replace that person. The allowance is then used,
+        If only a second approver is missing, the checker's allowance may replace that person. The allowance is used,
         unless `dry_run` is set. A decision that has objections writes nothing.
         """
         found, use = objections(policy, request, decision, self._time_ns()), request.allowance_use

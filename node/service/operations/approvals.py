@@ -107,9 +107,9 @@ def _ids(body: bytes) -> list[bytes]:
 
 
 def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType, person: str, key: Key | None) -> None:
-    """Raise RefusedError unless the person may decide. `key` is None for an operator.
+    """Raise RefusedError unless the person may decide. Operators have no key.
 
-    The key that made the request never counts as a second person, even if it has a new holder.
+    The key that made the request never counts as a second approver, even if it has a new holder.
     """
     is_own_key = key is not None and key.key_id == operation.key_id
     if decision == DECISION_CANCEL and is_own_key:

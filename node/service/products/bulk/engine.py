@@ -31,7 +31,7 @@ from node.service.rpc.errors import ServiceError
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.memtable import id_key, id_words
 
-# Bulk payments are not scored: two persons have approved them, and the model was not trained on salaries.
+# Bulk payments are not scored: a checker has approved them, and the model was not trained on salaries.
 TERMS = KindTerms(
     PaymentKind.BULK_PAYOUT, "msisdn", payee_is_number=True, payer_keys=("paybill", "till"), payer_kinds=MERCHANTS,
     not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=NOT_AGENTS, signer=Signer.NOBODY,

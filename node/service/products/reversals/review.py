@@ -54,7 +54,7 @@ REVERSAL = ReversalPolicy()
 
 
 def _request_of(store: LedgerStore, stored: StoredPayment) -> Request:
-    """A payer who asks for a reversal does not count as a second person, because the phone may be the approver's."""
+    """A payer who asks for a reversal is not a second approver, because the phone may be the checker's own."""
     record, past, maker = stored.record, PaymentHistory(store), _maker_of(stored)
     ledger, first = int(record["ledger"]), FIRST_APPROVAL.newest(store, id_of(stored))
     use = allowances.Use(
