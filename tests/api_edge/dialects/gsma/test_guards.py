@@ -132,6 +132,21 @@ async def test_a_mandate_and_a_link_are_listed_and_cancelled_for_good(gsma: Call
     assert (await gsma.failed(MERCHANT_PAY, draw))[0] == "noMandateAuthority"
 
 
+async def test_the_approver_of_a_batch_sees_rows_that_an_earlier_batch_paid(gsma: Caller) -> None:
+    api, second = gsma.api, auth_of(gsma.api.key(holder="baraka", rights=[RIGHT_APPROVE]))
+    ids, repeats = [], []
+    for _ in range(2):
+        await gsma.begin(
+            "/batchtransactions", {"transactions": [payment(api.paybill, api.customer, type="disbursement")]}
+        )
+        (waiting,) = (await api.http.get("/kibubu/v1/approvals", auth=second)).json()["operations"]
+        path = f"/kibubu/v1/operations/{waiting['id']}"
+        ids.append(waiting["id"].replace("-", ""))
+        repeats.append((await api.http.get(f"{path}/rows", auth=second)).json().get("repeats"))
+        assert (await api.http.post(f"{path}/approve", auth=second)).status_code == 200
+    assert repeats == [None, [{"row": 1, "batch_id": f"api:{ids[0]}", "its_row": 1}]]
+
+
 async def test_the_approver_of_a_batch_sees_payer_start_and_repeats_and_stays_on_record(gsma: Caller) -> None:
     api, second = gsma.api, auth_of(gsma.api.key(holder="baraka", rights=[RIGHT_APPROVE]))
     start, row = (
