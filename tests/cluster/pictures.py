@@ -33,7 +33,7 @@ def main() -> None:
         desk.resize(1200, 640)
         desk.log_in("care")
         desk.search(receipt)
-        desk.shows("A text to Otieno was handed", reloads=True)
+        desk.shows("An SMS to Otieno was accepted", reloads=True)
         _keep(browser.get_screenshot_as_png(), "console")
 
 

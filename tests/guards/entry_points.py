@@ -258,7 +258,7 @@ def console_payout(scene: Scene, attempt: Attempt) -> str:
     maker = scene.employee("maker", *api_keys.RIGHTS) if attempt.is_authorised else scene.employee("reader", "read")
     maker.get("/business/pay")
     told = maker.post("/business/pay", id=attempt.id.hex, phone=scene.phone, amount=attempt.shillings)
-    if "Pay this out?" in told:
+    if "Confirm this pay-out?" in told:
         told = maker.confirm()
 
     def approve(operation_id: bytes) -> None:

@@ -226,5 +226,5 @@ async def test_a_promise_is_good_for_its_session_phone_screen_and_order_alone() 
     assert PROMISE.sealed_quote == b"quote"
     for other in (promises(store, session="s2"), promises(store, msisdn="254712000002"), promises(store, b"x" * 32)):
         assert await other.quote(3, "14") is None
-    assert await promises(store).shown(4, "14") is None
+    assert await promises(store).quote(4, "14") is None
     assert await promises(store).quote(3, "15") is None

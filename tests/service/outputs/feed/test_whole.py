@@ -85,7 +85,7 @@ def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # n
         assert len(page.events) + len(page.rows) <= PAGE
         assert not any(event.payment.HasField("payer_can_send_today_minor") for event in page.events)
         plain = whole.as_columns(page.rows) if page.rows else None
-        texts += source.texts_of(feed_pb2.FollowResponse(events=page.events, plain=plain))
+        texts += source.messages_of(feed_pb2.FollowResponse(events=page.events, plain=plain))
     return texts
 
 
@@ -107,7 +107,7 @@ async def test_each_text_is_one_shard_s_and_all_of_a_phone_the_same_one_s(town: 
     assert len(events_of(town, shard=Shard(0, count))) < len(events_of(town))
     found = [(sms, index) for index in range(count) for sms in sent_by(town, index, count, STYLE)]
     assert Counter(sms for sms, _ in found) == Counter(sent_by(town, 0, 1, STYLE))
-    with_account = {(sms.msisdn, index) for sms, index in found if "Show this code to an agent" not in sms.text}
+    with_account = {(sms.msisdn, index) for sms, index in found if "show this SMS to an agent" not in sms.text}
     assert len(with_account) == len(dict(with_account))
 
 

@@ -84,7 +84,7 @@ async def test_the_phone_gets_one_sms_for_each_step(shop: Shop) -> None:
     for _ in range(2):
         await phone(shop, "EndConsent", number=101)
     assert notices(shop) == [
-        "Till 15 asks to use your account. Allow only what you have ordered. To read it, dial *384*100*9*11*1*101#.",
+        "Till 15 asks to use your account. Allow it only if you requested this. To read it, dial *384*100*9*11*1*101#.",
         "You allowed Till 15 to use your account (permission 101). To cancel, dial *384*100*9*11*2*101#.",
         "Permission 101 for Till 15 is cancelled.",
     ]
