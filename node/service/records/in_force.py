@@ -1,5 +1,4 @@
-"""What a document of the ledger says now, read anew only when one of its kind has changed: for settings that every
-payment asks for. Every node reads the same, from the same position on."""
+"""Caches a parsed setting that every payment reads, and parses it again only when a document of its kind changes."""
 
 from __future__ import annotations
 
@@ -15,8 +14,10 @@ Setting = TypeVar("Setting")
 
 
 class InForce(Generic[Setting]):
-    """`parse` gets the newest document; `default` holds while there is none. One that this version of the node cannot
-    read (ValueError) changes nothing: payments go on under what was in force before."""
+    """`parse` receives the newest document, and `default` applies while no document exists.
+
+    If `parse` raises ValueError, the previous setting stays in force, so that payments continue.
+    """
 
     def __init__(
         self, store: LedgerStore, kind: str, key: str, parse: Callable[[Document], Setting], default: Setting

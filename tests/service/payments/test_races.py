@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
@@ -142,7 +143,7 @@ async def test_revoked_key_stops_its_payment_in_flight(shop: Shop) -> None:
     scoring, paying = Scoring(shop), asyncio.ensure_future(shop.run(pay(shop.till, shop.customer)))
     await scoring.was_asked.wait()
     key = shop.store.document(API_KEY.name, shop.credential.key_id)
-    body = API_KEY.encode(replace(API_KEY.decode(key.body), withdrawn=True))
+    body = msgspec.json.encode(replace(API_KEY.decode(key.body), withdrawn=True))
     put = raft_pb2.PutDocument(kind=key.kind, key=key.key, body=body, author="a", replaces_version=key.version)
     await shop.leader.admission.submit(commands=[raft_pb2.Command(request_id=raw(1 << 90), put_document=put)])
     scoring.may_answer.set()
