@@ -63,34 +63,43 @@ def test_imports_point_one_way() -> None:
     assert result.returncode == 0, result.stdout
 
 
-@pytest.mark.parametrize(
-    ("module", "planted", "broken"),
-    [
-        ("node/ledger/records.py", "import node.storage.books.ledger_store", "a node's layers BROKEN"),
-        ("node/service/limits.py", "import lmdb", "only storage imports lmdb BROKEN"),
-        ("node/payments/plan.py", "import time", "are pure BROKEN"),
-        ("ussd_edge/config.py", "import node.ledger.statuses", "the edge knows no node BROKEN"),
-        ("api_edge/frame.py", "import node.ledger.statuses", "knows neither node nor menu BROKEN"),
-        ("api_edge/frame.py", "import api_edge.dialects.mtn.codes", "only in its own folder BROKEN"),
-        ("api_edge/dialects/mtn/codes.py", "import api_edge.dialects.daraja.codes", "knows another BROKEN"),
-        ("kibubu_process/start.py", "import ussd_edge.app", "knows no process BROKEN"),
-        ("kibubu_admin/money.py", "import console.labels", "nobody knows the console BROKEN"),
-        ("cluster/chaos/checker/model.py", "import node.ledger.statuses", "a model of its own BROKEN"),
-        ("node/payments/tariffs/__init__.py", "import pathlib", "are pure BROKEN"),
-        ("console/labels.py", "import cluster.output", "do not import the commands BROKEN"),
-        ("kibubu_admin/money.py", "import cluster.output", "do not import the commands BROKEN"),
-        ("cluster/commands/status.py", "import cluster.bench.histogram", "no chaos test BROKEN"),
-        ("ussd_edge/config.py", "import httpx", "use one library BROKEN"),
-    ],
-)
-def test_a_planted_import_is_found(tmp_path: Path, module: str, planted: str, broken: str) -> None:
-    result = lint_with_planted(tmp_path, {module: planted})
-    assert result.returncode == 1, result.stdout
-    assert broken in result.stdout
+PLANTED = {  # by contract: a folder, and a module that a new file in that folder must not import
+    "a node's layers": ("node/ledger", "node.storage.books.ledger_store"),
+    "the layers of a node's services": ("node/service/payments", "node.service.products.vouchers.product"),
+    "a product imports another only": ("node/service/products/bills", "node.service.products.vouchers.product"),
+    "the outputs import a product only": ("node/service/outputs", "node.service.products.vouchers.product"),
+    "only storage imports lmdb": ("node/service/rpc", "lmdb"),
+    "only consensus imports pysyncobj": ("node/storage", "pysyncobj"),
+    "only fraud imports catboost": ("cluster", "catboost"),
+    "the ledger, the payments and the menu are pure": ("node/payments", "pathlib"),
+    "processes share nothing of a node": ("fraud", "node.payments.kinds"),
+    "the client, the edge and the nodes": ("ussd_edge", "kibubu_admin.ids"),
+    "the public client stands alone": ("kibubu_client", "kibubu_process.start"),
+    "how a process starts knows no process": ("kibubu_process", "ussd_edge.app"),
+    "the reader of tables knows no process": ("kibubu_tables", "ussd_edge.app"),
+    "the edge knows no node": ("ussd_edge", "node.ledger.statuses"),
+    "the API edge knows neither node nor menu": ("api_edge", "node.ledger.statuses"),
+    "nobody knows the console": ("kibubu_admin", "console.labels"),
+    "a dialect is known only in its own folder": ("api_edge", "api_edge.dialects.mtn.codes"),
+    "no dialect knows another": ("api_edge/dialects/mtn", "api_edge.dialects.daraja.codes"),
+    "the checker of chaos has a model of its own": ("cluster/chaos/checker", "node.ledger.statuses"),
+    "no module or folder is in an import cycle": ("node/service/records", "node.service.payments.view"),
+    "the console and the administration library": ("console", "cluster.output"),
+    "the operator's commands import no benchmark": ("cluster/commands", "cluster.bench.run"),
+    "outgoing HTTP calls use one library": ("ussd_edge", "httpx"),
+}
+
+
+def test_a_planted_import_breaks_each_contract(tmp_path: Path) -> None:
+    planted = {f"{folder}/planted_{n}.py": f"import {module}" for n, (folder, module) in enumerate(PLANTED.values())}
+    report = lint_with_planted(tmp_path, planted).stdout
+    assert f"Contracts: 0 kept, {len(PLANTED)} broken" in report, report
+    lines = report.splitlines()
+    assert [name for name in PLANTED if not any(one.startswith(name) and "BROKEN" in one for one in lines)] == []
 
 
 def test_a_planted_import_cycle_is_found_in_every_package(tmp_path: Path) -> None:
-    folders = (*PACKAGES, "node/storage/books", "cluster/chaos/checker")
+    folders = (*PACKAGES, "node/storage/books", "node/service/payments", "cluster/chaos/checker")
     planted = {
         f"{folder}/{one}.py": f"import {folder.replace('/', '.')}.{other}"
         for folder in folders
