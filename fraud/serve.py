@@ -161,11 +161,11 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         self._metrics = metrics
         self._loading = asyncio.Lock()  # one model at a time is read, and put in its place in the order of the calls
 
-    async def Score(self, request: fraud_pb2.ScoreRequest, context: Any) -> fraud_pb2.ScoreResponse:  # noqa: N802
+    async def Score(self, request: fraud_pb2.ScoreRequest, context: Any) -> fraud_pb2.ScoreResponse:
         await self._check_role(context)
         return await self._answer(request, context)
 
-    async def ScoreStream(  # noqa: N802
+    async def ScoreStream(
         self, requests: AsyncIterator[fraud_pb2.ScoreRequest], context: Any
     ) -> AsyncIterator[fraud_pb2.ScoreResponse]:
         await self._check_role(context)
@@ -203,7 +203,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             for view, count in disagreements(scored, shadow).items():
                 self._metrics.shadow.labels(view).inc(count)
 
-    async def GetModel(self, request: fraud_pb2.GetModelRequest, context: Any) -> fraud_pb2.GetModelResponse:  # noqa: N802
+    async def GetModel(self, request: fraud_pb2.GetModelRequest, context: Any) -> fraud_pb2.GetModelResponse:
         await self._check_role(context)
         champion, challenger, previous = self._slots.champion, self._slots.challenger, self._slots.previous
         return fraud_pb2.GetModelResponse(
@@ -217,7 +217,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             previous_sha256=previous.sha256 if previous else "",
         )
 
-    async def LoadModel(self, request: fraud_pb2.LoadModelRequest, context: Any) -> fraud_pb2.LoadModelResponse:  # noqa: N802
+    async def LoadModel(self, request: fraud_pb2.LoadModelRequest, context: Any) -> fraud_pb2.LoadModelResponse:
         await self._check_role(context, OPERATORS)
         async with self._loading:
             try:
@@ -231,7 +231,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         _log.info("model %s is %s", model.sha256[:8], "challenger" if request.as_challenger else "champion")
         return fraud_pb2.LoadModelResponse(model_sha256=model.sha256)
 
-    async def RollBackModel(  # noqa: N802
+    async def RollBackModel(
         self, request: fraud_pb2.RollBackModelRequest, context: Any
     ) -> fraud_pb2.RollBackModelResponse:
         await self._check_role(context, OPERATORS)

@@ -172,50 +172,50 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
 
     # Overrides of the library's methods
 
-    def _SyncObj__setCurrentTerm(self, term: int, voted_for: str | None) -> None:  # noqa: N802
+    def _SyncObj__setCurrentTerm(self, term: int, voted_for: str | None) -> None:
         if term > self.term():
             self._votes.clear()
         super()._SyncObj__setCurrentTerm(term, voted_for)
 
-    def _SyncObj__setState(self, state: int) -> None:  # noqa: N802
+    def _SyncObj__setState(self, state: int) -> None:
         lead_lost = self.is_leader() and state != _LEADER
         super()._SyncObj__setState(state)
         if lead_lost:
             self.postpone_election()
             self.hooks.lead_lost()
 
-    def _SyncObj__onBecomeLeader(self) -> None:  # noqa: N802
+    def _SyncObj__onBecomeLeader(self) -> None:
         self._SyncObj__raftLeader = self._SyncObj__selfNode
         self._SyncObj__setState(_LEADER)
         for peer in self.peers:
             self.count_acknowledgement(peer, 0)  # starts the quorum time-out
         self.hooks.lead_won()
 
-    def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802
+    def _SyncObj__sendAppendEntries(self) -> None:
         self.hooks.heartbeat()
 
-    def _SyncObj__applyLogEntries(self) -> bool:  # noqa: N802
+    def _SyncObj__applyLogEntries(self) -> bool:
         self.hooks.apply()
         return False  # True would request a heartbeat
 
-    def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
+    def _SyncObj__tryLogCompaction(self) -> None:
         self.hooks.compact()
 
-    def _SyncObj__getEntries(  # noqa: N802
+    def _SyncObj__getEntries(
         self, first: int, count: int | None = None, bytes_max: int | None = None
     ) -> list[tuple[None, int, int]]:
         """Return the term of one entry, which is all that the commit rule, the only caller, needs."""
         term = self._log.term_at(first)
         return [] if term is None else [(None, first, term)]
 
-    def _SyncObj__getCurrentLogIndex(self) -> int:  # noqa: N802
+    def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._log.last_index
 
-    def _SyncObj__getCurrentLogTerm(self) -> int:  # noqa: N802
+    def _SyncObj__getCurrentLogTerm(self) -> int:
         return self._log.last_term
 
-    def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: N802, N803
+    def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: N803
         raise FatalRaftError("dump files are never used")
 
-    def _checkCommandsToApply(self) -> None:  # noqa: N802
+    def _checkCommandsToApply(self) -> None:
         """Do nothing. `Leader.admit` appends proposals before the sync, so the library's own queue stays empty."""

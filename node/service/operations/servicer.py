@@ -26,16 +26,12 @@ class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
         self._operations, self._reading, self._keys = operations, reading, keys
         self._barrier, self._guard = barrier, guard
 
-    async def SubmitOperations(  # noqa: N802
-        self, request: pb.SubmitOperationsRequest, context: Any
-    ) -> pb.SubmitOperationsResponse:
+    async def SubmitOperations(self, request: pb.SubmitOperationsRequest, context: Any) -> pb.SubmitOperationsResponse:
         async with self._guard.call("SubmitOperations", context, leader_only=True):
             _check_count("submissions", len(request.submissions), SUBMISSIONS_IN_CALL_MAX)
             return pb.SubmitOperationsResponse(answers=await self._operations.submit_all(request.submissions))
 
-    async def GetOperations(  # noqa: N802
-        self, request: pb.GetOperationsRequest, context: Any
-    ) -> pb.GetOperationsResponse:
+    async def GetOperations(self, request: pb.GetOperationsRequest, context: Any) -> pb.GetOperationsResponse:
         async with self._guard.call("GetOperations", context):
             _check_count("lookups", len(request.lookups), LOOKUPS_IN_CALL_MAX)
             await self._barrier()
@@ -48,9 +44,7 @@ class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
         except RefusedError as error:
             return pb.Answer(refusal=error.refusal)
 
-    async def ListOperations(  # noqa: N802
-        self, request: pb.ListOperationsRequest, context: Any
-    ) -> pb.ListOperationsResponse:
+    async def ListOperations(self, request: pb.ListOperationsRequest, context: Any) -> pb.ListOperationsResponse:
         async with self._guard.call("ListOperations", context):
             await self._barrier()
             try:
@@ -60,9 +54,7 @@ class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
                 return pb.ListOperationsResponse(refusal=error.refusal)
             return pb.ListOperationsResponse(operations=[self._operations.show(one, key) for one in found], total=total)
 
-    async def DecideOperation(  # noqa: N802
-        self, request: pb.DecideOperationRequest, context: Any
-    ) -> pb.DecideOperationResponse:
+    async def DecideOperation(self, request: pb.DecideOperationRequest, context: Any) -> pb.DecideOperationResponse:
         async with self._guard.call("DecideOperation", context, leader_only=True):
             answer = await self._operations.decide(request, _operator(request, context))
             return pb.DecideOperationResponse(answer=answer)

@@ -70,9 +70,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._proof.close()
         self._archiver.close()
 
-    async def GetStatus(  # noqa: N802
-        self, request: admin_pb2.GetStatusRequest, context: Any
-    ) -> admin_pb2.GetStatusResponse:
+    async def GetStatus(self, request: admin_pb2.GetStatusRequest, context: Any) -> admin_pb2.GetStatusResponse:
         async with self._guard.call("GetStatus", context):
             status = self._consensus.status()
             # The pair belongs together: read the hash of the very position that is reported.
@@ -107,14 +105,14 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
                 storage_free_bytes=self._free_bytes(),
             )
 
-    async def Begin(self, request: admin_pb2.BeginRequest, context: Any) -> admin_pb2.BeginResponse:  # noqa: N802
+    async def Begin(self, request: admin_pb2.BeginRequest, context: Any) -> admin_pb2.BeginResponse:
         async with self._guard.call("Begin", context):
             if not request.ticket:
                 return admin_pb2.BeginResponse(ticket=self._beginning.ticket(request.node_ids))
             await self._beginning.take_vote(request.ticket)
             return admin_pb2.BeginResponse()
 
-    async def GetStateHash(  # noqa: N802
+    async def GetStateHash(
         self, request: admin_pb2.GetStateHashRequest, context: Any
     ) -> admin_pb2.GetStateHashResponse:
         async with self._guard.call("GetStateHash", context):
@@ -129,9 +127,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
                 state_hash_position=hashed_at,
             )
 
-    async def Verify(  # noqa: N802
-        self, request: admin_pb2.VerifyRequest, context: Any
-    ) -> admin_pb2.VerifyResponse:
+    async def Verify(self, request: admin_pb2.VerifyRequest, context: Any) -> admin_pb2.VerifyResponse:
         async with self._guard.call("Verify", context):
             report = await self._proof.answer()
             return admin_pb2.VerifyResponse(
@@ -167,7 +163,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
             raise NotAppliedError("this node stops, and nothing is proven; ask again")
         return report
 
-    async def ExportLog(  # noqa: N802
+    async def ExportLog(
         self, request: admin_pb2.ExportLogRequest, context: Any
     ) -> AsyncIterator[admin_pb2.ExportLogResponse]:
         async with self._guard.call("ExportLog", context):
@@ -190,15 +186,13 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
     def _export(self, first: int, last: int, is_over: IsOver) -> list[AppliedBatch]:
         return self._store.export(first, last, EXPORT_PAGE_BYTES_MAX, is_over)
 
-    async def GetArchive(  # noqa: N802
-        self, request: admin_pb2.GetArchiveRequest, context: Any
-    ) -> admin_pb2.GetArchiveResponse:
+    async def GetArchive(self, request: admin_pb2.GetArchiveRequest, context: Any) -> admin_pb2.GetArchiveResponse:
         async with self._guard.call("GetArchive", context):
             if request.check:
                 await self._archiver.check()
             return admin_pb2.GetArchiveResponse(archive=self._archiver.state())
 
-    async def MoveToArchive(  # noqa: N802
+    async def MoveToArchive(
         self, request: admin_pb2.MoveToArchiveRequest, context: Any
     ) -> admin_pb2.MoveToArchiveResponse:
         async with self._guard.call("MoveToArchive", context):
@@ -209,7 +203,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
                 raise InvalidRequestError(f"before_position: must be 1 to {applied}, which this node has applied")
             return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
 
-    async def TransferLeadership(  # noqa: N802
+    async def TransferLeadership(
         self, request: admin_pb2.TransferLeadershipRequest, context: Any
     ) -> admin_pb2.TransferLeadershipResponse:
         async with self._guard.call("TransferLeadership", context):

@@ -42,7 +42,7 @@ class CredentialsServicer(keys_pb2_grpc.CredentialsServiceServicer):
     def __init__(self, keys: Keys, barrier: ReadBarrier, guard: Guard) -> None:
         self._keys, self._barrier, self._guard = keys, barrier, guard
 
-    async def CheckCredential(  # noqa: N802
+    async def CheckCredential(
         self, request: keys_pb2.CheckCredentialRequest, context: Any
     ) -> keys_pb2.CheckCredentialResponse:
         async with self._guard.call("CheckCredential", context):
@@ -66,7 +66,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         self._two_persons = TwoPersonRules(store)
         self._proposals = Proposals(store, admission, time_ns)
 
-    async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:  # noqa: N802
+    async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:
         async with self._guard.call("PutKey", context, leader_only=True):
             await self._barrier()
             key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
@@ -100,14 +100,12 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         makers = (*after.secret_makers, *sorted(self._keys.hands_on(own.key_id)))
         return replace(after, secret_makers=tuple(dict.fromkeys(makers)))
 
-    async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:  # noqa: N802
+    async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:
         async with self._guard.call("GetKey", context):
             await self._barrier()
             return keys_pb2.GetKeyResponse(key=self._described(request.key_id))
 
-    async def ListKeys(  # noqa: N802
-        self, request: keys_pb2.ListKeysRequest, context: Any
-    ) -> keys_pb2.ListKeysResponse:
+    async def ListKeys(self, request: keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.ListKeysResponse:
         async with self._guard.call("ListKeys", context):
             if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
                 raise InvalidRequestError("page_token: not one that this service gave")
@@ -123,7 +121,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 keys=map(self._keys.described, wanted), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
             )
 
-    async def PutBusinessAccount(  # noqa: N802
+    async def PutBusinessAccount(
         self, request: keys_pb2.PutBusinessAccountRequest, context: Any
     ) -> keys_pb2.PutBusinessAccountResponse:
         async with self._guard.call("PutBusinessAccount", context, leader_only=True):
@@ -141,14 +139,14 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 proposal_id = await self._write_or_propose(command, waits=waits)
             return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
 
-    async def GetBusinessAccount(  # noqa: N802
+    async def GetBusinessAccount(
         self, request: keys_pb2.GetBusinessAccountRequest, context: Any
     ) -> keys_pb2.GetBusinessAccountResponse:
         async with self._guard.call("GetBusinessAccount", context):
             await self._barrier()
             return keys_pb2.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
 
-    async def SetValidation(  # noqa: N802
+    async def SetValidation(
         self, request: keys_pb2.SetValidationRequest, context: Any
     ) -> keys_pb2.SetValidationResponse:
         async with self._guard.call("SetValidation", context, leader_only=True):

@@ -41,27 +41,27 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
         self._holders, self._bills = Holders(standings), Bills(standings.view)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def GetAccount(self, request: pb.GetAccountRequest, context: Any) -> pb.GetAccountResponse:  # noqa: N802
+    async def GetAccount(self, request: pb.GetAccountRequest, context: Any) -> pb.GetAccountResponse:
         async with self._guard.call("GetAccount", context):
             return await self._read(self._holders.get_account, request, pb.GetAccountResponse)
 
-    async def ListEntries(self, request: pb.ListEntriesRequest, context: Any) -> pb.ListEntriesResponse:  # noqa: N802
+    async def ListEntries(self, request: pb.ListEntriesRequest, context: Any) -> pb.ListEntriesResponse:
         async with self._guard.call("ListEntries", context):
             return await self._read(partial(list_entries, self._view), request, pb.ListEntriesResponse)
 
-    async def GetEntry(self, request: pb.GetEntryRequest, context: Any) -> pb.GetEntryResponse:  # noqa: N802
+    async def GetEntry(self, request: pb.GetEntryRequest, context: Any) -> pb.GetEntryResponse:
         async with self._guard.call("GetEntry", context):
             return await self._read(partial(get_entry, self._view), request, pb.GetEntryResponse)
 
-    async def GetConsent(self, request: pb.GetConsentRequest, context: Any) -> pb.GetConsentResponse:  # noqa: N802
+    async def GetConsent(self, request: pb.GetConsentRequest, context: Any) -> pb.GetConsentResponse:
         async with self._guard.call("GetConsent", context):
             return await self._read(partial(get_consent, self._view), request, pb.GetConsentResponse)
 
-    async def ListConsents(self, request: pb.ListConsentsRequest, context: Any) -> pb.ListConsentsResponse:  # noqa: N802
+    async def ListConsents(self, request: pb.ListConsentsRequest, context: Any) -> pb.ListConsentsResponse:
         async with self._guard.call("ListConsents", context):
             return await self._read(partial(list_consents, self._view), request, pb.ListConsentsResponse)
 
-    async def ListBusinessConsents(  # noqa: N802
+    async def ListBusinessConsents(
         self, request: pb.ListBusinessConsentsRequest, context: Any
     ) -> pb.ListBusinessConsentsResponse:
         async with self._guard.call("ListBusinessConsents", context):
@@ -69,23 +69,23 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
                 self._consents.page, request, context, pb.ListBusinessConsentsResponse
             )
 
-    async def CancelConsent(self, request: pb.CancelConsentRequest, context: Any) -> pb.CancelConsentResponse:  # noqa: N802
+    async def CancelConsent(self, request: pb.CancelConsentRequest, context: Any) -> pb.CancelConsentResponse:
         async with self._guard.call("CancelConsent", context, leader_only=True):
             return await self._for_key_or_operator(self._consents.cancel, request, context, pb.CancelConsentResponse)
 
-    async def ListBillers(self, request: pb.ListBillersRequest, context: Any) -> pb.ListBillersResponse:  # noqa: N802
+    async def ListBillers(self, request: pb.ListBillersRequest, context: Any) -> pb.ListBillersResponse:
         async with self._guard.call("ListBillers", context):
             return await self._read(self._bills.list_billers, request, pb.ListBillersResponse)
 
-    async def ListBills(self, request: pb.ListBillsRequest, context: Any) -> pb.ListBillsResponse:  # noqa: N802
+    async def ListBills(self, request: pb.ListBillsRequest, context: Any) -> pb.ListBillsResponse:
         async with self._guard.call("ListBills", context):
             return await self._read(self._bills.list_bills, request, pb.ListBillsResponse)
 
-    async def ListBillPayments(self, request: pb.ListBillsRequest, context: Any) -> pb.ListEntriesResponse:  # noqa: N802
+    async def ListBillPayments(self, request: pb.ListBillsRequest, context: Any) -> pb.ListEntriesResponse:
         async with self._guard.call("ListBillPayments", context):
             return await self._read(self._bills.list_payments, request, pb.ListEntriesResponse)
 
-    async def GetPayoutBatch(self, request: pb.GetPayoutBatchRequest, context: Any) -> pb.GetPayoutBatchResponse:  # noqa: N802
+    async def GetPayoutBatch(self, request: pb.GetPayoutBatchRequest, context: Any) -> pb.GetPayoutBatchResponse:
         async with self._guard.call("GetPayoutBatch", context):
             return await self._read(partial(get_batch, self._view), request, pb.GetPayoutBatchResponse)
 

@@ -67,9 +67,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         if len({one.name for one in self._policies}) < len(self._policies):
             raise ValueError("policies: two approval policies have the same name")
 
-    async def PutDocument(  # noqa: N802
-        self, request: config_pb2.PutDocumentRequest, context: Any
-    ) -> config_pb2.PutDocumentResponse:
+    async def PutDocument(self, request: config_pb2.PutDocumentRequest, context: Any) -> config_pb2.PutDocumentResponse:
         async with self._guard.call("PutDocument", context, leader_only=True):
             staff_rules.check_document(role := role_of(context.auth_context()), request.kind)
             put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
@@ -106,7 +104,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                 response.version = self._proposals.fill_result(proposal_id, response)
             return response
 
-    async def PreviewDocument(  # noqa: N802
+    async def PreviewDocument(
         self, request: config_pb2.PreviewDocumentRequest, context: Any
     ) -> config_pb2.PreviewDocumentResponse:
         async with self._guard.call("PreviewDocument", context):
@@ -155,7 +153,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             return named if first.content_hash == content_of(named.SerializeToString()) else command
         return command
 
-    async def ListProposals(  # noqa: N802
+    async def ListProposals(
         self, request: config_pb2.ListProposalsRequest, context: Any
     ) -> config_pb2.ListProposalsResponse:
         async with self._guard.call("ListProposals", context):
@@ -163,9 +161,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             found = await asyncio.to_thread(self._proposals.listed, decided=request.decided)
             return config_pb2.ListProposalsResponse(proposals=found)
 
-    async def GetProposal(  # noqa: N802
-        self, request: config_pb2.GetProposalRequest, context: Any
-    ) -> config_pb2.GetProposalResponse:
+    async def GetProposal(self, request: config_pb2.GetProposalRequest, context: Any) -> config_pb2.GetProposalResponse:
         async with self._guard.call("GetProposal", context):
             await self._barrier()
             stored = self._proposals.find(request.proposal_id)
@@ -173,7 +169,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                 return config_pb2.GetProposalResponse()
             return config_pb2.GetProposalResponse(found=True, proposal=self._proposals.described(stored))
 
-    async def DecideProposal(  # noqa: N802
+    async def DecideProposal(
         self, request: config_pb2.DecideProposalRequest, context: Any
     ) -> config_pb2.DecideProposalResponse:
         async with self._guard.call("DecideProposal", context, leader_only=True):
@@ -183,16 +179,14 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
             return config_pb2.DecideProposalResponse(proposal=await self._proposals.decide(stored, decision))
 
-    async def ListApprovals(  # noqa: N802
+    async def ListApprovals(
         self, request: config_pb2.ListApprovalsRequest, context: Any
     ) -> config_pb2.ListApprovalsResponse:
         async with self._guard.call("ListApprovals", context):
             await self._barrier()
             return await asyncio.to_thread(pending_approvals, self._store, self._policies_of(context), self._time_ns())
 
-    async def GetApproval(  # noqa: N802
-        self, request: config_pb2.GetApprovalRequest, context: Any
-    ) -> config_pb2.GetApprovalResponse:
+    async def GetApproval(self, request: config_pb2.GetApprovalRequest, context: Any) -> config_pb2.GetApprovalResponse:
         async with self._guard.call("GetApproval", context):
             await self._barrier()
             return await asyncio.to_thread(
@@ -203,9 +197,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         role = role_of(context.auth_context())
         return [one for one in self._policies if role not in STAFF or role in one.roles]
 
-    async def GetDocument(  # noqa: N802
-        self, request: config_pb2.GetDocumentRequest, context: Any
-    ) -> config_pb2.GetDocumentResponse:
+    async def GetDocument(self, request: config_pb2.GetDocumentRequest, context: Any) -> config_pb2.GetDocumentResponse:
         async with self._guard.call("GetDocument", context):
             staff_rules.check_document(role_of(context.auth_context()), request.kind)
             if not request.stale_ok:
@@ -221,7 +213,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         versions = self._store.document_versions(kind, key, version + 1, 1)
         return versions[0] if versions and versions[0].version == version else None
 
-    async def ListDocuments(  # noqa: N802
+    async def ListDocuments(
         self, request: config_pb2.ListDocumentsRequest, context: Any
     ) -> config_pb2.ListDocumentsResponse:
         async with self._guard.call("ListDocuments", context):
@@ -240,9 +232,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                 next_page_token=(str(last.version) if request.key else last.key) if last is not None else "",
             )
 
-    async def GetTariff(  # noqa: N802
-        self, request: config_pb2.GetTariffRequest, context: Any
-    ) -> config_pb2.GetTariffResponse:
+    async def GetTariff(self, request: config_pb2.GetTariffRequest, context: Any) -> config_pb2.GetTariffResponse:
         async with self._guard.call("GetTariff", context):
             await self._barrier()
             tariff = self._tariff(request.currency, request.time_ns)
@@ -259,9 +249,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                 tables=tables,
             )
 
-    async def QuoteTariff(  # noqa: N802
-        self, request: config_pb2.QuoteTariffRequest, context: Any
-    ) -> config_pb2.QuoteTariffResponse:
+    async def QuoteTariff(self, request: config_pb2.QuoteTariffRequest, context: Any) -> config_pb2.QuoteTariffResponse:
         async with self._guard.call("QuoteTariff", context):
             kind = next((kind for kind, name in KIND_NAMES.items() if name == request.kind), None)
             if kind is None:

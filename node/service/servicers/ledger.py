@@ -83,7 +83,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
 
     # --- writes -------------------------------------------------------------------------------------------------
 
-    async def CreateTransfersPacked(  # noqa: N802
+    async def CreateTransfersPacked(
         self, request: ledger_pb2.CreateTransfersPackedRequest, context: Any
     ) -> ledger_pb2.CreateTransfersPackedResponse:
         async with self._guard.call("CreateTransfersPacked", context, leader_only=True):
@@ -98,7 +98,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             replies, proposal_id = await self._create(packed, context)
             return ledger_pb2.CreateTransfersPackedResponse(replies=replies.tobytes(), proposal_id=proposal_id)
 
-    async def CreateTransfers(  # noqa: N802
+    async def CreateTransfers(
         self, request: ledger_pb2.CreateTransfersRequest, context: Any
     ) -> ledger_pb2.CreateTransfersResponse:
         async with self._guard.call("CreateTransfers", context, leader_only=True):
@@ -131,7 +131,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             replies[~waiting] = await self._pipeline.create(transfers[~waiting].tobytes())
         return replies, proposal_id
 
-    async def CreateAccounts(  # noqa: N802
+    async def CreateAccounts(
         self, request: ledger_pb2.CreateAccountsRequest, context: Any
     ) -> ledger_pb2.CreateAccountsResponse:
         async with self._guard.call("CreateAccounts", context, leader_only=True):
@@ -172,7 +172,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             result.account_number = self._proposals.fill_result(proposal_id, result)
         return ledger_pb2.CreateAccountsResponse(results=results)
 
-    async def UpdateAccounts(  # noqa: N802
+    async def UpdateAccounts(
         self, request: ledger_pb2.UpdateAccountsRequest, context: Any
     ) -> ledger_pb2.UpdateAccountsResponse:
         async with self._guard.call("UpdateAccounts", context, leader_only=True):
@@ -222,7 +222,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
 
     # --- reads --------------------------------------------------------------------------------------------------
 
-    async def LookupAccounts(  # noqa: N802
+    async def LookupAccounts(
         self, request: ledger_pb2.LookupAccountsRequest, context: Any
     ) -> ledger_pb2.LookupAccountsResponse:
         async with self._guard.call("LookupAccounts", context):
@@ -238,7 +238,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 term=self._barrier.term,
             )
 
-    async def LookupTransfers(  # noqa: N802
+    async def LookupTransfers(
         self, request: ledger_pb2.LookupTransfersRequest, context: Any
     ) -> ledger_pb2.LookupTransfersResponse:
         async with self._guard.call("LookupTransfers", context):
@@ -254,7 +254,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 term=self._barrier.term,
             )
 
-    async def GetStatement(  # noqa: N802
+    async def GetStatement(
         self, request: ledger_pb2.GetStatementRequest, context: Any
     ) -> ledger_pb2.GetStatementResponse:
         async with self._guard.call("GetStatement", context):
@@ -278,7 +278,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 payment_kinds=page.payment_kinds,
             )
 
-    async def GetCustomerStatement(  # noqa: N802
+    async def GetCustomerStatement(
         self, request: ledger_pb2.GetCustomerStatementRequest, context: Any
     ) -> ledger_pb2.GetCustomerStatementResponse:
         async with self._guard.call("GetCustomerStatement", context):
@@ -291,7 +291,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             style = self._statement_style()
             return await self._walk(lambda is_over: customer_page(self._store, style, request, before, size, is_over))
 
-    async def GetBalanceAt(  # noqa: N802
+    async def GetBalanceAt(
         self, request: ledger_pb2.GetBalanceAtRequest, context: Any
     ) -> ledger_pb2.GetBalanceAtResponse:
         async with self._guard.call("GetBalanceAt", context):
@@ -303,7 +303,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             number = self._existing(request.account_number)
             return await self._walk(lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over))
 
-    async def GetTrialBalance(  # noqa: N802
+    async def GetTrialBalance(
         self, request: ledger_pb2.GetTrialBalanceRequest, context: Any
     ) -> ledger_pb2.GetTrialBalanceResponse:
         async with self._guard.call("GetTrialBalance", context):

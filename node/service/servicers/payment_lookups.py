@@ -53,7 +53,7 @@ class HabitsServicer:
         self._trails = HistoryCache()
         self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
-    async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:  # noqa: N802
+    async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:
         # Without a barrier, for it is asked at every dial. A follower that lags would say "no account" to a customer.
         async with self._guard.call("GetProfiles", context, leader_only=True):
             check_count("phones", len(request.phones))
@@ -62,14 +62,12 @@ class HabitsServicer:
             profiles = [profile_of(self._standings, one, as_of_ns) for one in phones]
             return p.GetProfilesResponse(profiles=profiles)
 
-    async def IdentifyNumbers(  # noqa: N802
-        self, request: p.IdentifyNumbersRequest, context: Any
-    ) -> p.IdentifyNumbersResponse:
+    async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:
         async with self._guard.call("IdentifyNumbers", context, leader_only=True):  # the quote has the barrier
             check_count("numbers", len(request.numbers))
             return p.IdentifyNumbersResponse(identities=[identity_of(self._view, one) for one in request.numbers])
 
-    async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:  # noqa: N802
+    async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:
         async with self._guard.call("GetHabits", context, leader_only=True):
             check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
             if self._budget.is_spent():
@@ -89,7 +87,7 @@ class HabitsServicer:
         self._budget.spend(time.thread_time() - began_s)
         return habits
 
-    async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:  # noqa: N802
+    async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:
         async with self._guard.call("ForgetBiller", context, leader_only=True):
             await self._barrier()
             view = self._view
@@ -100,9 +98,7 @@ class HabitsServicer:
             command = saved_billers.forgetting(view, account, biller, request.reference)
             return _response(OK, await self._write(command) if command is not None else 0)
 
-    async def DisputeReversal(  # noqa: N802
-        self, request: p.DisputeReversalRequest, context: Any
-    ) -> p.DisputeReversalResponse:
+    async def DisputeReversal(self, request: p.DisputeReversalRequest, context: Any) -> p.DisputeReversalResponse:
         async with self._guard.call("DisputeReversal", context, leader_only=True):
             if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
                 raise InvalidRequestError("payment_id: either it or receipt or number, and only one")
@@ -141,7 +137,7 @@ class HabitsServicer:
             raise NotAppliedError("another change came between; ask again")
         return outcome.position
 
-    async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:  # noqa: N802
+    async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:
         async with self._guard.call("SetRepeatRule", context, leader_only=True):
             request_id = id_from_bytes(request.request_id, "request_id")
             if not request_id:

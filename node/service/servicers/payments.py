@@ -51,14 +51,14 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         self._stops = PaymentStops(view)
         self._first_quotes = FirstQuotes(view.time_ns)
 
-    async def QuotePayment(  # noqa: N802
+    async def QuotePayment(
         self, request: payments_pb2.QuotePaymentRequest, context: Any
     ) -> payments_pb2.QuotePaymentResponse:
         async with self._guard.call("QuotePayment", context):
             await self._barrier()
             return await self._quoted(request.payment, context)
 
-    async def QuotePayments(  # noqa: N802
+    async def QuotePayments(
         self, request: payments_pb2.QuotePaymentsRequest, context: Any
     ) -> payments_pb2.QuotePaymentsResponse:
         async with self._guard.call("QuotePayments", context):
@@ -77,7 +77,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         self._first_quotes.note(payment.payment_id, quote)
         return quote
 
-    async def MakePayment(  # noqa: N802
+    async def MakePayment(
         self, request: payments_pb2.MakePaymentRequest, context: Any
     ) -> payments_pb2.MakePaymentResponse:
         async with self._guard.call("MakePayment", context, leader_only=True):
@@ -86,7 +86,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 raise result
             return payments_pb2.MakePaymentResponse(outcome=result)
 
-    async def MakePayments(  # noqa: N802
+    async def MakePayments(
         self, request: payments_pb2.MakePaymentsRequest, context: Any
     ) -> payments_pb2.MakePaymentsResponse:
         async with self._guard.call("MakePayments", context, leader_only=True):
@@ -112,7 +112,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                     self._returns.numbered, payment.currency, payment.payer_msisdn, payment.original_number
                 )
 
-    async def LookupPayment(  # noqa: N802
+    async def LookupPayment(
         self, request: payments_pb2.LookupPaymentRequest, context: Any
     ) -> payments_pb2.LookupPaymentResponse:
         async with self._guard.call("LookupPayment", context):
@@ -155,7 +155,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 found.outcome.ClearField(of_payer)
         return found
 
-    async def StopPayment(  # noqa: N802
+    async def StopPayment(
         self, request: payments_pb2.StopPaymentRequest, context: Any
     ) -> payments_pb2.StopPaymentResponse:
         async with self._guard.call("StopPayment", context, leader_only=True):
@@ -167,7 +167,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 request.payment_id = await self._id_of_receipt(request.receipt)
             return await self._stops.stop(request, self._admission)
 
-    async def ListStoppable(  # noqa: N802
+    async def ListStoppable(
         self, request: payments_pb2.ListStoppableRequest, context: Any
     ) -> payments_pb2.ListStoppableResponse:
         """Without the PIN: a stop gives back to the same account, and time is short."""
@@ -176,7 +176,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             found = self._stops.of_customer(request.currency, request.msisdn)
             return payments_pb2.ListStoppableResponse(payments=found)
 
-    async def ListReturnable(  # noqa: N802
+    async def ListReturnable(
         self, request: payments_pb2.ListReturnableRequest, context: Any
     ) -> payments_pb2.ListReturnableResponse:
         """Without the PIN: the same phone has it all by SMS."""
@@ -188,7 +188,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             )  # fmt: skip
             return payments_pb2.ListReturnableResponse(payments=found)
 
-    async def CheckBalance(  # noqa: N802
+    async def CheckBalance(
         self, request: payments_pb2.CheckBalanceRequest, context: Any
     ) -> payments_pb2.CheckBalanceResponse:
         async with self._guard.call("CheckBalance", context, leader_only=True):
@@ -215,9 +215,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                     response.vouchers.extend(orders.waiting(self._view, order.payer_account))
             return response
 
-    async def ChangePin(  # noqa: N802
-        self, request: payments_pb2.ChangePinRequest, context: Any
-    ) -> payments_pb2.OwnAccountResponse:
+    async def ChangePin(self, request: payments_pb2.ChangePinRequest, context: Any) -> payments_pb2.OwnAccountResponse:
         async with self._guard.call("ChangePin", context, leader_only=True):
             account = self._view.parties.customer(request.currency, request.msisdn)
             id_from_bytes(request.request_id, "request_id")
@@ -229,7 +227,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 problem = PaymentStatus.NEW_PIN_IS_THE_OLD_ONE
             return await self._own_account(request, change, problem)
 
-    async def BlockAccount(  # noqa: N802
+    async def BlockAccount(
         self, request: payments_pb2.BlockAccountRequest, context: Any
     ) -> payments_pb2.OwnAccountResponse:
         async with self._guard.call("BlockAccount", context, leader_only=True):
@@ -268,7 +266,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             status=status, status_name=status.name.lower(), pin_tries_left=tries_left, position=outcome.position
         )
 
-    async def SetLanguage(  # noqa: N802
+    async def SetLanguage(
         self, request: payments_pb2.SetLanguageRequest, context: Any
     ) -> payments_pb2.SetLanguageResponse:
         async with self._guard.call("SetLanguage", context, leader_only=True):
@@ -285,13 +283,13 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 status=status, status_name=status.name.lower(), position=outcome.position
             )
 
-    async def GetLanguage(  # noqa: N802
+    async def GetLanguage(
         self, request: payments_pb2.GetLanguageRequest, context: Any
     ) -> payments_pb2.GetLanguageResponse:
         async with self._guard.call("GetLanguage", context):  # without a barrier: asked often, and no money in it
             return self._language(request)
 
-    async def GetLanguages(  # noqa: N802
+    async def GetLanguages(
         self, request: payments_pb2.GetLanguagesRequest, context: Any
     ) -> payments_pb2.GetLanguagesResponse:
         async with self._guard.call("GetLanguages", context):

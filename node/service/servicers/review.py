@@ -57,7 +57,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         self._guard = guard
         self._reversals = ReversalDecisions(view, admission)
 
-    async def ListHeldPayments(  # noqa: N802
+    async def ListHeldPayments(
         self, request: review_pb2.ListHeldPaymentsRequest, context: Any
     ) -> review_pb2.ListHeldPaymentsResponse:
         async with self._guard.call("ListHeldPayments", context):
@@ -66,7 +66,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             payments, total = self._queue.waiting(size)
             return review_pb2.ListHeldPaymentsResponse(payments=payments, waiting_total=total)
 
-    async def GetHeldPayment(  # noqa: N802
+    async def GetHeldPayment(
         self, request: review_pb2.GetHeldPaymentRequest, context: Any
     ) -> review_pb2.GetHeldPaymentResponse:
         async with self._guard.call("GetHeldPayment", context):
@@ -84,7 +84,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 links=self._queue.links(stored),
             )
 
-    async def DecideHeldPayment(  # noqa: N802
+    async def DecideHeldPayment(
         self, request: review_pb2.DecideHeldPaymentRequest, context: Any
     ) -> review_pb2.DecideHeldPaymentResponse:
         async with self._guard.call("DecideHeldPayment", context, leader_only=True):
@@ -110,9 +110,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 )
             return review_pb2.DecideHeldPaymentResponse(**self._result(stored, request.verdict, decided.reply))
 
-    async def ListLabels(  # noqa: N802
-        self, request: review_pb2.ListLabelsRequest, context: Any
-    ) -> review_pb2.ListLabelsResponse:
+    async def ListLabels(self, request: review_pb2.ListLabelsRequest, context: Any) -> review_pb2.ListLabelsResponse:
         async with self._guard.call("ListLabels", context):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
@@ -122,7 +120,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 raise InvalidRequestError(str(error)) from error
             return review_pb2.ListLabelsResponse(labels=labels, next_page_token=token)
 
-    async def ListReversals(  # noqa: N802
+    async def ListReversals(
         self, request: review_pb2.ListReversalsRequest, context: Any
     ) -> review_pb2.ListReversalsResponse:
         async with self._guard.call("ListReversals", context):
@@ -132,7 +130,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             reversals, total = await asyncio.to_thread(pending_reversals, self._view.store, size, only)
             return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
 
-    async def ProposeReversal(  # noqa: N802
+    async def ProposeReversal(
         self, request: review_pb2.ProposeReversalRequest, context: Any
     ) -> review_pb2.ProposeReversalResponse:
         async with self._guard.call("ProposeReversal", context, leader_only=True):
@@ -148,7 +146,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 return review_pb2.ProposeReversalResponse(outcome=refusal(order))
             return review_pb2.ProposeReversalResponse(outcome=await self._pipeline.decide(order, ""))
 
-    async def DecideReversal(  # noqa: N802
+    async def DecideReversal(
         self, request: review_pb2.DecideReversalRequest, context: Any
     ) -> review_pb2.DecideReversalResponse:
         async with self._guard.call("DecideReversal", context, leader_only=True):

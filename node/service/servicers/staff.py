@@ -46,7 +46,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         self._proposals = Proposals(store, admission, time_ns)
         self._allowances = Allowances(store, admission, time_ns)
 
-    async def MoveFloat(self, request: pb.MoveFloatRequest, context: Any) -> pb.MoveFloatResponse:  # noqa: N802
+    async def MoveFloat(self, request: pb.MoveFloatRequest, context: Any) -> pb.MoveFloatResponse:
         async with self._guard.call("MoveFloat", context, leader_only=True):
             await self._barrier()
             transfer, shown = self._float_transfer(request), context.auth_context()
@@ -95,7 +95,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             raise InvalidRequestError(f"there is no account system:{currency.letters}/issuance")
         return number
 
-    async def PayInterest(self, request: pb.PayInterestRequest, context: Any) -> pb.PayInterestResponse:  # noqa: N802
+    async def PayInterest(self, request: pb.PayInterestRequest, context: Any) -> pb.PayInterestResponse:
         async with self._guard.call("PayInterest", context, leader_only=True):
             await self._barrier()
             agreed, shares = self._agreed(request)
@@ -136,7 +136,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             raise InvalidRequestError("shares: must be of customers, agents and businesses, by rising number")
         return agreed, shares
 
-    async def TextAgain(self, request: pb.TextAgainRequest, context: Any) -> pb.TextAgainResponse:  # noqa: N802
+    async def TextAgain(self, request: pb.TextAgainRequest, context: Any) -> pb.TextAgainResponse:
         async with self._guard.call("TextAgain", context, leader_only=True):
             id_from_bytes(request.request_id, "request_id")
             if request.party not in ("payer", "payee"):

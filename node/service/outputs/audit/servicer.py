@@ -25,9 +25,7 @@ class AuditServicer(audit_pb2_grpc.AuditServiceServicer):
     def __init__(self, store: LedgerStore, barrier: ReadBarrier, guard: Guard, reports: ReportThreads) -> None:
         self._store, self._barrier, self._guard, self._reports = store, barrier, guard, reports
 
-    async def ListAuditRecords(  # noqa: N802
-        self, request: pb.ListAuditRecordsRequest, context: Any
-    ) -> pb.ListAuditRecordsResponse:
+    async def ListAuditRecords(self, request: pb.ListAuditRecordsRequest, context: Any) -> pb.ListAuditRecordsResponse:
         async with self._guard.call("ListAuditRecords", context):
             size = page_size(request.page_size, AUDIT_PAGE_DEFAULT, AUDIT_PAGE_MAX)
             if not _TOKEN.fullmatch(request.page_token):

@@ -24,7 +24,7 @@ class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
     ) -> None:
         self._around, self._guard, self._dispatch, self._validations = around, guard, dispatch, validations
 
-    async def ClaimParcels(self, request: pb.ClaimParcelsRequest, context: Any) -> pb.ClaimParcelsResponse:  # noqa: N802
+    async def ClaimParcels(self, request: pb.ClaimParcelsRequest, context: Any) -> pb.ClaimParcelsResponse:
         async with self._guard.call("ClaimParcels", context, leader_only=True):
             self._around.metrics.claims.inc()
             with suppress(TimeoutError):
@@ -38,7 +38,7 @@ class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
         deliveries = self._dispatch().parcels(request.room, request.room_for_slow)
         return self._validations.parcels() + deliveries
 
-    async def ReportAttempts(self, request: pb.ReportAttemptsRequest, context: Any) -> pb.ReportAttemptsResponse:  # noqa: N802
+    async def ReportAttempts(self, request: pb.ReportAttemptsRequest, context: Any) -> pb.ReportAttemptsResponse:
         async with self._guard.call("ReportAttempts", context, leader_only=True):
             if not all(BUSINESS_FORM.fullmatch(report.ticket.business) for report in request.reports):
                 raise InvalidRequestError("ticket: must be that of a parcel")

@@ -46,7 +46,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         self._keys, self._registrations = keys, registrations
         self._barrier, self._guard, self._dispatch = barrier, guard, dispatch
 
-    async def ListDeliveries(self, request: pb.ListDeliveriesRequest, context: Any) -> pb.ListDeliveriesResponse:  # noqa: N802
+    async def ListDeliveries(self, request: pb.ListDeliveriesRequest, context: Any) -> pb.ListDeliveriesResponse:
         async with self._answering(response := pb.ListDeliveriesResponse(), context):
             history = self._history(self._caller(request, context))
             _check_at_most("page_size", request.page_size, limits.LIST_MAX)
@@ -57,14 +57,14 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             response.deliveries.extend(deliveries)
         return response
 
-    async def GetDelivery(self, request: pb.GetDeliveryRequest, context: Any) -> pb.GetDeliveryResponse:  # noqa: N802
+    async def GetDelivery(self, request: pb.GetDeliveryRequest, context: Any) -> pb.GetDeliveryResponse:
         async with self._answering(response := pb.GetDeliveryResponse(), context):
             history = self._history(self._caller(request, context))
             response.delivery.CopyFrom(history.one(request.number))
             response.attempts.extend(history.attempts(request.number))
         return response
 
-    async def ResendDeliveries(self, request: pb.ResendDeliveriesRequest, context: Any) -> pb.ResendDeliveriesResponse:  # noqa: N802
+    async def ResendDeliveries(self, request: pb.ResendDeliveriesRequest, context: Any) -> pb.ResendDeliveriesResponse:
         async with self._answering(response := pb.ResendDeliveriesResponse(), context):
             caller, dispatch = self._caller(request, context), self._dispatch()
             if dispatch.writer.is_behind:
@@ -82,7 +82,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             await dispatch.writer.flush()
         return response
 
-    async def SwitchAddressOn(self, request: pb.SwitchAddressOnRequest, context: Any) -> pb.SwitchAddressOnResponse:  # noqa: N802
+    async def SwitchAddressOn(self, request: pb.SwitchAddressOnRequest, context: Any) -> pb.SwitchAddressOnResponse:
         async with self._answering(response := pb.SwitchAddressOnResponse(), context):
             caller = self._caller(request, context, *_MOVES_MONEY)
             if not records.SWITCH.version(self._store, records.address_key(caller.business, request.url)):
@@ -91,7 +91,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
                 await self._admission.submit(commands=commands)
         return response
 
-    async def RegisterAddresses(  # noqa: N802
+    async def RegisterAddresses(
         self, request: pb.RegisterAddressesRequest, context: Any
     ) -> pb.RegisterAddressesResponse:
         async with self._answering(response := pb.RegisterAddressesResponse(), context):
@@ -114,21 +114,21 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
                 await self._admission.submit(commands=commands)
         return response
 
-    async def GetAddresses(self, request: pb.GetAddressesRequest, context: Any) -> pb.GetAddressesResponse:  # noqa: N802
+    async def GetAddresses(self, request: pb.GetAddressesRequest, context: Any) -> pb.GetAddressesResponse:
         async with self._answering(response := pb.GetAddressesResponse(), context):
             self._check_account(self._caller(request, context, RIGHT_COLLECT, RIGHT_READ), request.account_number)
             response.registration.CopyFrom(self._registrations.of(request.account_number) or pb.Registration())
             response.registration.is_validation_off = self._has_validation(request.account_number) is False
         return response
 
-    async def GetSigningSecrets(  # noqa: N802
+    async def GetSigningSecrets(
         self, request: pb.GetSigningSecretsRequest, context: Any
     ) -> pb.GetSigningSecretsResponse:
         async with self._answering(response := pb.GetSigningSecretsResponse(), context):
             response.secrets.extend(signing_secrets(self._view, self._caller(request, context, *_MOVES_MONEY).business))
         return response
 
-    async def ChangeSigningSecret(  # noqa: N802
+    async def ChangeSigningSecret(
         self, request: pb.ChangeSigningSecretRequest, context: Any
     ) -> pb.ChangeSigningSecretResponse:
         async with self._answering(response := pb.ChangeSigningSecretResponse(), context):

@@ -47,7 +47,7 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         self._term, self._shares = 0, Shares(monotonic())
         self._sequences: dict[Shard, int] = {}
 
-    async def HoldLease(self, request: HoldLeaseRequest, context: Any) -> HoldLeaseResponse:  # noqa: N802
+    async def HoldLease(self, request: HoldLeaseRequest, context: Any) -> HoldLeaseResponse:
         async with self._guard.call("HoldLease", context, leader_only=True), self._turn:
             _check(request)
             shard = shard_of(request.shard)
@@ -62,9 +62,7 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
             name = person_of(context.auth_context()).encode()[:AUTHOR_BYTES_MAX].decode(errors="ignore")
             return await self._answer(request, shard, name)
 
-    async def GetProgress(  # noqa: N802
-        self, request: feed_pb2.GetProgressRequest, context: Any
-    ) -> feed_pb2.GetProgressResponse:
+    async def GetProgress(self, request: feed_pb2.GetProgressRequest, context: Any) -> feed_pb2.GetProgressResponse:
         async with self._guard.call("GetProgress", context, leader_only=True):
             shard = shard_of(request.shard)
             await self._barrier()

@@ -53,9 +53,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         self._is_closed = True
         self._signal.wake()
 
-    async def Follow(  # noqa: N802
-        self, request: feed_pb2.FollowRequest, context: Any
-    ) -> AsyncIterator[feed_pb2.FollowResponse]:
+    async def Follow(self, request: feed_pb2.FollowRequest, context: Any) -> AsyncIterator[feed_pb2.FollowResponse]:
         async with self._guard.call("Follow", context):
             role = role_of(context.auth_context())
             if self._followers[role] >= FEED_FOLLOWERS_MAX:

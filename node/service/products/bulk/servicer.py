@@ -91,16 +91,14 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self._rules = MakerChecker(view.store, admission, time_ns)
         self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
 
-    async def SubmitBatch(  # noqa: N802
-        self, request: bulk_pb2.SubmitBatchRequest, context: Any
-    ) -> bulk_pb2.SubmitBatchResponse:
+    async def SubmitBatch(self, request: bulk_pb2.SubmitBatchRequest, context: Any) -> bulk_pb2.SubmitBatchResponse:
         async with self._guard.call("SubmitBatch", context, leader_only=True):
             page = bulk_pb2.SubmitBatchPageRequest(page=request, is_last=True)
             answer = await self._submissions.take(page, person_of(context.auth_context()))
             batch, problems = answer.batch if answer.HasField("batch") else None, answer.problems[:BULK_PROBLEMS_MAX]
             return bulk_pb2.SubmitBatchResponse(status=answer.status, batch=batch, problems=problems)
 
-    async def SubmitBatchPage(  # noqa: N802
+    async def SubmitBatchPage(
         self, request: bulk_pb2.SubmitBatchPageRequest, context: Any
     ) -> bulk_pb2.SubmitBatchPageResponse:
         async with self._guard.call("SubmitBatchPage", context, leader_only=True):
@@ -111,9 +109,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         (outcome,) = (await self._admission.submit(commands=[command])).commands
         return outcome.status in _APPLIED
 
-    async def DecideBatch(  # noqa: N802
-        self, request: bulk_pb2.DecideBatchRequest, context: Any
-    ) -> bulk_pb2.DecideBatchResponse:
+    async def DecideBatch(self, request: bulk_pb2.DecideBatchRequest, context: Any) -> bulk_pb2.DecideBatchResponse:
         async with self._guard.call("DecideBatch", context, leader_only=True):
             stored = self._bulk.find(request.batch_id)
             if stored is None:
@@ -146,7 +142,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             for one in found
         ]
 
-    async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:  # noqa: N802
+    async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:
         async with self._guard.call("PayRows", context, leader_only=True):
             stored = self._bulk.find(request.batch_id)
             if stored is None:
@@ -159,9 +155,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             await self._bulk.read_rows(stored, self._turns)
             return await self._paying.pay(stored, numbers)
 
-    async def GetBatch(  # noqa: N802
-        self, request: bulk_pb2.GetBatchRequest, context: Any
-    ) -> bulk_pb2.GetBatchResponse:
+    async def GetBatch(self, request: bulk_pb2.GetBatchRequest, context: Any) -> bulk_pb2.GetBatchResponse:
         async with self._guard.call("GetBatch", context):
             await self._barrier()
             stored = self._bulk.find(request.batch_id)
@@ -174,9 +168,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             repeats = await self._repeats(stored) if request.with_repeats else []
             return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows, repeats=repeats)
 
-    async def ListBatches(  # noqa: N802
-        self, request: bulk_pb2.ListBatchesRequest, context: Any
-    ) -> bulk_pb2.ListBatchesResponse:
+    async def ListBatches(self, request: bulk_pb2.ListBatchesRequest, context: Any) -> bulk_pb2.ListBatchesResponse:
         async with self._guard.call("ListBatches", context):
             size = page_size(request.page_size, BULK_LIST_DEFAULT, BULK_LIST_MAX)
             await self._barrier()

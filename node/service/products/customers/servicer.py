@@ -59,14 +59,12 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         self._log = DecisionLog(view, admission, guard)
         self._office = BackOffice(self._standings, Proposals(view.store, admission, view.time_ns))
 
-    async def GetStanding(  # noqa: N802
-        self, request: customers_pb2.GetStandingRequest, context: Any
-    ) -> customers_pb2.Standing:
+    async def GetStanding(self, request: customers_pb2.GetStandingRequest, context: Any) -> customers_pb2.Standing:
         async with self._guard.call("GetStanding", context):
             await self._barrier()
             return self._standings.of(request.currency, request.msisdn)
 
-    async def Register(self, request: customers_pb2.RegisterRequest, context: Any) -> CustomerResponse:  # noqa: N802
+    async def Register(self, request: customers_pb2.RegisterRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("Register", context, leader_only=True):
             businesses: Container[str] = ()
             if not request.agent_msisdn and request.currency in CURRENCIES:  # an agent reads the name from an ID
@@ -88,7 +86,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
                 fingerprint, lambda: Application(self._standings, request).decided(fingerprint.key), phone
             )
 
-    async def CheckPin(self, request: customers_pb2.CheckPinRequest, context: Any) -> CustomerResponse:  # noqa: N802
+    async def CheckPin(self, request: customers_pb2.CheckPinRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("CheckPin", context, leader_only=True):
             phone = await self._phone(request.currency, request.msisdn)
             fingerprint = self._log.fingerprint("CheckPin", request.request_id, phone.key)
@@ -110,9 +108,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         verifier = ring.as_before(lambda key: pin_rules.verifier(key, account, pin), lambda one: one == stored)
         return Answer(OK, grant=grant_of(ring.current, Purpose.CHANGE, verifier, outcome.timestamp_ns))
 
-    async def CheckIdNumber(  # noqa: N802
-        self, request: customers_pb2.CheckIdNumberRequest, context: Any
-    ) -> CustomerResponse:
+    async def CheckIdNumber(self, request: customers_pb2.CheckIdNumberRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("CheckIdNumber", context, leader_only=True):
             phone, id_number = await self._phone(request.currency, request.msisdn), read_id_number(request.id_number)
             fingerprint = self._log.fingerprint("CheckIdNumber", request.request_id, phone.key, id_number)
@@ -130,7 +126,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             return refused(PaymentStatus.PAYER_NOT_FOUND)
         return forgotten_pin.check_id_number(self._standings, phone, id_number)
 
-    async def SetPin(self, request: customers_pb2.SetPinRequest, context: Any) -> CustomerResponse:  # noqa: N802
+    async def SetPin(self, request: customers_pb2.SetPinRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("SetPin", context, leader_only=True):
             phone, pin = await self._phone(request.currency, request.msisdn), request.new_pin
             permit = permit_in(self._view.key_ring, request.permit, phone.key, self._view.time_ns())
@@ -153,21 +149,21 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             phone = self._standings.phone(phone.currency, phone.msisdn)
         return await self._once(fingerprint, lambda: _FINISH[permit.purpose](self._standings, phone, permit, pin))
 
-    async def Cancel(self, request: customers_pb2.CancelRequest, context: Any) -> CustomerResponse:  # noqa: N802
+    async def Cancel(self, request: customers_pb2.CancelRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("Cancel", context, leader_only=True):
             phone = await self._phone(request.currency, request.msisdn)
             fingerprint = self._log.fingerprint("Cancel", request.request_id, phone.key)
             cancel = forgotten_pin.cancel if phone.account else first_pin.cancel
             return await self._once(fingerprint, lambda: cancel(self._standings, phone))
 
-    async def GetRegistration(  # noqa: N802
+    async def GetRegistration(
         self, request: customers_pb2.GetRegistrationRequest, context: Any
     ) -> customers_pb2.GetRegistrationResponse:
         async with self._guard.call("GetRegistration", context):
             await self._barrier()
             return self._office.registration(request)
 
-    async def RecordId(self, request: customers_pb2.RecordIdRequest, context: Any) -> CustomerResponse:  # noqa: N802
+    async def RecordId(self, request: customers_pb2.RecordIdRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("RecordId", context, leader_only=True):
             await self._barrier()
             person, account = person_of(context.auth_context()) or AUTHOR, str(request.account_number)

@@ -32,7 +32,7 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
         self._view, self._pipeline, self._operations = view, pipeline, operations
         self._barrier, self._guard = barrier, guard
 
-    async def ListPhoneConsents(  # noqa: N802
+    async def ListPhoneConsents(
         self, request: pb.ListPhoneConsentsRequest, context: Any
     ) -> pb.ListPhoneConsentsResponse:
         async with self._guard.call("ListPhoneConsents", context):
@@ -43,7 +43,7 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
             listed += (book.for_phone(one) for one in found if one.number)
             return pb.ListPhoneConsentsResponse(consents=sorted(listed, key=lambda one: -one.number))
 
-    async def ApproveConsent(self, request: pb.ApproveConsentRequest, context: Any) -> PhoneConsentResponse:  # noqa: N802
+    async def ApproveConsent(self, request: pb.ApproveConsentRequest, context: Any) -> PhoneConsentResponse:
         async with self._guard.call("ApproveConsent", context, leader_only=True):
             id_from_bytes(request.request_id, "request_id")
             await self._barrier()
@@ -75,7 +75,7 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
             return _response(PaymentStatus.REQUEST_EXPIRED)
         return _response(OK, code=book.code_of(stored))
 
-    async def EndConsent(self, request: pb.EndConsentRequest, context: Any) -> PhoneConsentResponse:  # noqa: N802
+    async def EndConsent(self, request: pb.EndConsentRequest, context: Any) -> PhoneConsentResponse:
         async with self._guard.call("EndConsent", context, leader_only=True):
             return await self._operations.write(partial(self._end, request))
 

@@ -48,7 +48,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         self._barrier = barrier
         self._guard = guard
 
-    async def RequestPayment(  # noqa: N802
+    async def RequestPayment(
         self, request: payments_pb2.RequestPaymentRequest, context: Any
     ) -> payments_pb2.RequestPaymentResponse:
         async with self._guard.call("RequestPayment", context, leader_only=True):
@@ -111,7 +111,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             raise NotAppliedError("another request to this customer came between; ask again with the same id")
         return _response(PaymentStatus.OK, new, position=stored.position)
 
-    async def DeclinePayRequest(  # noqa: N802
+    async def DeclinePayRequest(
         self, request: payments_pb2.DeclinePayRequestRequest, context: Any
     ) -> payments_pb2.RequestPaymentResponse:
         async with self._guard.call("DeclinePayRequest", context, leader_only=True):
@@ -137,7 +137,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         account = self._view.parties.customer(request.currency, request.payer_msisdn)
         return self._requests.find(self._requests.numbered(account, request.number))
 
-    async def GetPayRequest(  # noqa: N802
+    async def GetPayRequest(
         self, request: payments_pb2.GetPayRequestRequest, context: Any
     ) -> payments_pb2.RequestPaymentResponse:
         async with self._guard.call("GetPayRequest", context):
@@ -148,7 +148,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
                 return _response(PaymentStatus.REQUEST_NOT_FOUND)
             return _response(PaymentStatus.OK, found, state=self._requests.state(found))
 
-    async def ListWaiting(  # noqa: N802
+    async def ListWaiting(
         self, request: payments_pb2.ListWaitingRequest, context: Any
     ) -> payments_pb2.ListWaitingResponse:
         """What a customer has to decide; without the PIN, as a phone shows what has come by SMS."""

@@ -38,7 +38,7 @@ class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
         self._paid_quotes = PaidQuotes(view.store, monotonic)
         self._streams: set[asyncio.Task[Any]] = set()
 
-    async def Read(  # noqa: N802
+    async def Read(
         self, requests: AsyncIterator[screens_pb2.ReadRequest], context: Any
     ) -> AsyncIterator[screens_pb2.ReadResponse]:
         task = asyncio.current_task()
