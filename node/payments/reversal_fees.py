@@ -6,11 +6,11 @@ Each currency has a document of kind `reversal_fees`, with a line for each kind 
 
 from __future__ import annotations
 
-import tomllib
 from enum import StrEnum
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind
+from node.payments.document_rules import parse_toml
 from node.payments.kinds import KINDS
 
 KIND = "reversal_fees"
@@ -24,10 +24,7 @@ class FeeReturn(StrEnum):
 
 def parse_reversal_fees(body: bytes) -> dict[int, FeeReturn]:
     """Return the policy for each `PaymentKind`. Raise ValueError, naming the field and the rule, if it is invalid."""
-    try:
-        table = tomllib.loads(body.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    table = parse_toml(body)
     # A voucher can be reversed once it has been redeemed into an account.
     kinds = (*(terms.kind for terms in KINDS.values() if terms.is_reversible), PaymentKind.SEND_TO_UNREGISTERED)
     reversible = {kind.name.lower(): kind for kind in kinds}

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import re
-import tomllib
 from typing import Annotated
 
 import msgspec
@@ -14,6 +13,7 @@ from kibubu_process.config import ConfigError, Table, table_of
 from kibubu_process.settings import between, one_of
 from node.ledger.tiers import Tiers
 from node.ledger.usage import TIERS_MAX
+from node.payments.document_rules import parse_toml
 from node.service.accounts.identity import ID_KINDS, skeleton
 
 KIND = "customers"
@@ -52,9 +52,7 @@ NOTHING_OFFERED = CustomerSettings("")  # in force without a document
 def settings_from(body: bytes) -> CustomerSettings:
     """Raises ValueError with field and rule."""
     try:
-        settings = table_of(tomllib.loads(body.decode()), CustomerSettings)
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+        settings = table_of(parse_toml(body), CustomerSettings)
     except ConfigError as error:
         raise ValueError(str(error)) from error
     if unknown := settings.tier_by_id.keys() - ID_KINDS:

@@ -11,11 +11,11 @@ currency as its key:
 from __future__ import annotations
 
 import hashlib
-import tomllib
 from collections.abc import Callable
 from typing import NamedTuple
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
+from node.payments.document_rules import parse_toml
 from node.service.limits import ALLOWANCE_USES_MAX
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
@@ -40,10 +40,7 @@ class Use(NamedTuple):
 
 def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
     """In minor units. Raises ValueError with field and rule."""
-    try:
-        table = tomllib.loads(body.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    table = parse_toml(body)
     found = {}
     for name, amount in table.items():
         if name not in NAMES:

@@ -9,7 +9,6 @@ of it. Where there is none, that is only the amount above which held payments ne
 
 from __future__ import annotations
 
-import tomllib
 from dataclasses import dataclass
 
 import numpy as np
@@ -19,6 +18,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KIND_FORM
 from node.ledger.records import TRANSFER, TransferFlag
+from node.payments.document_rules import check_only_key, parse_toml
 from node.service.fraud import mode as fraud_mode
 from node.service.fraud import thresholds as fraud_thresholds
 from node.service.fraud.thresholds import thresholds_from, thresholds_in_force
@@ -49,10 +49,7 @@ class TwoPersons:
 
 def two_persons_from(body: bytes) -> TwoPersons:
     """Raises ValueError with field and rule."""
-    try:
-        table = tomllib.loads(body.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    table = parse_toml(body)
     found = {}
     for name, values in table.items():
         if name not in ("documents", *_NAMES):
@@ -70,8 +67,7 @@ def two_persons_from(body: bytes) -> TwoPersons:
 
 def check_document(key: str, body: bytes, kinds: frozenset[str]) -> str:
     """The rule of this kind of document: its key. Raises ValueError. `kinds`: those that there are."""
-    if key not in ("", KEY):
-        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    check_only_key(key, KEY)
     unknown = two_persons_from(body).documents - kinds
     if unknown:
         raise ValueError(f"documents: must be of {', '.join(sorted(kinds))}, is {min(unknown)!r}")

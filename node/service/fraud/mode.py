@@ -3,11 +3,11 @@ watch; without any, as in a cluster that an earlier release began, the model dec
 
 from __future__ import annotations
 
-import tomllib
 from typing import NamedTuple
 
 from node.ledger.columns import Column
 from node.ledger.history import Document
+from node.payments.document_rules import check_only_key, parse_toml
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_mode", "all"
@@ -28,10 +28,7 @@ def mode_of(store: LedgerStore, document: Document) -> Mode:
 
 def is_watching(body: bytes) -> bool:
     """Raises ValueError with field and rule."""
-    try:
-        table = tomllib.loads(body.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    table = parse_toml(body)
     if table not in ({"mode": "watch"}, {"mode": "decide"}):
         raise ValueError("mode: must be watch or decide, and the only field")
     return bool(table["mode"] == "watch")
@@ -39,7 +36,6 @@ def is_watching(body: bytes) -> bool:
 
 def check_document(key: str, body: bytes) -> str:
     """The rule of this kind of document: its key. Raises ValueError."""
-    if key not in ("", KEY):
-        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    check_only_key(key, KEY)
     is_watching(body)
     return KEY

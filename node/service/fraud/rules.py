@@ -5,7 +5,6 @@ a decision stricter; only the allow-list makes it milder, and even that does not
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from datetime import date, datetime
@@ -16,6 +15,7 @@ from kibubu_client.country_clock import HOME, Clock, clock_of
 from kibubu_client.phones import REGION_OF, country_of
 from node.ledger.features import FIRST_PIN_NS
 from node.ledger.statuses import FraudDecision
+from node.payments.document_rules import check_only_key, parse_toml
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
@@ -139,16 +139,12 @@ def rules_from(table: Mapping[str, Any]) -> FraudRules:
 
 def rules_of(body: bytes) -> FraudRules:
     """Of a document, TOML with what the table fraud.rules has. Raises ValueError with field and rule."""
-    try:
-        return rules_from(tomllib.loads(body.decode()))
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    return rules_from(parse_toml(body))
 
 
 def check_document(key: str, body: bytes) -> str:
     """The rule of this kind of document: its key. Raises ValueError."""
-    if key not in ("", KEY):
-        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    check_only_key(key, KEY)
     rules_of(body)
     return KEY
 

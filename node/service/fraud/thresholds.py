@@ -5,7 +5,6 @@ model's card has the costs.
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -13,6 +12,7 @@ from functools import lru_cache
 from node.ledger.doubts import REMEMBERED_S
 from node.ledger.fraud_costs import FIRST_COSTS, Costs, costs_from
 from node.ledger.statuses import Answer
+from node.payments.document_rules import check_only_key, parse_toml
 from node.service.fraud import mode
 from node.service.fraud.rules import FraudRules
 from node.service.records.in_force import InForce
@@ -60,10 +60,7 @@ class Thresholds:
 
 def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
     """What a document leaves out is as by default. Raises ValueError with field and rule."""
-    try:
-        table = tomllib.loads(body.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    table = parse_toml(body)
     two_person = table.pop(TWO_PERSON, TWO_PERSON_ABOVE_MINOR)
     if isinstance(two_person, bool) or not isinstance(two_person, int) or two_person < 0:
         raise ValueError(f"{TWO_PERSON}: must be a whole number from 0, is {two_person!r}")
@@ -90,7 +87,6 @@ def _in_mode(thresholds: Thresholds, in_force: mode.Mode) -> Thresholds:
 
 def check_document(key: str, body: bytes) -> str:
     """The rule of this kind of document: its key. Raises ValueError."""
-    if key not in ("", KEY):
-        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    check_only_key(key, KEY)
     thresholds_from(body)
     return KEY

@@ -8,12 +8,12 @@ service and every node's link. A certificate that is issued later is good, so a 
 from __future__ import annotations
 
 import datetime
-import tomllib
 from collections.abc import Mapping
 from typing import Any
 
 from cryptography import x509
 
+from node.payments.document_rules import check_only_key, parse_toml
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
@@ -25,10 +25,7 @@ _REMEMBERED_MAX = 1_024
 def refused_from(body: bytes, put_s: float = float("inf")) -> dict[bytes, float]:
     """By name, the time from which certificates are good: never later than `put_s`, when the document was put, or one
     wrong date could refuse all certificates that can be made. Raises ValueError with field and rule."""
-    try:
-        table = tomllib.loads(body.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    table = parse_toml(body)
     refused = {}
     for name, time in table.items():
         if not name.startswith(SPIFFE_PREFIX) or name.removeprefix(SPIFFE_PREFIX).count("/") != 1:
@@ -41,8 +38,7 @@ def refused_from(body: bytes, put_s: float = float("inf")) -> dict[bytes, float]
 
 def check_document(key: str, body: bytes) -> str:
     """The rule of this kind of document: its key. Raises ValueError."""
-    if key not in ("", KEY):
-        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    check_only_key(key, KEY)
     refused_from(body)
     return KEY
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import tomllib
-
 import msgspec
 
+from node.payments.document_rules import check_only_key, parse_toml
 from node.service.limits import STATEMENT_ISSUER_CHARACTERS_MAX
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
@@ -24,9 +23,7 @@ class StatementStyle(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def style_of(body: bytes) -> StatementStyle:
     """Raises ValueError with field and rule."""
     try:
-        style = msgspec.convert(tomllib.loads(body.decode()), StatementStyle)
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+        style = msgspec.convert(parse_toml(body), StatementStyle)
     except msgspec.ValidationError as error:
         raise ValueError(f"{error}; there are {', '.join(StatementStyle.__struct_fields__)}") from error
     if not 0 < len(style.issuer) <= STATEMENT_ISSUER_CHARACTERS_MAX:
@@ -36,8 +33,7 @@ def style_of(body: bytes) -> StatementStyle:
 
 def check_document(key: str, body: bytes) -> str:
     """Returns the key that it is filed under. Raises ValueError."""
-    if key not in ("", KEY):
-        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    check_only_key(key, KEY)
     style_of(body)
     return KEY
 

@@ -8,12 +8,12 @@ says how old.
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Iterator
 
 from kibubu.review.v1 import review_pb2
 
 from node.ledger.history import Document
+from node.payments.document_rules import parse_toml
 from node.service.payments.challenges import CUSTOMER_AUTHOR
 from node.service.products.fraud_review.queue import ReviewQueue
 from node.service.products.fraud_review.verdicts import OPINIONS
@@ -37,10 +37,7 @@ def check_document(key: str, body: bytes) -> str:
 
 
 def _parse(body: bytes) -> tuple[bool, str]:
-    try:
-        table = tomllib.loads(body.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ValueError(f"body: must be TOML: {error}") from error
+    table = parse_toml(body)
     if set(table) - {"label", "source", "comment"}:
         raise ValueError("body: may have label, source and comment, and nothing else")
     label, source, comment = table.get("label"), table.get("source"), table.get("comment", "")
