@@ -48,7 +48,11 @@ def find_parties(
 
 
 class FastValidator:
-    """`may_ask` and `needs_notes` name the payees that approve payments or that need a product's record of them."""
+    """Builds a FastBatch from requests or bulk rows.
+
+    Payments go to the staged path if the payee may want to approve them (`may_ask`), or if a product must log a record
+    with them (`needs_notes`).
+    """
 
     def __init__(self, view: LedgerView, may_ask: Callable[[int], bool], needs_notes: Callable[[int], bool]) -> None:
         self._view, self._may_ask, self._needs_notes = view, may_ask, needs_notes
