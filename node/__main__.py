@@ -1,4 +1,4 @@
-"""`python -m node --config FILE`: one ledger node."""
+"""Runs one ledger node: `python -m node --config FILE`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def main() -> int:
     except ConfigError as error:
         log_refusal("node", error)
         return 2
-    # Imported late: a wrong configuration is said at once, not after the kernels are loaded.
+    # These are imported late, so that a configuration error is reported before the slow loading of the kernels.
     from kibubu_process.kernel_cache import also_keep_in
     from node.wiring import run
 

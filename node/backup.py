@@ -1,6 +1,9 @@
-"""`python -m node.backup --config FILE take FOLDER`: this node's ledger, while it runs or after; `restore FOLDER`: have
-it begin with that one, like every other node of the cluster; without a configuration `check FOLDER`: is it whole?
-`loss FOLDER`: what would restoring it give up?"""
+"""Takes, checks and restores a backup of one node's ledger.
+
+`take` copies the ledger of a running or stopped node into FOLDER. `restore` makes the node start from the backup in
+FOLDER, and must be run on every node of the cluster. `check` verifies a backup and needs no configuration. `loss`
+reports which payments a restore would lose.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ def _run(arguments: argparse.Namespace) -> str:
 def _loss(folder: Path, others: dict[str, LedgerEnd]) -> str:
     end = end_of(folder)
     if end is None:
-        check_backup(folder)  # It names what is wrong.
+        check_backup(folder)  # This raises an error that names the problem.
         raise BackupError(f"{folder} cannot be read")
     return loss_of(end, others, time.time())
 

@@ -1,4 +1,4 @@
-"""The engine of a node with the ledger that it drives, and how the process ends when one of them cannot go on."""
+"""Connects the Raft engine to the ledger store, and restarts or stops the process when either fails."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _log = logging.getLogger("kibubu.node")
 
 
 class TimedStore:
-    """The store as the engine's state machine, with the time of each apply in the metrics."""
+    """Adapts the ledger store to the Raft engine's state machine interface, and measures the time of each apply."""
 
     def __init__(self, data: DataFolder, metrics: NodeMetrics, on_applied: Callable[[], None]) -> None:
         self._store = data.store
@@ -57,14 +57,17 @@ class TimedStore:
 
 
 def start_anew(reason: str) -> None:
-    """The same process from its beginning. Nothing more is said to anybody."""
+    """Log the reason and restart this process at once with the same arguments. Open requests get no response."""
     _log.warning(f"{reason}; this node starts anew")
     os.execv(sys.executable, sys.orig_argv)
 
 
 def die(config: NodeConfig, error: BaseException) -> None:
-    """From any thread, and the last that this process does: damaged data is rebuilt from the other nodes, a ledger
-    that is another one than theirs is for somebody to look at."""
+    """Restart or stop the process after a fatal error. Any thread may call this, and it does not return.
+
+    A node with damaged data restarts and rebuilds its data from its peers. A node whose ledger differs from its peers'
+    stops, and refuses to start again until an operator has investigated.
+    """
     reason = f"{type(error).__name__}: {error}"
     if isinstance(error, DAMAGE) and config.peers:
         with contextlib.suppress(OSError):

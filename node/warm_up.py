@@ -1,7 +1,7 @@
-"""Loads every compiled kernel before the node serves, so that no first customer and no heartbeat waits for a compiler.
+"""Loads every compiled kernel before the node serves, so that no payment or heartbeat waits for the compiler.
 
-Nodes of one installation share compiled kernels. Where there are none the first of them compiles, behind a lock, and
-the others load what it made: three compilers at once on a small machine take three times as long.
+The nodes of one installation share compiled kernels. If there are none yet, one node compiles them under a lock and the
+others load the result, because three concurrent compilers on a small machine take three times as long.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _log = logging.getLogger("kibubu.kernels")
 
 
 def warm_up() -> None:
-    """Loads every kernel. Raises ConfigError when the sources were changed meanwhile: then some are old, some new."""
+    """Load every kernel. Raise ConfigError if the sources changed meanwhile, which would mix old and new kernels."""
     _log.info("compiled kernels: %s", cache.place())
     with cache.one_at_a_time(), tempfile.TemporaryDirectory(prefix="kibubu-warm-up-", dir=_spare_folder()) as folder:
         _use_all(Path(folder))
@@ -49,7 +49,7 @@ def warm_up() -> None:
 
 
 def _spare_folder() -> Path | None:
-    """None: the one for temporary files, which a read-only system may not have."""
+    """Return a fallback scratch folder if the system has no temporary folder, or None to use the system's."""
     try:
         tempfile.gettempdir()
     except FileNotFoundError:
@@ -58,14 +58,14 @@ def _spare_folder() -> Path | None:
 
 
 def _use_all(folder: Path) -> None:
-    """Runs a ledger of two accounts through every kernel once."""
+    """Run a ledger of two accounts through every kernel once."""
     store = LedgerStore(folder, _CONFIG)
     entries = [_accounts(), _transfers(1, TransferFlag(0)), _transfers(3, TransferFlag.PENDING)]
-    for data in (*entries, _ends(5, 3)):  # the other reservation expires with the day
+    for data in (*entries, _ends(5, 3)):  # the other reservation expires when the day advances
         store.apply([LogEntry(store.applied_position + 1, 1, data)])
     store.checkpoint(wait=True)
-    store.apply([LogEntry(store.applied_position + 1, 1, entries[1])])  # a retry: looked for in the index of ids
-    store.apply([LogEntry(store.applied_position + 1, 1, encode_entry(_START_NS + _DAY_NS))])  # the day before ends
+    store.apply([LogEntry(store.applied_position + 1, 1, entries[1])])  # a retry, which searches the ID index
+    store.apply([LogEntry(store.applied_position + 1, 1, encode_entry(_START_NS + _DAY_NS))])  # closes the previous day
     _extract(store)
     _limit(store)
     _by_column(store)
@@ -73,7 +73,7 @@ def _use_all(folder: Path) -> None:
     row_shelf.use_kernels()
     store.state_hash()
     store.close()
-    LedgerStore(folder, _CONFIG).close()  # stored rows are read, and brought up to date
+    LedgerStore(folder, _CONFIG).close()  # reopening reads and updates the stored rows
 
 
 def _accounts() -> bytes:
@@ -88,7 +88,7 @@ def _accounts() -> bytes:
 
 
 def _transfers(first_id: int, flags: TransferFlag) -> bytes:
-    """Two, and the PIN verdict of a payment."""
+    """Return an entry with two transfers and one payment record."""
     records: Records = np.zeros(2, dtype=TRANSFER)
     records["id_lo"] = (first_id, first_id + 1)
     records["debit_account"], records["credit_account"] = 1, 2
@@ -106,7 +106,7 @@ def _ends(own_id: int, pending_id: int) -> bytes:
 
 
 def _limit(store: LedgerStore) -> None:
-    """What the desk asks before a payment, and an operator of an account, where there are tiers."""
+    """Run the kernels that check KYC tier limits and report an account's usage."""
     tier = b'[[tier]]\nnumber = 1\nname = "n"\ncurrency = "KES"\nutc_offset_minutes = 0\n'
     commands = [
         raft_pb2.Command(
@@ -122,7 +122,7 @@ def _limit(store: LedgerStore) -> None:
 
 
 def _by_column(store: LedgerStore) -> None:
-    """The passes over everyday payments, with none."""
+    """Run the kernels of the vectorised fast path on empty input."""
     table, column, flags = np.zeros((0, 16), np.int64), np.zeros(0, np.int64), np.zeros(0, np.bool_)
     by_column.clear(table, table, table, table, store.tiers.rows_at(_START_NS), 0, 0, np.zeros(0, np.uint8))
     by_column.write(table, table, 0, column, column, 0, 0, table, table, column)
@@ -132,7 +132,7 @@ def _by_column(store: LedgerStore) -> None:
 
 
 def _extract(store: LedgerStore) -> None:
-    """The features of one payment, as the payment desk asks for them, and a raw transfer's way past the fraud check."""
+    """Run the kernels that compute a payment's fraud features and that score raw transfers."""
     payment = np.array([[1, 2, 1, 1, 2]], dtype=np.int64)
     packed = bytearray(TRANSFER.itemsize)
     payments, _ = payments_of(store.columns, words_of(bytes(packed)), np.array([0], dtype=np.int64))
@@ -143,8 +143,10 @@ def _extract(store: LedgerStore) -> None:
 
 
 def _grow() -> None:
-    """What only a larger ledger runs: tables that grow, runs of ids that merge. Arrays that may not be written to are
-    of another type."""
+    """Run the kernels that only a larger ledger needs, which grow tables and merge runs of IDs.
+
+    Read-only arrays are a different type for the compiler, so they need their own call.
+    """
     ids, references, stored = np.zeros((1, 2), np.int64), np.zeros(1, np.int64), words_of(bytes(TRANSFER.itemsize))
     table = tables.IdTable(2)
     table.reserve(2)
@@ -160,7 +162,7 @@ def _grow() -> None:
 
 
 def _doubt(columns: Int64s) -> None:
-    """What a question and its answer run."""
+    """Run the kernels of step-up challenges and their answers."""
     row = columns[1]
     doubts.note_stop(row, True, _START_NS)
     doubts.note_answer(row, True, True, doubts.changed_ns(row))

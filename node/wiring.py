@@ -1,4 +1,4 @@
-"""The one place that constructs a node and connects its parts."""
+"""Constructs a node, connects its parts, and runs it."""
 
 from __future__ import annotations
 
@@ -109,13 +109,13 @@ from node.warm_up import warm_up
 _log = logging.getLogger("kibubu.node")
 _STOP_GRACE_S = 2.0
 _RATE_SAMPLE_S = 1.0
-_SWITCH_INTERVAL_S = 0.001  # the engine's thread and the service's loop hand the GIL to and fro
+_SWITCH_INTERVAL_S = 0.001  # The Raft thread and the event loop often pass the GIL to each other.
 
 
 def build_fraud_client(
     config: NodeConfig, metrics: NodeMetrics, thresholds: Callable[[], Thresholds]
 ) -> FraudClient | None:
-    """None = switched off by configuration, which every payment record then says."""
+    """Return the fraud sidecar's client, or None if none is configured. Payments then record that scoring was off."""
     if not config.fraud_address:
         return None
     tls = config.tls
@@ -123,7 +123,7 @@ def build_fraud_client(
 
 
 class Node:
-    """Everything of one process that lives as long as it does."""
+    """A running ledger node, which owns the store, the Raft engine, the gRPC services and the background jobs."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
@@ -272,7 +272,7 @@ class Node:
             self._store, admission, barrier, guard, self._tariffs, time_ns, config.fraud_rules, APPROVAL_POLICIES
         )
         config_pb2_grpc.add_ConfigServiceServicer_to_server(configuration, services)
-        # A view of its own, since threads read the feed.
+        # The feed gets its own view, because it is read from other threads.
         reader = FeedReader(self._store, LedgerView(self._store, self._tariffs, self._pin_key, time_ns))
         self._feed = FeedServicer(self._store, reader, self._applied, self._engine, guard)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self._feed, services)
@@ -309,7 +309,7 @@ class Node:
         self, services: Any, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
         guard: Guard,
     ) -> None:  # fmt: skip
-        """The services of customers and businesses."""
+        """Add the services for customers and businesses, and the products' jobs and metrics."""
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
             PaymentsServicer(view, pipeline, barrier, guard, admission, self._pin_key), services
         )
@@ -330,7 +330,7 @@ class Node:
         return is_announced and self._engine.rules_known() > 0 and self._settings.all_have(PIN_KEY, peers)
 
     def _collect(self, admission: Admission, transfers: TransferPipeline, pipeline: PaymentPipeline) -> None:
-        """What is counted elsewhere, and read when Prometheus asks."""
+        """Register the collectors whose metrics are read at each Prometheus scrape."""
 
         def queues() -> dict[str, tuple[int, int]]:
             return admission.queues | {
@@ -359,7 +359,7 @@ class Node:
         )
 
     def _add_operations(self, services: Any, guard: Guard, admission: Admission, payments: Callable[[], str]) -> None:
-        """Status and verification, health, reflection: what a node is operated by."""
+        """Add the services for operating a node: administration, health checks and reflection."""
         config = self._config
         self._admin = AdminServicer(
             config, self._engine, self._store, guard, self._rate, lambda: admission.queue_length, self._scrubber,
@@ -378,7 +378,10 @@ class Node:
             raise OSError(f"listen.api: cannot listen on {config.api_address}")
 
     async def _watch(self) -> None:
-        """Once a second: the rate for the status table, and health, which is SERVING while a leader is known."""
+        """Update the transfer rate and the health status once a second.
+
+        The status is SERVING while a leader is known.
+        """
         while True:
             self._rate.sample()
             serving = bool(self._engine.status().leader_id)
@@ -393,7 +396,7 @@ class Node:
 
 
 def run(config: NodeConfig) -> int:
-    """Runs a node until SIGTERM; 0 = stopped as asked, 2 = wrong configuration or data folder."""
+    """Run a node until SIGTERM. Return 0 after a clean stop, or 2 for a bad configuration or data folder."""
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

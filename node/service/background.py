@@ -1,4 +1,4 @@
-"""Work on the service's loop that goes on for as long as the node does."""
+"""Runs background tasks on the service's event loop for the lifetime of the node."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from typing import Any
 
 
 def start(work: Coroutine[Any, Any, None], die: Callable[[BaseException], None]) -> asyncio.Task[None]:
-    """When it breaks off, so must the node: an error in a task that nobody waits for is told to nobody, and from then
-    on no time-out would end and no voucher be paid."""
+    """Start a background task, and call `die` if it raises an exception.
+
+    Nothing awaits the task, so its failure would otherwise go unnoticed while, for example, holds stopped expiring.
+    """
 
     def ended(task: asyncio.Task[None]) -> None:
         error = None if task.cancelled() else task.exception()
@@ -22,7 +24,7 @@ def start(work: Coroutine[Any, Any, None], die: Callable[[BaseException], None])
 
 
 async def repeat(look: Callable[[], Awaitable[object]], pause_s: float) -> None:
-    """For ever: look, then pause."""
+    """Call `look` repeatedly until cancelled, pausing for `pause_s` seconds after each call."""
     while True:
         await look()
         await asyncio.sleep(pause_s)

@@ -1,4 +1,4 @@
-"""The configuration that a node runs with, read once at its start from the file that `config_file` declares."""
+"""Loads a node's configuration at start-up. `config_file` declares the format of the file."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.service.config_file import Airtime, Fraud, Ledger, NodeFile, Peer, Rul
 from node.service.fraud.rules import NO_LISTS, FraudRules, RulesError, rules_from
 from node.service.rpc.edge_limits import EdgeLimits
 
-_AIRTIME, _FRAUD, _LEDGER, _STORAGE = Airtime(), Fraud(), Ledger(), Storage()  # with their defaults
+_AIRTIME, _FRAUD, _LEDGER, _STORAGE = Airtime(), Fraud(), Ledger(), Storage()  # the default values
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,7 @@ class NodeConfig:
     api_address: str
     peer_address: str
     metrics_address: str
-    peers: tuple[Peer, ...]  # the others, without this node
+    peers: tuple[Peer, ...]  # excluding this node
     tls: TlsPaths
     pin_key_file: Path
     tariff_path: Path | None
@@ -35,7 +35,7 @@ class NodeConfig:
     fraud_deadline_ms: int = _FRAUD.deadline_ms
     unscored_allow_max_minor: int = _FRAUD.unscored_allow_max_minor
     fraud_rules: FraudRules = NO_LISTS
-    scored_codes: tuple[int, ...] = ()  # of raw transfers that customers send; none = no raw transfer is scored
+    scored_codes: tuple[int, ...] = ()  # the codes of raw transfers that are scored for fraud; empty to score none
     map_gib: int = _LEDGER.map_gib
     checkpoint_interval_s: float = _LEDGER.checkpoint_interval_s
     reserve_mib: int = _STORAGE.reserve_mib
@@ -47,14 +47,17 @@ class NodeConfig:
     raft: dict[str, Any] = field(default_factory=dict)
 
     def api_address_of(self, node_id: str) -> str:
-        """Empty where it is not known: a node that listens on all addresses cannot tell by which it is reached."""
+        """Return a node's API address, or "" if it is unknown.
+
+        A node that listens on all interfaces cannot determine the address at which clients reach it.
+        """
         if node_id == self.node_id:
             return "" if self.api_address.startswith(("0.0.0.0:", "[::]:")) else self.api_address
         return next((peer.api_address for peer in self.peers if peer.node_id == node_id), "")
 
 
 def load_config(path: Path) -> NodeConfig:
-    """Raises ConfigError."""
+    """Read and validate a node's configuration file. Raise ConfigError if it is invalid."""
     with reading(path, NodeFile) as file:
         _check_members(file)
         return NodeConfig(
@@ -98,7 +101,7 @@ def _check_members(file: NodeFile) -> None:
 
 
 def _fraud_rules(rules: Rules) -> FraudRules:
-    """The entries of the lists are read as those of the ledger's document are."""
+    """Parse the file's fraud rules with the parser of the rules that are stored in the ledger."""
     try:
         return rules_from(asdict(rules))
     except RulesError as error:

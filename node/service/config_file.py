@@ -1,4 +1,4 @@
-"""What a node's configuration file may hold: every setting with its rule, its meaning and its default."""
+"""Declares a node's configuration file: every setting with its validation rule, its meaning and its default."""
 
 from __future__ import annotations
 

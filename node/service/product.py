@@ -1,4 +1,4 @@
-"""The declaration by which a product plugs into the node. Each folder under products/ has one, in its product.py."""
+"""Defines the declaration by which a product plugs into the node. Each product has one in its product.py."""
 
 from __future__ import annotations
 

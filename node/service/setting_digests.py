@@ -1,5 +1,8 @@
-"""The settings of a node that must be the same on all of them, for whoever leads decides by its own: a digest of each,
-under its name in the configuration file. `kibubu status` and an alert name those that differ."""
+"""Computes digests of the settings that must be the same on all nodes, because each leader uses its own.
+
+Each digest is keyed by the setting's name in the configuration file. `kibubu status` and an alert name those that
+differ.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from node.payments.tariffs import DatedTariffs
 from node.service.config import NodeConfig
 
 PIN_KEY = "pin.key_file"
-SAME = {  # fields of NodeConfig -> what an operator looks for
+SAME = {  # fields of NodeConfig, with their names in the configuration file
     "airtime_provider": "airtime.provider",
     "unscored_allow_max_minor": "fraud.unscored_allow_max_minor",
     "fraud_rules": "fraud.rules",
@@ -25,9 +28,9 @@ SAME = {  # fields of NodeConfig -> what an operator looks for
 
 
 def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: str) -> dict[str, str]:
-    """`files`: the tariffs of the installation, whatever their files are called."""
+    """Return the digest of each shared setting. `files` are the installed tariffs, whose file names are ignored."""
     found = {name: _digest(getattr(config, field)) for field, name in SAME.items()}
-    found["fraud.address"] = _digest(bool(config.fraud_address))  # each node may have a sidecar of its own
+    found["fraud.address"] = _digest(bool(config.fraud_address))  # Each node may have its own sidecar.
     tariffs = sorted(files.dated, key=lambda one: (one.ledger, one.version))
     found["tariff.file"] = _digest([replace(one, name="") for one in tariffs])
     return found | {PIN_KEY: pin_key_fingerprint}

@@ -1,7 +1,8 @@
-"""Tells an account that is blocked as stolen from one that wrong PINs have locked: the ledger has one flag for both.
+"""Distinguishes an account that was blocked as stolen from one that wrong PINs have locked.
 
-Locked with fewer wrong tries than lock an account, it was blocked. But a thief's guesses may come first, so a block is
-also marked: by a command that does nothing but be remembered, whose id names the account and its present PIN.
+The ledger has one flag for both. A locked account with fewer wrong tries than the maximum must have been blocked. A
+thief may have used up the tries before the block, so each block is also logged with a marker: a command that changes
+nothing, and whose ID is derived from the account and its current PIN.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ def is_locked(store: LedgerStore, account: int) -> bool:
 
 
 def is_blocked(store: LedgerStore, account: int) -> bool:
-    """A mark counts until the account has another PIN."""
+    """Return whether the account is blocked as stolen. A block marker applies until the account gets a new PIN."""
     if is_locked(store, account) and store.columns[account, Column.PIN_TRIES] < PIN_TRIES_MAX:
         return True
     return store.remembered(mark_of(store, account).request_id) is not None
@@ -38,14 +39,14 @@ def mark_of(store: LedgerStore, account: int) -> raft_pb2.Command:
 
 
 def marks_for(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> list[raft_pb2.Command]:
-    """To be logged with an operator's commands: one for each block among them that is no retry."""
+    """Return a block marker for each new block among an operator's commands, to be logged together with them."""
     blocks = (one for one in commands if one.HasField("block_account") or one.change_flags.add & _LOCKED)
     accounts = (account_of(one) for one in blocks if store.remembered(one.request_id) is None)
     return [mark_of(store, account) for account in accounts if 0 < account <= store.accounts_total]
 
 
 def account_of(command: raft_pb2.Command) -> int:
-    """That a command changes or marks, 0 = none."""
+    """Return the number of the account that the command changes or marks, or 0 if it concerns no account."""
     action = command.WhichOneof("action")
     if action == "note_wrong_secret":
         return int.from_bytes(command.note_wrong_secret.payment_id, "big")

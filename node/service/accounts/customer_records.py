@@ -11,7 +11,7 @@ from node.service.records.record_type import RecordType
 class Identity(Struct, frozen=True):
     id_kind: str
     id_number: str
-    birth_date: str  # 1990-12-31
+    birth_date: str  # in ISO format, such as 1990-12-31
 
     @property
     def birth_year(self) -> str:
@@ -22,9 +22,12 @@ class Identity(Struct, frozen=True):
 
 
 class Customer(JsonRecord, frozen=True):
-    """By account number, never by phone: whoever gets the number next gets nothing of it."""
+    """A customer's KYC record.
 
-    registration_id: bytes  # also the request id under which its account is opened
+    It is keyed by account number, so the next owner of the phone number inherits nothing.
+    """
+
+    registration_id: bytes  # also the request ID of the command that opens the account
     msisdn: str
     name: str
     identity: Identity
@@ -41,15 +44,18 @@ class Customer(JsonRecord, frozen=True):
 
 
 class Registration(JsonRecord, frozen=True):
-    """By currency and phone: it waits for the first PIN."""
+    """A registration that is pending until the customer sets a first PIN. It is keyed by currency and phone number."""
 
     customer: Customer
-    expire_time_ns: int  # 0 = cancelled
+    expire_time_ns: int  # 0 if the registration was cancelled
     wrong_tries: int = 0
 
 
 class Claim(Struct, frozen=True):
-    """Without an account it names the one that is opened in the same entry, whose number nobody knows before."""
+    """One registration's use of an identity document.
+
+    `account` is 0 if the account is opened in the same log entry, because its number is not known in advance.
+    """
 
     registration_id: bytes
     id_was_seen: bool
@@ -57,58 +63,70 @@ class Claim(Struct, frozen=True):
 
 
 class IdClaims(JsonRecord, frozen=True):
-    """By Identity.key: where to look for an ID's holder. Which of them count now, the accounts say."""
+    """The registrations that have used one identity document, keyed by `Identity.key`.
+
+    Whether a claim still applies depends on the current state of its account.
+    """
 
     claims: tuple[Claim, ...] = ()
 
 
 class PinReset(JsonRecord, frozen=True):
-    """By account number. It counts only while the PIN and the recorded ID are those that it names."""
+    """The state of a PIN reset by phone, keyed by account number.
+
+    It applies only while the account still has the PIN and the KYC registration that it names.
+    """
 
     pin_set_ns: int
     registration_id: bytes
     wrong_tries: int = 0
-    ready_time_ns: int = 0  # 0 = none is asked for
+    ready_time_ns: int = 0  # 0 if no reset has been requested
     cancel_time_ns: int = 0
 
 
 class PinChange(JsonRecord, frozen=True):
-    """By account number. It counts only for the PIN that was set in the same entry."""
+    """Records that a PIN was changed with the old PIN, rather than reset.
+
+    It is keyed by account number, and applies only to the PIN that was set in the same log entry.
+    """
 
     last_reset_ns: int
 
 
 class Tally(JsonRecord, frozen=True):
-    """Registrations of one local day, by who made them."""
+    """The number of registrations on one local day, keyed by the registering party."""
 
     day: int
     count: int
 
 
 class Suspension(JsonRecord, frozen=True):
-    """By account number: the business that froze it, and so may thaw it. Empty = only the operator may."""
+    """Records which business froze an account and may therefore unfreeze it.
+
+    It is keyed by account number. If `business` is empty, only the operator may unfreeze the account.
+    """
 
     business: str = ""
     key_ids: tuple[str, ...] = ()  # the first two API keys that froze it; release 0.2.0 recorded none
 
 
 class Notice(Struct, frozen=True):
-    """What the feed tells a phone."""
+    """An account change that the change feed publishes, so that the customer is notified by SMS."""
 
-    change: int  # AccountChange
+    change: int  # a value of the enum AccountChange
     currency: str
     msisdn: str
     account: int = 0
     due_time_ns: int = 0
-    language: str = ""  # while there is no account that says it
+    language: str = ""  # set only if the customer has no account yet
 
 
 class Answer(JsonRecord, frozen=True):
-    """By request id: what a retry hears."""
+    """The stored response to a customer request, keyed by request ID. A retry receives the same response."""
 
     status: int
     tries_left: int = 0
-    grant: bytes = b""  # a permit without its signature, so that the log holds nothing that sets a PIN
+    grant: bytes = b""  # a PIN permit without its signature, so that nothing in the log can be used to set a PIN
     reset_ready_time_ns: int = 0
     expire_time_ns: int = 0
     age_years_min: int = 0

@@ -1,5 +1,8 @@
-"""Who may register, and whether a forgotten PIN is reset by phone: the document `customers`, one for each currency
-(cluster/samples/customers.toml). Without it neither is offered."""
+"""Parses and validates the `customers` setting: who may register, and whether PINs can be reset by phone.
+
+Each currency has its own setting; cluster/samples/customers.toml is an example. Without one, neither registration nor
+PIN reset is offered.
+"""
 
 from __future__ import annotations
 
@@ -26,16 +29,17 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
     tier_by_id: dict[str, Annotated[int, between(1, TIERS_MAX - 1)]] = msgspec.field(default_factory=dict)
     age_years_min: Annotated[int, between(0, 25)] = 18
     agent_registrations_day_max: Annotated[int, between(0, 1_000)] = 50
-    self_registration_tier: Annotated[int, between(0, TIERS_MAX - 1)] = 0  # 0 = not offered
+    self_registration_tier: Annotated[int, between(0, TIERS_MAX - 1)] = 0  # 0 disables self-registration
     self_registrations_day_max: Annotated[int, between(1, 1_000_000)] = 1_000
-    pin_reset_wait_h: Annotated[int, between(0, 720)] = 0  # 0 = not offered
-    reserved_names: tuple[str, ...] = ("Kibubu", "Customer Care", "Customer Service")  # no name may contain one
-    unverified_mark: str = ""  # follows the name of an account whose ID nobody has seen
+    pin_reset_wait_h: Annotated[int, between(0, 720)] = 0  # 0 disables PIN reset by phone
+    reserved_names: tuple[str, ...] = ("Kibubu", "Customer Care", "Customer Service")  # forbidden within names
+    unverified_mark: str = ""  # appended to the name of a customer whose ID has not been verified
     id_forms: dict[str, str] = msgspec.field(default_factory=dict)  # a regular expression for each kind of ID
-    pool_deposit_commissions: bool = False  # deposits to unproven accounts earn as one (payments/deposits.py)
+    # If true, deposits to unproven accounts earn commission as one pooled deposit (node/service/payments/deposits.py).
+    pool_deposit_commissions: bool = False
 
     def has_id_form(self, id_kind: str, id_number: str) -> bool:
-        """`id_number` is normalised. A kind of ID without a form takes any number."""
+        """Return whether a normalised ID number matches the pattern of its kind. Without a pattern, any number does."""
         return re.fullmatch(self.id_forms.get(id_kind, ".+"), id_number) is not None
 
     @property
@@ -46,11 +50,11 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
         return bool(self.tier_by_id and (self.agent_registrations_day_max if by_agent else self.self_registration_tier))
 
 
-NOTHING_OFFERED = CustomerSettings("")  # in force without a document
+NOTHING_OFFERED = CustomerSettings("")  # applies if the currency has no `customers` setting
 
 
 def settings_from(body: bytes) -> CustomerSettings:
-    """Raises ValueError with field and rule."""
+    """Parse a `customers` setting. Raise ValueError, naming the field and the rule, if it is invalid."""
     try:
         settings = table_of(parse_toml(body), CustomerSettings)
     except ConfigError as error:
@@ -79,7 +83,7 @@ def _check_id_form(kind: str, form: str) -> None:
 
 
 def check_document(key: str, body: bytes) -> str:
-    """The rule of this kind of document: its key. Raises ValueError."""
+    """Validate a `customers` setting and return its key, which is its currency. Raise ValueError if it is invalid."""
     currency = settings_from(body).currency
     if key not in ("", currency):
         raise ValueError(f"key: it is filed under its currency, {currency}, not {key[:40]!r}")
@@ -87,7 +91,10 @@ def check_document(key: str, body: bytes) -> str:
 
 
 def check_tiers(settings: CustomerSettings, tiers: Tiers) -> None:
-    """Raises ValueError. Tiers are never taken away, so those that exist now will when an account opens."""
+    """Raise ValueError unless every named KYC tier exists and the self-registration tier has the lowest limits.
+
+    Tiers are never deleted, so a tier that exists now will still exist when an account is opened.
+    """
     named = {f"tier_by_id.{kind}": number for kind, number in settings.tier_by_id.items()}
     own = {number: one for number, one in tiers.by_number.items() if one.ledger == CURRENCIES[settings.currency].number}
     for field, number in (named | {"self_registration_tier": settings.self_registration_tier}).items():

@@ -1,4 +1,4 @@
-"""Names, ID numbers and dates of birth as people type them, each in its one form."""
+"""Validates and normalises the names, ID numbers and dates of birth that people type."""
 
 from __future__ import annotations
 
@@ -22,25 +22,31 @@ _DATES = (
 
 
 def read_id_number(text: str) -> str:
-    """Empty = it is none. Cards print leading zeros that people leave out."""
+    """Return the normalised ID number, or "" if it is invalid.
+
+    Leading zeros are removed, because cards print them but people often omit them.
+    """
     compact = _BETWEEN.sub("", text).lstrip("0")
     return compact.upper() if _ID_NUMBER.fullmatch(compact) else ""
 
 
 def read_name(text: str) -> str:
-    """Empty = not two names or more. Others read it in their SMS, so it holds no amount, phone number or link."""
+    """Return the normalised full name, or "" unless it consists of two or more valid names.
+
+    Other customers see the name in their SMS messages, so it must not contain an amount, a phone number or a link.
+    """
     names = unicodedata.normalize("NFC", text).replace("\u2019", "'").split()
     whole = " ".join(names)
     return whole if len(names) > 1 and len(whole.encode()) <= NAME_BYTES_MAX and all(map(_is_name, names)) else ""
 
 
 def _is_name(word: str) -> bool:
-    rest = word.removesuffix(".")  # of an initial
+    rest = word.removesuffix(".")  # An initial may end with a full stop.
     return word[0].isalpha() and all(one in "'-" or unicodedata.category(one)[0] in "LM" for one in rest)
 
 
 def read_birth_date(text: str, today: date) -> date | None:
-    """None = no day on which somebody who lives was born."""
+    """Parse a date of birth. Return None if it is malformed, in the future, or implausibly long ago."""
     parts = next((found for form in _DATES if (found := form.fullmatch(text.strip()))), None)
     if parts is None:
         return None
@@ -56,5 +62,5 @@ def age_years(born: date, today: date) -> int:
 
 
 def skeleton(name: str) -> str:
-    """Returns the form in which names are compared: only letters, without case, accents or lookalikes."""
+    """Return the form in which names are compared: only letters, without case, accents or lookalikes."""
     return "".join(filter(str.isalpha, unicodedata.normalize("NFKD", name))).casefold().translate(_LOOKALIKES)

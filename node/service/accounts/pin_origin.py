@@ -1,5 +1,8 @@
-"""Tells a PIN that was changed with the old one from one that was reset; the ledger has one time for both. A reset
-takes the ID, a change does not, and a thief must not get an easier question by changing the PIN."""
+"""Distinguishes a PIN that was changed with the old PIN from one that was reset.
+
+The ledger stores one timestamp for both. A reset requires the customer's ID and a change does not, so a thief must not
+be able to get an easier step-up challenge by changing the PIN.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 
 def last_reset_ns(store: LedgerStore, account: int) -> int:
-    """When the account last got a PIN without the one before it."""
+    """Return when the account's PIN was last set without the previous PIN being entered."""
     pin_set_ns, change = int(store.columns[account, Column.PIN_SET_NS]), PIN_CHANGE.newest(store, account)
     if change is None or change.timestamp_ns != pin_set_ns:
         return pin_set_ns
@@ -20,6 +23,6 @@ def last_reset_ns(store: LedgerStore, account: int) -> int:
 
 
 def note_of_change(store: LedgerStore, account: int) -> raft_pb2.Command:
-    """To be logged in the same entry as the new PIN."""
+    """Return the command that records a PIN change. It must be logged in the same entry as the new PIN."""
     number = derived_id(account, "PIN changed", int(store.columns[account, Column.PIN_SET_NS]))
     return PIN_CHANGE.put(account, PinChange(last_reset_ns(store, account)), request_id=number)

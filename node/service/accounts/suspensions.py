@@ -1,5 +1,8 @@
-"""The ledger has one flag for a frozen account, whoever froze it. So when an operator touches that flag, a business
-that had frozen the account loses its say, and cannot thaw what the operator wants frozen."""
+"""Prevents a business from unfreezing an account that the operator wants frozen.
+
+The ledger has one frozen flag, whoever set it. When an operator sets or clears that flag, a business that had frozen
+the account therefore loses its right to unfreeze it.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 
 def takeovers(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> Iterator[raft_pb2.Command]:
-    """To be logged with an operator's commands."""
+    """Yield the commands that end a business's right to unfreeze, to be logged with an operator's flag changes."""
     for command in commands:
         change, account = command.change_flags, account_of(command)
         is_touched = command.HasField("set_flags") or (change.add | change.remove) & AccountFlag.FROZEN

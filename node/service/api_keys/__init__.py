@@ -1,1 +1,1 @@
-"""The API keys of businesses: what is kept of them, what a credential proves, and how operators change them."""
+"""The API keys of businesses: their records, the checking of credentials, and the validation of changes."""

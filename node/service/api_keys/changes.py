@@ -1,4 +1,4 @@
-"""A change that an operator asks for: whether it is well formed, and whether it lets a key do more than before."""
+"""Validates changes to API keys and business accounts, and detects the changes that grant more access."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _NEW_KEY = StoredKey("", "", (), (), {}, 0, "", repeats="REPEATS_REFUSE", collec
 
 
 def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | None, author: str) -> StoredKey:
-    """Raises InvalidRequestError."""
+    """Return the key as it will be after the request. Raise InvalidRequestError if the request is invalid."""
     key = request.key
     if before is not None and key.withdrawn:
         return replace(before, withdrawn=True)
@@ -79,7 +79,7 @@ def _with_secret(key: StoredKey, request: PutKeyRequest, author: str) -> StoredK
 def account_after(
     account: BoundAccount, request: PutBusinessAccountRequest, before: BusinessAccount | None
 ) -> BusinessAccount:
-    """Raises InvalidRequestError."""
+    """Return the business account as it will be after the request. Raise InvalidRequestError if it is invalid."""
     business = request.business or (before.business if before is not None else "")
     if not business:
         raise InvalidRequestError(f"business: must be named, since {account.kind} {account.number} has none yet")
@@ -99,7 +99,7 @@ def _check_business(name: str) -> None:
 
 
 def bound_account(store: LedgerStore, account: KeyAccount) -> BoundAccount:
-    """Raises InvalidRequestError."""
+    """Look up an account by kind, number and currency. Raise InvalidRequestError if there is no such account."""
     kind, number, currency = account.kind, account.number[:65], account.currency
     if kind not in BUSINESS_KEYS:
         raise InvalidRequestError(f"account: must be one of {', '.join(BUSINESS_KEYS)}, is {kind[:40]!r}")
@@ -112,8 +112,11 @@ def bound_account(store: LedgerStore, account: KeyAccount) -> BoundAccount:
 
 
 def widens_key(before: StoredKey | None, after: StoredKey) -> bool:
-    """A new secret counts, because the operator who sets it knows it. So does another holder, who could approve what
-    the former one has asked for."""
+    """Return whether the change creates a key or grants more access than the key had.
+
+    A new secret counts, because the operator who sets it knows it. A new holder counts too, because the new holder
+    could approve what the previous holder requested.
+    """
     return (
         before is None
         or (after.secret_hash, after.holder) != (before.secret_hash, before.holder)
@@ -126,7 +129,7 @@ def widens_key(before: StoredKey | None, after: StoredKey) -> bool:
 
 
 def is_within(key: StoredKey, own: Key) -> bool:
-    """Whether it has only accounts and rights of the other one, and may spend no more in a day."""
+    """Return whether `key` has only accounts and rights that `own` has, and no higher daily spending limit."""
     spends = not _SPENDING.isdisjoint(key.rights)
     limited = {one.currency for one in key.accounts if spends and one.currency in own.daily_max_minor}
     return (
@@ -138,7 +141,7 @@ def is_within(key: StoredKey, own: Key) -> bool:
 
 
 def check_power(own: Key, key: StoredKey) -> None:
-    """Of a business's person over another key. Raises InvalidRequestError."""
+    """Raise InvalidRequestError unless the holder of the key `own` may manage `key`."""
     if Right.RIGHT_APPROVE not in own.rights:
         raise InvalidRequestError("credential: who changes keys needs the right to approve")
     if not is_within(key, own):
@@ -152,5 +155,5 @@ def widens_account(before: BusinessAccount | None, after: BusinessAccount) -> bo
 
 
 def _is_raised(before_minor: int | None, after_minor: int | None) -> bool:
-    """None is no limit."""
+    """Return whether a limit has been raised or removed. None means unlimited."""
     return before_minor is not None and (after_minor is None or after_minor > before_minor)

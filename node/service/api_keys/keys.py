@@ -1,7 +1,7 @@
-"""Which key a credential proves, by the documents that this node has applied.
+"""Authenticates API credentials against the key records that this node has applied.
 
-A token is stored nowhere. It names its key and its end, and is signed together with the hash of the secret that it
-was issued for. So every node can check it, and it ends with that secret or with the key.
+Tokens are not stored. A token contains its key ID and expiry time, and is signed together with the hash of the secret
+for which it was issued. Every node can therefore verify it, and it stops working when that secret or the key does.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from node.service.settings.key_ring import PIN_KEY_FINGERPRINT, KeyRing, KeySour
 from node.storage.books.ledger_store import LedgerStore
 
 _TOKEN = re.compile(rf"({KEY_ID_FORM.pattern})\.([0-9]{{1,12}})\.[0-9a-f]{{40}}")
-_OF_KEY = "key/"  # no name in a certificate has a slash
+_OF_KEY = "key/"  # cannot collide with a name in a certificate, which never contains a slash
 _NS = 1_000_000_000
 _NEVER_NS = 1 << 63
 
@@ -35,17 +35,19 @@ class _Proof:
 
 
 class Keys:
-    """The keys that it returns are shared: nobody changes them."""
+    """Looks up and authenticates API keys. The returned keys are cached and shared, so callers must not modify them."""
 
     def __init__(self, store: LedgerStore, pin_key: KeySource | bytes, time_ns: Callable[[], int]) -> None:
         self._store, self._time_ns = store, time_ns
         self.key_ring = KeyRing(store, pin_key)
         self._proofs: dict[tuple[str, str, str], _Proof] = {}
         self._keys: dict[str, Key] = {}
-        self._versions = (-1, -1)  # both are remembered for as long as no key, account or handle has changed
+        self._versions = (-1, -1)  # Both caches are valid until a key, a business account or an account handle changes.
 
     def check(self, credential: Credential) -> Key | None:
-        """None = it is wrong, has ended, or its key is withdrawn."""
+        """Return the key that the credential authenticates, or None if it is wrong or expired, or the key is
+        revoked.
+        """
         self._forget_if_stale()
         shown = (credential.key_id, credential.secret, credential.token)
         proof = self._proofs.get(shown)
@@ -57,7 +59,7 @@ class Keys:
         return proof.key if self._time_ns() < proof.end_ns else None
 
     def find(self, key_id: str) -> Key | None:
-        """None = there is none, or it is withdrawn."""
+        """Return the key with this ID, or None if it does not exist or is revoked."""
         self._forget_if_stale()
         key = self._keys.get(key_id)
         if key is None:
@@ -68,7 +70,7 @@ class Keys:
         return None if key.withdrawn else key
 
     def business_of(self, account_number: int) -> str:
-        """Empty if the account belongs to none."""
+        """Return the name of the business that owns the account, or "" if no business does."""
         owned = BUSINESS_ACCOUNT.read(self._store, account_number)
         return owned.business if owned is not None else ""
 
@@ -80,19 +82,21 @@ class Keys:
         return stored.secret_makers if stored is not None else ()
 
     def hands_on(self, key_id: str) -> set[str]:
-        """The key, and the keys of a business's people who made one of its secrets. Where two keys have one of these
-        in common, one person can use both, whoever is named as their holders."""
+        """Return the identities of this key and of the API keys that generated one of its secrets.
+
+        If these sets overlap for two keys, one person can use both keys, whoever their named holders are.
+        """
         return {_OF_KEY + key_id, *(one for one in self.secret_makers(key_id) if one.startswith(_OF_KEY))}
 
     def new_token(self, key_id: str, secret: str) -> str:
-        """For a secret that `check` has accepted."""
+        """Issue an access token. The caller must already have verified the secret with `check`."""
         return _token(self.key_ring.current, key_id, self._time_ns() // _NS + TOKEN_LIFETIME_S, hash_of(secret))
 
     def record(self, key_id: str) -> RecordVersion[StoredKey] | None:
         return API_KEY.newest(self._store, key_id) if KEY_ID_FORM.fullmatch(key_id) else None
 
     def described(self, record: RecordVersion[StoredKey]) -> Key:
-        """Without the accounts that have since gone to another business, or lost their number."""
+        """Convert a stored key to its proto form, omitting accounts that have changed business or lost their number."""
         stored = record.value
         key = Key(
             key_id=record.key, business=stored.business, holder=stored.holder, withdrawn=stored.withdrawn,
@@ -136,7 +140,7 @@ class Keys:
         return None
 
     def _secret_ends_ns(self, key_id: str) -> dict[str, int]:
-        """By the hashes of the key's secrets."""
+        """Return the expiry time of the key's current and previous secret, keyed by the secret's hash."""
         stored = API_KEY.read(self._store, key_id)
         if stored is None:
             return {}

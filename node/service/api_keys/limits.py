@@ -1,4 +1,4 @@
-"""The forms and maxima of keys."""
+"""The formats and limits of API keys."""
 
 import re
 

@@ -18,33 +18,37 @@ class BoundAccount(Struct, frozen=True):
 
 
 class StoredKey(JsonRecord, frozen=True):
-    """By key id."""
+    """An API key as it is stored, keyed by key ID."""
 
     business: str
     holder: str
     accounts: tuple[BoundAccount, ...]
-    rights: tuple[str, ...]  # the names of keys.proto
+    rights: tuple[str, ...]  # names of the enum Right in keys.proto
     daily_max_minor: dict[str, int]
     requests_per_s_max: int
     secret_hash: str
     former_secret_hash: str = ""
     former_secret_lifetime_s: int = 0
-    secret_version: int = 1  # the version of this document that brought the secret; the lifetime counts from it
+    # The version of this record that introduced the current secret. The previous secret's lifetime starts there.
+    secret_version: int = 1
     withdrawn: bool = False
-    secret_makers: tuple[str, ...] = ()  # who has seen one of its secrets: persons, and Keys.hands_on
+    secret_makers: tuple[str, ...] = ()  # everyone who has seen one of its secrets; see `Keys.hands_on`
     # These defaults are the behaviour of keys that release 0.2.0 stored. New keys get those of `changes.key_after`.
-    repeats: str = "REPEATS_RETRY"  # a name of keys.proto
+    repeats: str = "REPEATS_RETRY"  # a name of the enum Repeats in keys.proto
     collects_from_own_accounts: bool = True
 
 
 class SecretOwner(JsonRecord, frozen=True):
-    """By the hash of a secret, so that a secret alone finds its key. Whether it still counts, the key says."""
+    """Maps the hash of a secret to its key, so that a secret alone identifies the key.
+
+    The key's own record determines whether the secret is still valid.
+    """
 
     key_id: str
 
 
 class BusinessAccount(JsonRecord, frozen=True):
-    """By account number, so that an account has one business."""
+    """Assigns an account to a business. It is keyed by account number, so an account has at most one business."""
 
     account: BoundAccount
     business: str
@@ -60,5 +64,5 @@ BUSINESS_ACCOUNT = RecordType("api_account", NUMBER_KEY, versioned_json(Business
 
 
 def hash_of(secret: str) -> str:
-    """Secrets are long and random, so a slow hash would add nothing."""
+    """Return the SHA-256 hash of a secret. Secrets are long and random, so a slow hash would add no protection."""
     return hashlib.sha256(b"kibubu api key\x1f" + secret.encode()).hexdigest()

@@ -1,0 +1,1 @@
+"""The client of the fraud sidecar, and the operator's fraud rules and thresholds."""

@@ -1,8 +1,10 @@
-"""The call to the fraud sidecar: one for everything that is about to be proposed, with a deadline and a breaker.
+"""Calls the fraud sidecar to score a batch of payments, with a deadline and a circuit breaker.
 
-An answer is used only when it fits the question in every respect; anything else counts as no answer, and the policy
-decides. After several misses in a row the sidecar is left alone for a while, so that payments do not each wait for it.
-Silence may also be the connection's, which a firewall forgot: then it is made anew; and while nobody pays, it is tried.
+A response is used only if it is fully valid. Otherwise the payments are unscored, and `policy` decides them. After
+several consecutive failures the breaker opens, so that payments do not each wait for the deadline.
+
+Timeouts can also mean that a firewall has dropped the connection, so the client then reconnects. It also probes the
+connection while there are no payments.
 """
 
 from __future__ import annotations
@@ -29,26 +31,28 @@ from node.service.fraud.thresholds import Thresholds
 from node.service.rpc.metrics import NodeMetrics
 
 MISSES_TO_OPEN = 5
-OPEN_S = 1.0  # then one call tries again
-ROW_S = 40e-6  # more of the deadline for each row: some forty times what it takes on a processor of its own
+OPEN_S = 1.0  # how long the breaker stays open before one trial call
+ROW_S = 40e-6  # added to the deadline per row; about 40 times the scoring time on a dedicated core
 REASONS_PER_ROW = 3
-FIRST_CALL_S = 10.0  # of the call that makes a new connection ready for payments
-PROBE_EVERY_S = KEEPALIVE_S / 2  # so that a sidecar always has answered something between two pings
-OUTDATED_CHECK_S = 0.25  # between checks whether the node has taken up another certificate
-REPLACED_OPEN_S = 1.0  # for the questions that a replaced connection still has
-_DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # that a sidecar may give
+FIRST_CALL_S = 10.0  # the timeout of the probe call, which also warms up a new connection
+PROBE_EVERY_S = KEEPALIVE_S / 2  # ensures that the sidecar has responded to a call between two keepalive pings
+OUTDATED_CHECK_S = 0.25  # the interval between checks for a renewed node certificate
+REPLACED_OPEN_S = 1.0  # how long a replaced connection stays open for its outstanding requests
+_DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # the decisions that a sidecar may return
 SCORED_STEPS: ContextVar[Sequence[Step]] = ContextVar("scored_steps", default=())
-"""The payments whose rows the present task has scored, for the sidecar's log and traces."""
+"""The payments that the current task is scoring. Their IDs are sent along for the sidecar's logs and traces."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scores:
-    probabilities: npt.NDArray[np.float32]  # (rows,), 0 to 1
-    reasons: npt.NDArray[np.uint8]  # (rows, 3), feature number + 1, 0 = none
-    decisions: npt.NDArray[np.uint8]  # (rows,), FraudDecision
+    probabilities: npt.NDArray[np.float32]  # shape (rows,), from 0 to 1
+    reasons: npt.NDArray[np.uint8]  # shape (rows, 3); a feature's number plus 1, or 0 for no reason
+    decisions: npt.NDArray[np.uint8]  # shape (rows,); FraudDecision values
     model_version: int
-    thresholds_version: int = 0  # of the document whose costs decided; 0 = the model's card
-    challenges: npt.NDArray[np.uint8] = field(default_factory=lambda: np.zeros(0, np.uint8))  # (rows,), 1 = ask first
+    # the version of the `fraud_thresholds` setting that was used, or 0 for the model card's costs
+    thresholds_version: int = 0
+    # Shape (rows,); 1 means that the payer gets a step-up challenge first.
+    challenges: npt.NDArray[np.uint8] = field(default_factory=lambda: np.zeros(0, np.uint8))
 
     def only(self, kept: npt.NDArray[np.int64]) -> Scores:
         return Scores(
@@ -58,11 +62,11 @@ class Scores:
 
 
 class BadAnswerError(Exception):
-    """The sidecar's answer does not fit the question."""
+    """The fraud sidecar's response is malformed or does not match the request."""
 
 
 class Breaker:
-    """Closed: calls go out. Open: none for OPEN_S. Then one call decides."""
+    """A circuit breaker. After repeated failures it blocks calls for `OPEN_S` seconds, then allows one trial call."""
 
     def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
         self._monotonic = monotonic
@@ -74,7 +78,7 @@ class Breaker:
             return True
         if self._monotonic() < self._closed_again_at:
             return False
-        self._closed_again_at = self._monotonic() + OPEN_S  # this caller tries; the others wait for its result
+        self._closed_again_at = self._monotonic() + OPEN_S  # Only this caller makes the trial call.
         return True
 
     @property
@@ -103,7 +107,11 @@ class _Connection:
 
 
 class FraudClient:
-    """`thresholds`: what is in force; from the first document on, its costs decide, not those of the model's card."""
+    """The node's client of the fraud sidecar.
+
+    `thresholds` returns the current `fraud_thresholds` setting. Once that setting exists, its costs replace those in
+    the model card.
+    """
 
     def __init__(
         self, address: str, ca: Path, cert: Path, key: Path, deadline_ms: int, metrics: NodeMetrics,
@@ -112,8 +120,8 @@ class FraudClient:
         self._thresholds = thresholds
         self._address, self._shown = address, Shown(TlsFiles(ca, cert, key))
         self._connection = _Connection(address, self._shown)
-        self._schema = features.FEATURE_SCHEMA  # a sidecar of an earlier release takes the first features only
-        self._unanswered = 0  # in a row, on this connection
+        self._schema = features.FEATURE_SCHEMA  # A sidecar of an older release accepts only the leading features.
+        self._unanswered = 0  # consecutive timeouts on this connection
         self._closing: set[asyncio.Task[None]] = set()
         self._deadline_s = deadline_ms / 1_000
         self._metrics = metrics
@@ -121,13 +129,12 @@ class FraudClient:
 
     @property
     def answers(self) -> bool:
-        """Whether it is connected and did not miss the last payments."""
+        """Whether the sidecar is connected and the circuit breaker is closed."""
         is_connected = self._connection.channel.get_state() is grpc.ChannelConnectivity.READY
         return is_connected and self._breaker.is_closed
 
     async def keep_connected(self) -> None:
-        """Runs for as long as the node does: connects before the first payment and again whenever the connection was
-        lost, so that no payment spends its deadline on a handshake."""
+        """Keep the sidecar connected for the node's lifetime, so that no payment spends its deadline on a handshake."""
         while True:
             if self._shown.renew():
                 await self._change_over()
@@ -138,7 +145,7 @@ class FraudClient:
             await self._rest(connection, state)
 
     async def _rest(self, connection: _Connection, state: grpc.ChannelConnectivity) -> None:
-        """Until the next probe is due, or the connection or the certificate has changed."""
+        """Wait until the next probe is due, or until the connection state or the certificate changes."""
         change = asyncio.create_task(_change_of(connection.channel, state, PROBE_EVERY_S))
         try:
             while not (change.done() or self._shown.is_outdated):
@@ -147,7 +154,7 @@ class FraudClient:
             change.cancel()
 
     async def _change_over(self) -> None:
-        """To another certificate. Payments use the former connection until the new one has answered or failed."""
+        """Reconnect with the renewed certificate. Payments use the old connection until the new one has been probed."""
         new = _Connection(self._address, self._shown)
         try:
             await self._ask_whether_it_is_there(new)
@@ -182,8 +189,11 @@ class FraudClient:
                 self._connect_anew(connection)
 
     async def score(self, rows: npt.NDArray[np.float32], meanwhile: Callable[[], None] = lambda: None) -> Scores | None:
-        """rows: float32 (n, FEATURE_COUNT); meanwhile: work for the time until the answer comes, not done if nobody is
-        asked. None = no usable answer in time; the metrics say why."""
+        """Score feature rows of shape (n, FEATURE_COUNT). Return None if no valid response arrives in time.
+
+        The metrics record the reason for a failure. `meanwhile` is called while the request is in flight, and not at
+        all if no request is sent.
+        """
         if not self._breaker.lets_through():
             self._miss("breaker_open")
             return None
@@ -225,7 +235,7 @@ class FraudClient:
 
 
 async def _change_of(channel: grpc.aio.Channel, state: grpc.ChannelConnectivity, most_s: float) -> None:
-    """Returns when the channel has another state, or was closed, or after so long."""
+    """Wait until the channel changes state or is closed, for at most `most_s` seconds."""
     try:
         async with asyncio.timeout(most_s):
             await channel.wait_for_state_change(state)
@@ -234,7 +244,7 @@ async def _change_of(channel: grpc.aio.Channel, state: grpc.ChannelConnectivity,
 
 
 def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_version: int = 0) -> Scores:
-    """Raises BadAnswerError unless lengths, ranges and decisions are those of an honest answer."""
+    """Parse the sidecar's response. Raise BadAnswerError if a length, probability or decision is invalid."""
     lengths = (len(answer.probabilities), len(answer.reasons), len(answer.decisions))
     if lengths != (4 * rows, REASONS_PER_ROW * rows, rows):
         raise BadAnswerError(f"lengths {lengths} do not fit {rows} rows")
@@ -243,7 +253,7 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
         raise BadAnswerError("a probability is not between 0 and 1")
     if answer.decisions.translate(None, _DECISIONS):
         raise BadAnswerError("a decision is unknown")
-    challenges = answer.challenges or bytes(rows)  # a sidecar of before asks nobody
+    challenges = answer.challenges or bytes(rows)  # A sidecar of an older release never requests challenges.
     if len(challenges) != rows or challenges.translate(None, b"\0\1"):
         raise BadAnswerError("challenges must be 0 or 1, one a row")
     return Scores(

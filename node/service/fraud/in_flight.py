@@ -1,5 +1,7 @@
-"""What was scored, or is being scored, and is not applied yet: payments and raw transfers alike, as the next scores
-must see it. Runs on the service's event loop alone."""
+"""Tracks the payments and raw transfers that have been sent for scoring but not yet applied.
+
+The features of later payments must include them. Use this only on the service's event loop.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ class InFlight:
         self._keys = itertools.count(1)
 
     def add(self, payments: Payments) -> int:
-        """The key to remove it by, once it is applied or surely lost."""
+        """Add payments, and return the key with which to remove them once they are applied or have certainly failed."""
         key = next(self._keys)
         self._parts[key] = payments
         return key
@@ -27,5 +29,5 @@ class InFlight:
         del self._parts[key]
 
     def rows(self) -> Payments:
-        """int64 (n, FIELDS), in the order of their scoring; a copy, or nothing."""
+        """Return all in-flight payments in scoring order, as an int64 array of shape (n, FIELDS)."""
         return np.concatenate([*self._parts.values()]) if self._parts else _NONE

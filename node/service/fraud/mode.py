@@ -1,5 +1,8 @@
-"""Whether the model decides or only watches, as a document of the ledger. A new cluster begins with one that says
-watch; without any, as in a cluster that an earlier release began, the model decides."""
+"""Parses the `fraud_mode` setting, which says whether the fraud model decides payments or only observes them.
+
+A new cluster starts in watch (shadow) mode. Without the setting, as in a cluster that an earlier release created, the
+model decides.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +19,18 @@ WATCH = b'mode = "watch"\n'
 
 class Mode(NamedTuple):
     is_watching: bool = False
-    is_upgraded: bool = True  # the ledger had accounts before it had a mode
+    is_upgraded: bool = True  # true if the ledger had accounts before the mode was first set
 
 
 def mode_of(store: LedgerStore, document: Document) -> Mode:
-    """Raises ValueError."""
+    """Return the mode that a `fraud_mode` document sets. Raise ValueError if the document is invalid."""
     (first,) = store.document_versions(KIND, KEY, before_version=2)
     is_upgraded = store.accounts_total > 0 and int(store.columns[1, Column.CREATED_NS]) < first.timestamp_ns
     return Mode(is_watching(document.body), is_upgraded)
 
 
 def is_watching(body: bytes) -> bool:
-    """Raises ValueError with field and rule."""
+    """Return whether a `fraud_mode` document selects watch mode. Raise ValueError if it is invalid."""
     table = parse_toml(body)
     if table not in ({"mode": "watch"}, {"mode": "decide"}):
         raise ValueError("mode: must be watch or decide, and the only field")
@@ -35,7 +38,7 @@ def is_watching(body: bytes) -> bool:
 
 
 def check_document(key: str, body: bytes) -> str:
-    """The rule of this kind of document: its key. Raises ValueError."""
+    """Validate a `fraud_mode` document and return its key. Raise ValueError if it is invalid."""
     check_only_key(key, KEY)
     is_watching(body)
     return KEY

@@ -1,4 +1,4 @@
-"""What is decided when the sidecar does not answer in time: small amounts pass on rules alone, larger ones are held."""
+"""Decides payments that the fraud sidecar did not score in time: small amounts are allowed, larger ones are held."""
 
 from __future__ import annotations
 
@@ -14,6 +14,6 @@ def decision_without_score(amount_minor: int, allow_max_minor: int) -> FraudDeci
 
 
 def decisions_without_score(amounts_minor: Int64s, allow_max_minor: int) -> npt.NDArray[np.uint8]:
-    """The same of many, (n,)."""
+    """Return `decision_without_score` for each amount in an array."""
     allow, hold = int(FraudDecision.ALLOW_UNSCORED), int(FraudDecision.HOLD_UNSCORED)
     return np.where(amounts_minor <= allow_max_minor, allow, hold).astype(np.uint8)

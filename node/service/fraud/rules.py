@@ -1,6 +1,8 @@
-"""Rules that stand beside the model, as a document of the ledger (kind `fraud_rules`) or, until there is one, a node's
-configuration: lists that end on a day, a cool-down after a PIN was reset, a cap. Facts come in. A rule only ever makes
-a decision stricter; only the allow-list makes it milder, and even that does not lift a refusal by the refuse-list.
+"""Applies the operator's fraud rules, which supplement the model.
+
+The rules are lists of phone numbers with expiry dates, cool-downs after a PIN reset or SIM swap, and an amount cap.
+They come from the `fraud_rules` setting or, until that exists, from the node's configuration file. Rules only make a
+decision stricter. The allow-list is the exception, but it overrides neither the refuse-list nor the SIM swap cool-down.
 """
 
 from __future__ import annotations
@@ -19,15 +21,15 @@ from node.payments.document_rules import check_only_key, parse_toml
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
-KIND, KEY = "fraud_rules", "all"  # of the document
-RULE_REASON_FIRST = 200  # reasons below are features; from here on they are rules
+KIND, KEY = "fraud_rules", "all"
+RULE_REASON_FIRST = 200  # Reason codes below this are model features; the others are rules.
 LISTED_MAX = 1_000
 HOUR_NS = 3_600_000_000_000
 _CLOCKS_BY_COUNTRY = {country: clock_of(currency) for currency, country in REGION_OF.items()}
 
 
 class Rule(IntEnum):
-    """As it stands in a payment's reasons, plus RULE_REASON_FIRST."""
+    """A fraud rule. A payment's reason code for the rule is this value plus `RULE_REASON_FIRST`."""
 
     ALLOW_LIST = 0
     HOLD_LIST = 1
@@ -35,7 +37,7 @@ class Rule(IntEnum):
     PIN_COOL_DOWN = 3
     CAP = 4
     SIM_COOL_DOWN = 5
-    UNPROVEN = 6  # an earlier question is open, or was answered wrongly
+    UNPROVEN = 6  # an earlier step-up challenge is unanswered or was answered wrongly
 
 
 _VERDICTS = {"allow": Rule.ALLOW_LIST, "hold": Rule.HOLD_LIST, "refuse": Rule.REFUSE_LIST}
@@ -49,14 +51,14 @@ _ANSWERED = (FraudDecision.HOLD_ANSWERED, FraudDecision.REFUSE_ANSWERED)
 
 
 class RulesError(ValueError):
-    """The message names the setting and the rule that it breaks."""
+    """The fraud rules are invalid. The message names the setting and the requirement that it violates."""
 
 
 @dataclass(frozen=True, slots=True)
 class Listed:
     msisdn: str  # E.164 digits without +
     verdict: Rule
-    until_ns: int  # a midnight in the number's country
+    until_ns: int  # midnight in the phone number's country
 
     @property
     def last_day(self) -> date:
@@ -65,16 +67,16 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class FraudRules:
-    pin_cool_down_h: int = 24  # MTN Uganda blocks payments for a day after a SIM swap
-    pin_cool_down_from_minor: int = 1_000_000  # smaller amounts pass
-    sim_cool_down_h: int = 24  # after the number's SIM was changed (an operator says when)
-    sim_cool_down_from_minor: int = 100_000  # smaller amounts pass
-    cap_minor: int = 0  # amounts from this are always held; 0 = no cap
+    pin_cool_down_h: int = 24  # MTN Uganda similarly blocks payments for a day after a SIM swap.
+    pin_cool_down_from_minor: int = 1_000_000  # smaller amounts are exempt
+    sim_cool_down_h: int = 24  # counted from the SIM swap that an operator has recorded
+    sim_cool_down_from_minor: int = 100_000  # smaller amounts are exempt
+    cap_minor: int = 0  # payments of at least this amount are held; 0 disables the cap
     lists: tuple[Listed, ...] = ()
 
     @property
     def least_minor(self) -> int:
-        """Below this amount only the lists have a say."""
+        """The smallest amount to which a cool-down or the cap applies. Below it, only the lists apply."""
         cool_downs = min(self.pin_cool_down_from_minor, self.sim_cool_down_from_minor)
         return min(cool_downs, self.cap_minor or cool_downs)
 
@@ -84,7 +86,7 @@ class FraudRules:
         return (self.pin_cool_down_h, self.pin_cool_down_from_minor) != default
 
     def may_concern(self, amounts_minor: Any, created_ns: Any, pin_set_ns: Any, sim_ns: Any, now_ns: int) -> Any:
-        """Of arrays: False where nothing but a list can change the decision."""
+        """Return a mask of the payments that a cool-down or the cap may affect. The arguments are arrays."""
         is_swapped = sim_ns > max(now_ns - self.sim_cool_down_h * HOUR_NS, 0)
         was_reset = (pin_set_ns > created_ns + FIRST_PIN_NS) & (pin_set_ns > now_ns - self.pin_cool_down_h * HOUR_NS)
         is_capped = (amounts_minor >= self.cap_minor) & (self.cap_minor > 0)
@@ -94,7 +96,10 @@ class FraudRules:
         self, decision: FraudDecision, *, amount_minor: int, created_ns: int, pin_set_ns: int,
         listed: tuple[Listed, ...], now_ns: int, sim_swapped_ns: int = 0,
     ) -> tuple[FraudDecision, Rule | None]:  # fmt: skip
-        """The final decision, and the rule that changed it. `listed`: the entries of payer and payee."""
+        """Apply the rules to the model's decision. Return the final decision and the rule that changed it, if any.
+
+        `listed` contains the list entries of the payer and the payee.
+        """
         on = {entry.verdict for entry in listed if now_ns < entry.until_ns}
         if Rule.REFUSE_LIST in on:
             return _raised(decision, FraudDecision.REFUSE, Rule.REFUSE_LIST)
@@ -102,7 +107,8 @@ class FraudRules:
         if is_swapped and amount_minor >= self.sim_cool_down_from_minor:
             return _raised(decision, FraudDecision.REFUSE, Rule.SIM_COOL_DOWN)
         if Rule.ALLOW_LIST in on:
-            is_kept = _STRICTNESS[decision] == 0 or decision in _ANSWERED  # a list does not undo what the payer said
+            # The allow-list does not override a decision that resulted from the payer's answer to a challenge.
+            is_kept = _STRICTNESS[decision] == 0 or decision in _ANSWERED
             return (decision, None) if is_kept else (FraudDecision.ALLOW, Rule.ALLOW_LIST)
         if Rule.HOLD_LIST in on:
             return _raised(decision, FraudDecision.HOLD, Rule.HOLD_LIST)
@@ -122,7 +128,7 @@ def _raised(decision: FraudDecision, to: FraudDecision, rule: Rule) -> tuple[Fra
 
 
 def rules_from(table: Mapping[str, Any]) -> FraudRules:
-    """Of the table fraud.rules. Raises RulesError."""
+    """Parse the table `fraud.rules`. Raise RulesError if it is invalid."""
     known = {field.name for field in fields(FraudRules)}
     unknown = sorted(set(table) - known)
     if unknown:
@@ -138,19 +144,19 @@ def rules_from(table: Mapping[str, Any]) -> FraudRules:
 
 
 def rules_of(body: bytes) -> FraudRules:
-    """Of a document, TOML with what the table fraud.rules has. Raises ValueError with field and rule."""
+    """Parse a `fraud_rules` document, which has the fields of the table `fraud.rules`. Raise ValueError if invalid."""
     return rules_from(parse_toml(body))
 
 
 def check_document(key: str, body: bytes) -> str:
-    """The rule of this kind of document: its key. Raises ValueError."""
+    """Validate a `fraud_rules` document and return its key. Raise ValueError if it is invalid."""
     check_only_key(key, KEY)
     rules_of(body)
     return KEY
 
 
 def rules_in_force(store: LedgerStore, configured: FraudRules) -> InForce[FraudRules]:
-    """A node's own configuration holds only until the first document."""
+    """Return a getter for the current fraud rules. `configured` applies only until a `fraud_rules` document exists."""
     return InForce(store, KIND, KEY, lambda one: rules_of(one.body), configured)
 
 

@@ -1,7 +1,8 @@
-"""Questions and answers on one stream, for as long as the connection to the sidecar lasts: gRPC in Python takes about
-twice as long for a call of its own (`kibubu bench --fraud-cost` measures both).
+"""Sends scoring requests to the fraud sidecar over one long-lived gRPC stream.
 
-Answers come in the order of the questions. Whoever gave up leaves its place in the row, and the late answer is dropped.
+In Python, a separate call for each request takes about twice as long; `kibubu bench --fraud-cost` measures both.
+Responses arrive in the order of the requests. A request that timed out keeps its place in the queue, and its late
+response is discarded.
 """
 
 from __future__ import annotations
@@ -14,36 +15,38 @@ from typing import Any
 import grpc
 from kibubu.fraud.v1 import fraud_pb2
 
-LAST_SHARE = 0.1  # of the time limit
+LAST_SHARE = 0.1  # the share of the timeout that is reserved for reading a response that has already arrived
 Waiting = deque[asyncio.Future[fraud_pb2.ScoreResponse]]
 
 
 class ScoreStream:
     def __init__(self, open_call: Callable[[], Any]) -> None:
-        """`open_call` begins the bidirectional call; it is asked again when the one before has ended."""
+        """`open_call` starts the bidirectional gRPC call, and is called again whenever the stream has ended."""
         self._open_call = open_call
         self._call: Any = None
         self._waiting: Waiting = deque()
-        self._writing = asyncio.Lock()  # gRPC takes one message of a stream at a time
+        self._writing = asyncio.Lock()  # gRPC allows only one write at a time on a stream.
         self._readers: set[asyncio.Task[None]] = set()
 
     async def ask(
         self, question: fraud_pb2.ScoreRequest, timeout_s: float, meanwhile: Callable[[], None]
     ) -> fraud_pb2.ScoreResponse:
-        """`meanwhile` is done once the question is on its way. Raises TimeoutError, or AioRpcError for everybody who
-        waits when the stream ends."""
+        """Send a request and return its response. `meanwhile` is called once the request has been sent.
+
+        Raises TimeoutError, or AioRpcError if the stream ends first.
+        """
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[fraud_pb2.ScoreResponse] = loop.create_future()
         async with asyncio.timeout(None) as limit:
-            # After a pause of this very process the time is up before anybody has looked whether the answer is there.
-            # So the last part begins when the loop comes to it, and the answer is read meanwhile.
+            # If this process stalls, the timeout could expire while the response is waiting unread. The last part of
+            # the timeout therefore starts only when the event loop runs again, which leaves time to read the response.
             last = LAST_SHARE * timeout_s
             timer = loop.call_later(timeout_s - last, lambda: limit.reschedule(loop.time() + last))
             try:
                 async with self._writing:
                     call = self.open()
                     self._waiting.append(answer)
-                    await call.write(question)  # cut off by the time limit, it ends the stream
+                    await call.write(question)  # A timeout during this write ends the stream.
                 meanwhile()
                 return await answer
             finally:
@@ -51,7 +54,7 @@ class ScoreStream:
                 answer.cancel()
 
     def open(self) -> Any:
-        """The call that questions go out on, begun anew when there is none."""
+        """Return the open stream, starting a new one if necessary."""
         if self._call is None or self._call.done():
             self._call, self._waiting = self._open_call(), deque()
             reader = asyncio.create_task(_hand_out(self._call, self._waiting))
@@ -66,17 +69,18 @@ class ScoreStream:
 
 
 async def _hand_out(call: Any, waiting: Waiting) -> None:
-    """Until the stream ends, however it does."""
+    """Pass each response to the oldest waiting request. When the stream ends, fail all requests that still wait."""
     try:
         while (answer := await call.read()) is not grpc.aio.EOF:
-            if answer is None or not waiting:  # no message of this kind, or to no question: nothing that follows counts
+            # After an unparsable or unrequested response, later responses cannot be trusted.
+            if answer is None or not waiting:
                 call.cancel()
                 break
             first = waiting.popleft()
             if not first.done():
                 first.set_result(answer)
     except (grpc.aio.AioRpcError, asyncio.CancelledError):
-        pass  # what the code says is told below, to whoever waits
+        pass  # The status code is passed to the waiting requests below.
     error = grpc.aio.AioRpcError(
         await call.code(), grpc.aio.Metadata(), grpc.aio.Metadata(), details=await call.details()
     )

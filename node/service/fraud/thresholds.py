@@ -1,6 +1,7 @@
-"""Costs and thresholds of the fraud check as a document of the ledger (kind `fraud_thresholds`, TOML): every node has
-the same, each version says who set it, and a payment's record says which version decided. Where none was ever set, the
-model's card has the costs.
+"""Parses the `fraud_thresholds` setting, which holds the costs and thresholds of the fraud check.
+
+The setting is a TOML document in the ledger, so all nodes share it. Each version records its author, and each payment
+records the version that decided it. Until the setting exists, the costs in the model card apply.
 """
 
 from __future__ import annotations
@@ -29,29 +30,34 @@ LATER_FIELDS = ("fraud_share", "pin_cool_down", SPARES)  # release 0.1.0 ignores
 
 @dataclass(frozen=True, slots=True)
 class Thresholds:
-    version: int = 0  # of the document; 0 = there is none, and the sidecar's decisions are taken as they come
+    version: int = 0  # 0 if there is no document; the sidecar then decides with the model card's costs
     costs: Costs = field(default_factory=Costs)
-    two_person_above_minor: int = TWO_PERSON_ABOVE_MINOR  # a held payment above it is decided by two analysts who agree
-    challenge_yes: str = REFUSE  # what follows where the payer says that somebody told them to pay: hold or refuse
-    challenge_wrong: str = HOLD  # ... and from a wrong answer: honest people forget, too
-    pin_cool_down: str = AUTO  # what the cool-down after a new PIN does where the owner can be told from a thief
-    challenge_spares_h: int = SPARES_H  # so long a right proof spares further questions
-    is_watching: bool = False  # from a document of its own (mode.py)
-    is_upgraded: bool = False  # likewise
+    two_person_above_minor: int = TWO_PERSON_ABOVE_MINOR  # Two analysts must agree on a held payment above this amount.
+    challenge_yes: str = REFUSE  # hold or refuse, if the payer says that somebody told them to pay
+    challenge_wrong: str = HOLD  # hold or refuse, after a wrong answer; honest customers also forget
+    # Whether the cool-down after a PIN reset challenges or holds a payment, in cases where a challenge can distinguish
+    # the owner from a thief.
+    pin_cool_down: str = AUTO
+    challenge_spares_h: int = SPARES_H  # for how long a correct answer exempts the payer from further challenges
+    is_watching: bool = False  # from the `fraud_mode` setting (mode.py)
+    is_upgraded: bool = False  # also from the `fraud_mode` setting
 
     @property
     def asks_anybody(self) -> bool:
         return self.costs.challenge_from < 1
 
     def asks_in_cool_down(self, rules: FraudRules) -> bool:
-        """Unless told to ask, a cool-down holds where an operator counts on that: one of their own, or from before an
-        upgrade."""
+        """Return whether a payment in the PIN cool-down gets a step-up challenge instead of being held.
+
+        With `auto`, payments are held wherever the operator may rely on that: if the operator configured their own
+        cool-down, or if the cluster was upgraded from an earlier release.
+        """
         if self.pin_cool_down != AUTO:
             return self.pin_cool_down == ASK
         return self.asks_anybody and not self.is_upgraded and not rules.has_own_pin_cool_down
 
     def refuses(self, answer: Answer) -> bool:
-        """Of an answer that is not right."""
+        """Return whether this failed answer to a challenge refuses the payment, rather than holding it."""
         return (self.challenge_yes if answer is Answer.YES else self.challenge_wrong) == REFUSE
 
     def analysts_needed(self, amount_minor: int) -> int:
@@ -59,7 +65,7 @@ class Thresholds:
 
 
 def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
-    """What a document leaves out is as by default. Raises ValueError with field and rule."""
+    """Parse a `fraud_thresholds` document, with defaults for omitted fields. Raise ValueError if it is invalid."""
     table = parse_toml(body)
     two_person = table.pop(TWO_PERSON, TWO_PERSON_ABOVE_MINOR)
     if isinstance(two_person, bool) or not isinstance(two_person, int) or two_person < 0:
@@ -86,7 +92,7 @@ def _in_mode(thresholds: Thresholds, in_force: mode.Mode) -> Thresholds:
 
 
 def check_document(key: str, body: bytes) -> str:
-    """The rule of this kind of document: its key. Raises ValueError."""
+    """Validate a `fraud_thresholds` document and return its key. Raise ValueError if it is invalid."""
     check_only_key(key, KEY)
     thresholds_from(body)
     return KEY

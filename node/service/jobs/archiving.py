@@ -1,5 +1,8 @@
-"""Moves this node's old history into the archive, when an operator asks and by age. Every node does so by itself: what
-it answers and what an entry does are the same wherever the history lies."""
+"""Moves this node's old history into the archive, by age or at an operator's request.
+
+Each node archives independently, because responses and the effect of log entries do not depend on where history is
+stored.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ _POLL_S = 0.01
 
 
 class Archiver:
-    """`after_days`: 0 = nothing moves by age."""
+    """Archives history in a background thread. If `after_days` is 0, it archives only on request."""
 
     def __init__(self, store: LedgerStore, after_days: int = 0, reserve_bytes: int = 0) -> None:
         self._store, self._after_days = store, after_days
@@ -41,13 +44,13 @@ class Archiver:
         self._thread = ThreadPoolExecutor(1, "kibubu-archive")
         self._stopping = threading.Event()
         self._rested_at_cpu_s = 0.0
-        self._obstacle = ""  # to the last move by age
+        self._obstacle = ""  # why the last automatic archiving failed, or ""
 
     async def run(self) -> None:
         await repeat(self.look, LOOK_EVERY_S)
 
     async def look(self) -> None:
-        """Moves the days that are old enough by the ledger's own time, and ends a move that broke off."""
+        """Archive the days that are old enough by the ledger's clock, and finish any interrupted move."""
         day = self._store.last_timestamp_ns // DAY_NS - self._after_days if self._after_days else 0
         cutoff = Cutoff(day * DAY_NS, self._store.durable_position + 1)
         try:
@@ -55,14 +58,15 @@ class Archiver:
                 pass
         except STORAGE_FAILURES:
             raise
-        except Exception as error:  # All nodes move the same day at about the same time, and must not all end over it.
+        # All nodes archive the same day at about the same time, so an error here must not stop all of them.
+        except Exception as error:
             self._obstacle = f"old history does not move: {error}"
             _log.warning("%s", self._obstacle)
         else:
             self._obstacle = ""
 
     async def move(self, cutoff: Cutoff) -> admin_pb2.MoveToArchiveResponse:
-        """Moves one segment."""
+        """Archive one segment before `cutoff`. The response says whether archiving is complete, or why it failed."""
         try:
             has_moved = await asyncio.wrap_future(self._thread.submit(self._move_once_stored, cutoff))
         except (NotMovedError, ArchiveError) as error:
@@ -112,7 +116,7 @@ class Archiver:
         )  # fmt: skip
 
     def close(self) -> None:
-        """Before the store is closed."""
+        """Stop the archiving threads. Call this before the store is closed."""
         self._stopping.set()
         self._check.close()
         self._thread.shutdown(cancel_futures=True)

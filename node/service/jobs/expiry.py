@@ -1,4 +1,7 @@
-"""Pending transfers whose time is up end by the log's clock: the leader proposes an entry that has only a time."""
+"""Expires pending transfers that have timed out.
+
+The ledger's clock advances only with log entries, so the leader proposes an entry that contains only a timestamp.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,11 @@ POLL_S = 0.1
 
 
 class Expiry:
-    """`next_expiry_ns` 0 = nothing waits. One entry is under way at a time; a lost one is proposed again."""
+    """Proposes a timestamp-only log entry whenever a pending transfer is due to expire.
+
+    `next_expiry_ns` returns 0 if nothing is pending. One entry is in flight at a time, and a lost one is proposed
+    again.
+    """
 
     def __init__(
         self, consensus: Consensus, next_expiry_ns: Callable[[], int], time_ns: Callable[[], int] = time.time_ns

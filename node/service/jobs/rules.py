@@ -1,6 +1,8 @@
-"""Brings new rules of the ledger into force: the leader writes their version into the log once every node of the
-cluster is connected and runs a program that knows it. Until then all of them decide by the rules of before.
-Version 4 is followed by the key of the receipts, which older nodes would ignore."""
+"""Activates new versions of the ledger's rules.
+
+The leader logs a new version once every node is connected and runs a release that supports it. Until then, all nodes
+apply the previous version. The receipt key is logged only after version 4, because older nodes would ignore it.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +35,18 @@ _FRAUD_MODE = RecordType(mode.KIND, TEXT_KEY, BYTES)  # operators change it thro
 
 
 class RulesRunner:
-    """`known`: the newest version that all nodes know, 0 = not all are connected. `pin_key`: the PIN key in force."""
+    """The background job that upgrades the ledger's rules, one version at a time.
+
+    `known` returns the newest version that all nodes support, or 0 unless all are connected. `pin_key` returns the
+    current PIN key.
+    """
 
     def __init__(
         self, consensus: Consensus, store: LedgerStore, admission: Admission, known: Callable[[], int],
         pin_key: Callable[[], bytes],
     ) -> None:  # fmt: skip
         self._pin_key = pin_key
-        self._refused = ""  # the ledger remembers a refusal, so asking again would only fill the log
+        self._refused = ""  # The ledger remembers a refusal, so retrying a refused step would only fill the log.
         self._consensus, self._store, self._admission, self._known = consensus, store, admission, known
 
     async def run(self) -> None:
@@ -51,7 +57,7 @@ class RulesRunner:
             pass
 
     async def look(self) -> bool:
-        """Take the next step, if one is due. Returns True if the ledger has accepted it."""
+        """Log the next rules version or the receipt key, if one is due. Return True if the ledger accepted it."""
         store, version = self._store, self._store.rules + 1
         if not self._consensus.status().ready:
             return False
@@ -84,7 +90,10 @@ class RulesRunner:
 
 
 def receipt_key_command(store: LedgerStore, pin_key: bytes) -> raft_pb2.Command:
-    """The key is derived, so that a backup from before it was written gets the same one again."""
+    """Return the command that stores the key for receipt codes.
+
+    The key is derived from the PIN key, so a ledger that is restored from an earlier backup gets the same key again.
+    """
     key = hmac.digest(pin_key, b"kibubu receipts", "sha256")
     unkeyed_from = store.position_at(max(store.last_timestamp_ns - keyed_receipts.DATE_LASTS_NS, 0))
     body = keyed_receipts.key_body(key, unkeyed_from)
@@ -93,6 +102,9 @@ def receipt_key_command(store: LedgerStore, pin_key: bytes) -> raft_pb2.Command:
 
 
 def _begin_by_watching() -> raft_pb2.Command:
-    """A ledger without accounts is a new operator's, whose customers no model has seen. What was set already stays."""
+    """Return the command that starts the fraud model in watch mode, unless a mode is already set.
+
+    It is used for a ledger without accounts, because the model has not been trained on a new operator's customers.
+    """
     request_id = derived_id(1, "fraud mode")
     return _FRAUD_MODE.put(mode.KEY, mode.WATCH, request_id=request_id, author=AUTHOR, replaces_version=0)

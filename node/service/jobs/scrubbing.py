@@ -1,6 +1,8 @@
-"""The thread that reads all stored data again and again, at a bounded rate. A pass through a small ledger would take
-seconds, and the next one as many, for nothing: so a pass is begun once the one before is old enough. Missing days
-(node/storage/books/day_maker.py) are made by another thread of this kind."""
+"""Runs the background integrity scan, which repeatedly reads all stored data at a limited rate.
+
+Passes start a minimum time apart, so that a small ledger is not rescanned constantly. A second thread of this kind
+builds missing daily totals (node/storage/books/day_maker.py).
+"""
 
 from __future__ import annotations
 
@@ -14,12 +16,15 @@ from node.storage.books.scrub import STEP_BYTES
 
 class Steps(Protocol):
     def step(self) -> int:
-        """Reads about STEP_BYTES; 0 = a pass is complete."""
+        """Process about `STEP_BYTES` of data. Return 0 when a pass is complete."""
         ...
 
 
 class ScrubThread:
-    """`on_damage` is called at most once, on this thread, and must end the process."""
+    """A thread that runs a scan at a limited rate.
+
+    If the scan fails, `on_damage` is called once on this thread, and must end the process.
+    """
 
     def __init__(
         self, scrubber: Steps, bytes_per_s: float, pass_s_min: float, on_damage: Callable[[BaseException], None]

@@ -1,9 +1,9 @@
-"""Tracks the person for whom the current task writes.
+"""Tracks the person on whose behalf the current task writes, for the audit log.
 
-The role check names the person once for each call (`calls/auth.py`), and admission reads the name when the call submits
-something. No servicer passes it on. The name holds only for the task that set it: asyncio copies context variables into
-new tasks, and a shared round must not be attributed to the caller who happened to start it. A task that writes for
-several callers names them with `write_for`, and a task that works for one call is wrapped in `for_same_actor`.
+The role check (auth.py) sets the person once per call, and admission reads it when the call submits something, so no
+servicer has to pass it on. It applies only to the task that set it: asyncio copies context variables into new tasks,
+and a shared batch must not be attributed to the caller who happened to start it. A task that writes for several callers
+names them with `write_for`, and a task that works for one call is wrapped in `for_same_actor`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _NOTHING = range(0)
 
 
 class Actor(Struct, frozen=True, gc=False, cache_hash=True):
-    """A person's call. The role and the name come from the certificate."""
+    """The person behind a call, with the method and the stated reason. The role and name come from the certificate."""
 
     role: str
     person: str
@@ -33,7 +33,7 @@ class Actor(Struct, frozen=True, gc=False, cache_hash=True):
 
 
 class Share(Struct, frozen=True, gc=False):
-    """The part of one submission that an actor asked for, as offsets within the submission."""
+    """The part of one submission that an actor requested, as offsets within the submission."""
 
     actor: Actor
     commands: range = _NOTHING
@@ -48,7 +48,7 @@ _CURRENT: ContextVar[tuple[ref[asyncio.Task[Any]], Actor | Divide] | None] = Con
 
 
 def write_for(who: Actor | Divide | None) -> None:
-    """Attributes what this task submits from now on. None means that no person asked for it."""
+    """Attribute this task's later submissions to `who`. None means that no person requested them."""
     if who != _current():
         task = asyncio.current_task()
         _CURRENT.set(None if who is None or task is None else (ref(task), who))
@@ -58,17 +58,18 @@ def _current() -> Actor | Divide | None:
     found = _CURRENT.get()
     if found is None or (task := found[0]()) is None:
         return None
-    return found[1] if asyncio.current_task(task.get_loop()) is task else None  # without a loop it makes a system call
+    # Without the loop argument, `current_task` makes a system call.
+    return found[1] if asyncio.current_task(task.get_loop()) is task else None
 
 
 def current_actor() -> Actor | None:
-    """The person whose call this task serves, if it serves one."""
+    """Return the person whose call this task serves, or None."""
     who = _current()
     return who if isinstance(who, Actor) else None
 
 
 def for_same_actor(work: Awaitable[T]) -> Coroutine[Any, Any, T]:
-    """Wraps work that the current call hands to a task of its own."""
+    """Wrap work for a new task, so that its submissions are attributed to the current call's person."""
     actor = current_actor()
 
     async def run() -> T:
@@ -79,13 +80,13 @@ def for_same_actor(work: Awaitable[T]) -> Coroutine[Any, Any, T]:
 
 
 def authors_of(payments: bytes | bytearray) -> Authors:
-    """Returns who asked for the submission, with these payments, that the current task makes."""
+    """Return who requested the submission that the current task is making with these payments."""
     who = _current()
     return who if who is None or isinstance(who, Actor) else who(payments)
 
 
 def by_transfers(calls: Sequence[tuple[Actor | None, int]]) -> Actor | Divide | None:
-    """For a round that joins the transfers of several calls, given each call's actor and number of transfers."""
+    """Return the attribution for a batch that joins several calls, given each call's actor and number of transfers."""
     actors = [actor for actor, _ in calls]
     if actors.count(actors[0]) == len(actors):
         return actors[0]
@@ -98,7 +99,7 @@ def by_transfers(calls: Sequence[tuple[Actor | None, int]]) -> Actor | Divide | 
 
 
 def by_payment_id(actors: Mapping[int, Actor]) -> Divide:
-    """For a round of payments. A payment that is refused before it is logged has no share."""
+    """Return the attribution for a micro-batch of payments. A payment that is refused without logging has no share."""
 
     def divide(payments: bytes | bytearray) -> list[Share]:
         rows = np.frombuffer(payments, PAYMENT)[["id_hi", "id_lo", "first_transfer", "legs"]].tolist()
@@ -112,6 +113,6 @@ def by_payment_id(actors: Mapping[int, Actor]) -> Divide:
 
 
 def jointly(actors: Iterable[Actor | None]) -> Divide:
-    """For a writer that merges the changes of its callers into shared documents."""
+    """Return an attribution to all of these actors, for a writer that merges their changes into shared records."""
     shares = [Share(actor) for actor in dict.fromkeys(actors) if actor is not None]
     return lambda _: shares

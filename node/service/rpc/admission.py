@@ -1,9 +1,11 @@
-"""Group commit: whatever waits, from all clients, goes into the next log entry.
+"""Implements group commit: all queued submissions, from all clients, go into the next log entry.
 
-Runs on the service's event loop alone. Entries are pipelined: while some are being replicated the next one gathers;
-one waiting caller is proposed at once, a thousand share one entry and one sync. A round costs all nodes as much as some
-tens of calls: so of small entries only two are on their way at once, and few callers of a crowd wait for the rest, at
-most twice as long as a round takes. Rounds take longer on a busy machine, so they become fewer and larger there.
+Use this only on the service's event loop. Entries are pipelined, so the next one fills while others are replicated. A
+lone submission is proposed at once, and a thousand share one entry and one disk sync.
+
+Committing an entry costs every node as much as tens of calls. Only two small entries are therefore in flight at a time.
+When few of many recent callers are queued, they wait for the others for up to two commit times. Commits take longer on
+a busy machine, so entries become fewer and larger there.
 """
 
 from __future__ import annotations
@@ -43,8 +45,8 @@ from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Revocations
 
 _LINKED = int(TransferFlag.LINKED)
-_LAST_FLAGS_AT = 90 - TRANSFER.itemsize  # their low byte, from the end of a batch
-_ROUND_WEIGHT = 0.2  # of the newest round in the usual time
+_LAST_FLAGS_AT = 90 - TRANSFER.itemsize  # the offset of the last transfer's low flags byte, from the batch's end
+_ROUND_WEIGHT = 0.2  # the weight of the newest commit time in the moving average
 
 
 class CommandOutcome(Protocol):
@@ -59,7 +61,7 @@ class CommandOutcome(Protocol):
 
 
 class EntryResult(Protocol):
-    """What the state machine answers for one entry."""
+    """The result of applying one log entry to the state machine."""
 
     @property
     def position(self) -> int: ...
@@ -75,20 +77,20 @@ class EntryResult(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """One caller's share of an applied entry."""
+    """The part of an applied entry's result that belongs to one submission."""
 
     position: int
     timestamp_ns: int
     commands: Sequence[CommandOutcome]
     replies: Records
     pin_tries: Sequence[int]
-    first_payment: int = 0  # offset of the share's payments among the entry's
+    first_payment: int = 0  # the offset of this submission's first payment within the entry
 
 
 @dataclass(slots=True)
 class _Item:
     commands: Sequence[raft_pb2.Command]
-    written: list[bytes]  # the same commands as the log gets them
+    written: list[bytes]  # the same commands, serialised
     command_bytes: int
     payments: bytes | bytearray
     transfers: bytes
@@ -100,20 +102,22 @@ class _Item:
     model_version: int
     thresholds_version: int
     term: int | None
-    authors: Authors  # the persons who asked for it
+    authors: Authors  # the people who requested it
     revokes: bool = False  # see revocations.py
 
     @property
     def scoring(self) -> tuple[bool, int, int] | None:
-        """Whose the transfers' scoring words are: an entry says it of all at once. None = of no matter, since there are
-        no transfers, or only the legs of payments, which the leader has made."""
+        """Whether the transfers were scored, with the model and thresholds versions. An entry has one such value.
+
+        None means that the item fits any entry, because it has no transfers or only the legs of payments.
+        """
         if self.payments or not self.transfers:
             return None
         return self.scored, self.model_version, self.thresholds_version
 
     @property
     def chain_is_open(self) -> bool:
-        """The last transfer says that the next one belongs to it: nobody else's may come next."""
+        """Whether the last transfer is linked to the next one. No other caller's transfer may then follow it."""
         return bool(self.transfers and self.transfers[_LAST_FLAGS_AT] & _LINKED)
 
 
@@ -127,24 +131,24 @@ class Admission:
         time_ns: Callable[[], int] = time.time_ns,
         shortage: Callable[[], str] = lambda: "its disk is nearly full",
     ) -> None:
-        """`shortage`: what has no room, in words."""
+        """`shortage` returns a phrase that says which storage is full, for error messages."""
         self._consensus = consensus
         self._metrics = metrics
         self._leader_address = leader_address
         self._time_ns, self._shortage = time_ns, shortage
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Item] = deque()
-        self._proposed: dict[int, list[_Item]] = {}  # by identity: what became of them is not known here yet
+        self._proposed: dict[int, list[_Item]] = {}  # entries whose outcome is not known yet, by object identity
         self._queued_transfers = 0
         self._queued_commands = 0
         self._in_flight = self._callers_in_flight = 0
         self._pump_is_due = False
         self._lingering: asyncio.TimerHandle | None = None
-        self._round_s = 0.0  # usual time of an entry until it is applied
-        self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # how many had a call here, at each of the last entries
+        self._round_s = 0.0  # the average time from proposing an entry to applying it
+        self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # the number of active callers at each recent entry
         self._audit = AuditWriter(lambda: self.ready_term)
         self.revocations = Revocations(self.commands_on_their_way)
-        self.on_applied: Callable[[], None] = lambda: None  # after each entry that was proposed here
+        self.on_applied: Callable[[], None] = lambda: None  # called after each entry proposed here has been applied
 
     @property
     def queue_length(self) -> int:
@@ -152,21 +156,23 @@ class Admission:
 
     @property
     def ready_term(self) -> int:
-        """The term in which this node leads and has applied all earlier entries; 0 = it does not."""
+        """The current term if this node is the leader and has applied all earlier entries, otherwise 0."""
         status = self._consensus.status()
         return status.term if status.ready else 0
 
     @property
     def queues(self) -> dict[str, tuple[int, int]]:
-        """How many wait, and how many may."""
+        """The current and the maximum length of each queue."""
         return {
             "transfers": (self._queued_transfers, QUEUED_TRANSFERS_MAX),
             "commands": (self._queued_commands, QUEUED_COMMANDS_MAX),
         }
 
     def on_their_way(self) -> list[tuple[Records, bool]]:
-        """Transfers that this node made or scored and that are not applied yet, with whether they are legs of payments.
-        What is submitted now comes behind them in the log."""
+        """Return the payment legs and scored transfers that are queued or proposed, but not yet applied.
+
+        Each array comes with a flag that is true for payment legs. Anything submitted now follows them in the log.
+        """
         items = [*chain.from_iterable(self._proposed.values()), *self._waiting]
         return [
             (np.frombuffer(item.transfers, TRANSFER), bool(item.payments))
@@ -175,7 +181,7 @@ class Admission:
         ]
 
     def commands_on_their_way(self) -> list[raft_pb2.Command]:
-        """That this node has taken in, and does not know to be applied or lost."""
+        """Return the commands that are queued or proposed, and whose outcome is not known yet."""
         return [command for item in chain(*self._proposed.values(), self._waiting) for command in item.commands]
 
     async def submit(
@@ -190,10 +196,15 @@ class Admission:
         wait_s: float | None = OUTCOME_WAIT_S,
         term: int | None = None,
     ) -> Applied:
-        """Propose and wait; wait_s None = until the engine knows. `scored`: the transfers' scoring words are the
-        leader's own, after a look at them by this model and these thresholds. Raises NotAppliedError, QueueFullError or
-        UnknownOutcomeError, and InvalidRequestError for commands that fit no entry. `term`: the ready_term in which it
-        was decided; in any other it is not proposed."""
+        """Queue a submission for the next log entry, and return its result once it has been applied.
+
+        With `wait_s` None, this waits until Raft reports an outcome. `scored` means that the leader scored the
+        transfers with this model and thresholds version. If `term` is given, the submission is proposed only while
+        `ready_term` equals it.
+
+        Raises NotAppliedError, QueueFullError or UnknownOutcomeError, or InvalidRequestError if the commands are too
+        large for one entry.
+        """
         future: asyncio.Future[Applied] = self._loop.create_future()
         written = [command.SerializeToString() for command in commands]
         command_bytes = sum(map(len, written)) + 8 * len(written)
@@ -234,7 +245,7 @@ class Admission:
                 self._lingering = self._loop.call_later(linger_s, self._pump)
             return
         self._pump_is_due = True
-        self._loop.call_soon(self._pump)  # a turn of the loop later: calls that arrived together share an entry
+        self._loop.call_soon(self._pump)  # Wait one loop iteration, so that simultaneous calls share an entry.
 
     def _pump(self) -> None:
         self._pump_is_due = False
@@ -252,12 +263,12 @@ class Admission:
         return self._in_flight < (1 if self._waits_for_a_crowd() else SMALL_ENTRIES_IN_FLIGHT_MAX)
 
     def _waits_for_a_crowd(self) -> bool:
-        """Few wait, and not all that had a call here a moment ago: those are still about to come again."""
+        """Return whether to delay a tiny entry, because more callers were active recently and should soon return."""
         crowd = max(self._callers)
         return crowd >= CROWD_MIN and self.queue_length <= TINY_ENTRY_MAX and len(self._waiting) < crowd
 
     def _gather(self) -> list[_Item]:
-        """The longest prefix of the queue that fits one entry; what its caller has given up is left out."""
+        """Dequeue as many submissions as fit in one entry, dropping those whose callers have given up."""
         items: list[_Item] = []
         scoring: tuple[bool, int, int] | None = None
         transfers = payments = command_bytes = 0
@@ -272,7 +283,7 @@ class Admission:
             if items and (too_much or (scoring and item.scoring and scoring != item.scoring)):
                 break
             if item.revokes and payments > item.payment_count:
-                break  # an entry's commands are applied first, so it would overtake the payments before it
+                break  # An entry's commands are applied first, so this one would overtake the earlier payments.
             self._waiting.popleft()
             self._queued_transfers -= item.transfer_count
             self._queued_commands -= len(item.commands)
@@ -333,7 +344,7 @@ class Admission:
         self._loop.call_soon(self._observe, items, proposed_at, time.perf_counter())
 
     def _observe(self, items: list[_Item], proposed_at: float, settled_at: float) -> None:
-        """Runs after the callers have resumed, so that no response waits for the histograms."""
+        """Record an entry's metrics. This runs after the callers have resumed, so that it delays no response."""
         metrics = self._metrics
         metrics.batch_transfers.observe(sum([item.transfer_count for item in items]))
         metrics.stage_replicate.observe(settled_at - proposed_at)
@@ -382,7 +393,7 @@ def _give_up(future: asyncio.Future[Applied]) -> None:
 
 
 def _joined_payments(items: list[_Item]) -> bytes:
-    """The payment records of all callers, their first-leg offsets moved to where their transfers now lie."""
+    """Concatenate all submissions' payment records, adjusting each first-leg offset to the joined transfers."""
     parts: list[bytes] = []
     base = 0
     for item in items:

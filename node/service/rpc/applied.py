@@ -1,4 +1,4 @@
-"""Waiting until a position is applied: the engine's thread tells the loop, and only while somebody waits."""
+"""Lets coroutines wait until a log position is applied. The Raft thread wakes the loop only if one is waiting."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ class AppliedSignal:
         self._is_watched = False
 
     def notify(self) -> None:
-        """On the engine's thread, after entries were applied."""
+        """Wake the waiters, if there are any. The Raft thread calls this after it has applied entries."""
         if self._is_watched:
             self._is_watched = False
             self._loop.call_soon_threadsafe(self.wake)
 
     def wake(self) -> None:
-        """Whoever waits looks again."""
+        """Wake all waiters, so that they check their conditions again."""
         waiting, self._waiting = self._waiting, []
         for future in waiting:
             _end(future)
 
     async def wait(self, position: int, wait_s: float) -> None:
-        """Returns once more may have been applied, or after wait_s."""
+        """Wait until more entries may have been applied, or for at most `wait_s` seconds."""
         future: asyncio.Future[None] = self._loop.create_future()
         self._waiting.append(future)
         self._is_watched = True
-        if self._applied_position() >= position:  # it came between the caller's look and the line above
+        if self._applied_position() >= position:  # It was applied after the caller last checked.
             return
         limit = self._loop.call_later(wait_s, _end, future)
         try:

@@ -24,17 +24,17 @@ from node.service.rpc.actors import Actor, Authors, Share
 
 INDEX_KIND, INDEX_KEY = "audit_index", "all"
 WINDOW_MS = 1_000
-MANUAL_CODE = 1_001  # the transfer code of `kibubu transfer` (manual_debits.py)
+MANUAL_CODE = 1_001  # the transfer code of `kibubu transfer`; see manual_debits.py
 MANUAL_METHODS = frozenset({"CreateTransfers", "DecideProposal"})  # programs send CreateTransfersPacked
-_MANUAL_LEAD_NS = 1_000_000  # leaves room for entries that do not pass admission, and for the last leader's clock
-_STREAM_GAP_NS = 100_000_000  # entries that follow each other more closely open a window
-_RECORD_BYTES, _INDEX_BYTES = 64, 128  # upper bounds, without the texts of a record
+_MANUAL_LEAD_NS = 1_000_000  # allows for entries that bypass admission, and for the previous leader's clock
+_STREAM_GAP_NS = 100_000_000  # entries that are closer together than this open a window
+_RECORD_BYTES, _INDEX_BYTES = 64, 128  # upper bounds, excluding a record's strings
 _WORD_BYTES = 8
-_PADDINGS = [  # by the length modulo 8: the kernels would have to copy transfers that are not aligned
+_PADDINGS = [  # Indexed by length modulo 8. The kernels would have to copy unaligned transfers.
     raft_pb2.Commands(padding=bytes((-length - 3) % _WORD_BYTES + 1)).SerializeToString() if length else b""
     for length in range(_WORD_BYTES)
 ]
-_Spans = tuple[list[int], list[int], list[int]]  # of commands, payments and transfers
+_Spans = tuple[list[int], list[int], list[int]]  # the ranges of commands, payments and transfers
 
 
 class Submission(Protocol):
@@ -51,7 +51,7 @@ class Submission(Protocol):
 
 
 def bytes_max(authors: Actor | Sequence[Share]) -> int:
-    """The most that a submission's records add to the command section of an entry."""
+    """Return an upper bound on the bytes that a submission's audit records add to an entry's command section."""
     if isinstance(authors, Actor):
         return _INDEX_BYTES + _RECORD_BYTES + _text_bytes(authors)
     return _INDEX_BYTES + _RECORD_BYTES * len(authors) + sum(map(_text_bytes, {share.actor for share in authors}))
@@ -65,17 +65,17 @@ def _text_bytes(actor: Actor) -> int:
 class AuditWriter:
     def __init__(self, ready_term: Callable[[], int]) -> None:
         self._ready_term = ready_term
-        self._latest_ns = 0  # the ledger's time after the last entry, which does not go back with the clock
-        self._last_ns = 0  # of the last entry with records
+        self._latest_ns = 0  # the ledger's time after the last entry; it never goes backwards
+        self._last_ns = 0  # the time of the last entry with records
         self._proposed_until_ns = 0  # the end of the last window that was proposed
         self._open_until_ns = self._open_term = 0  # the last window that is known to be in the log
-        self._proposed: dict[int, tuple[int, int]] = {}  # end and term of a window, by the identity of its entry
+        self._proposed: dict[int, tuple[int, int]] = {}  # each proposed window's end and term, by its entry's identity
 
     def add_records(self, items: Sequence[Submission], commands: bytes, stamp_ns: int) -> tuple[bytes, int]:
-        """Returns an entry's command section with the records of its submissions, and the entry's time.
+        """Return an entry's command section with the audit records appended, and the entry's timestamp.
 
-        A receipt is made of a tick of the ledger's time. Applying an entry reserves ticks only for its payments, so an
-        entry with manual debits is stamped late enough to have ticks for them too.
+        Each receipt code is derived from a tick of the ledger's time. Applying an entry reserves ticks only for its
+        payments, so an entry with manual debits is stamped late enough to have ticks for them too.
         """
         records, has_manual, ticks = _records_of(items)
         if has_manual and (manual := _manual_count(items)):
@@ -91,7 +91,10 @@ class AuditWriter:
         return section + _PADDINGS[len(section) % _WORD_BYTES], stamp_ns
 
     def _index_command(self, entry: int, now_ns: int, term: int) -> raft_pb2.Command:
-        """A reader follows a window only up to the next version, so a version inside a window opens one too."""
+        """Return the command that writes the next index version.
+
+        A reader follows a window only up to the next version, so a version inside a window must open a new window.
+        """
         self._open_until_ns = window_ms = 0
         if now_ns - self._last_ns < _STREAM_GAP_NS or now_ns < self._proposed_until_ns:
             window_ms, self._proposed_until_ns = WINDOW_MS, now_ns + WINDOW_MS * 1_000_000
@@ -100,7 +103,7 @@ class AuditWriter:
         return raft_pb2.Command(request_id=now_ns.to_bytes(8, "big") + os.urandom(8), put_document=put)
 
     def settled(self, items: Sequence[Submission], *, is_applied: bool) -> None:
-        """Later entries rely on a window only once its version has been applied."""
+        """Record an entry's outcome. Later entries may rely on its window only if it was applied."""
         window = self._proposed.pop(id(items), None)
         if window is not None and is_applied:
             self._open_until_ns, self._open_term = window
@@ -112,7 +115,7 @@ def _manual_count(items: Iterable[Submission]) -> int:
 
 
 def _records_of(items: Sequence[Submission]) -> tuple[bytes, bool, int]:
-    """Returns the serialized records, whether their methods can make manual debits, and the number of payments."""
+    """Return the serialised records, whether their methods can make manual debits, and the number of payments."""
     only, commands, payments, transfers = items[0].authors, 0, 0, 0
     for item in items:
         if item.authors != only:

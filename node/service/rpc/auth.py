@@ -1,9 +1,9 @@
-"""Who may call what: the role in the caller's certificate decides, before a request is even read.
+"""Authorises each gRPC call by the role in the caller's certificate, before the handler sees the request.
 
-An edge faces the internet's side of the operator, so it may do what a phone may and nothing else: it cannot create
-money, read IDs or steer nodes.
+An edge is exposed to outside networks, so it may do only what a phone may. It cannot create money, read ID documents or
+administer nodes.
 
-The check also names the person behind a call, so that whatever the call writes is attributed (node/service/audit).
+The check also identifies the person behind a call, so that its writes are attributed in the audit log (actors.py).
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ _log = logging.getLogger("kibubu.service")
 SPIFFE_PREFIX = "spiffe://kibubu/"
 MESSAGE_BYTES_MAX = BATCH_TRANSFERS_MAX * TRANSFER.itemsize + 64 * 1_024
 STREAMS_PER_CONNECTION_MAX = 1_024
-# Calls of all connections that have arrived and wait for a busy loop; gRPC cancels further ones. Left to itself it
-# begins to do so at random from 1,000 on, fewer than one connection may send.
+# How many calls, across all connections, may wait for a busy event loop before gRPC cancels further ones. By default
+# gRPC starts cancelling at random from 1,000 calls, which is fewer than one connection may send.
 CALLS_ARRIVED_MAX = 3 * STREAMS_PER_CONNECTION_MAX
 PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to processes
 # These act on one node and write no log entry, so the node's own log names the person.
@@ -63,7 +63,7 @@ def server_options() -> list[tuple[str, int]]:
 
 
 def role_of(auth_context: Mapping[str, Iterable[bytes]]) -> str:
-    """The role that a certificate proves: `spiffe://kibubu/<role>/<name>` as its only URI name; "" = none."""
+    """Return the role from the certificate's only URI name, `spiffe://kibubu/<role>/<name>`, or "" if it has none."""
     uris = tuple(auth_context.get("peer_uri", ()))
     if len(uris) != 1:
         return ""
@@ -73,15 +73,17 @@ def role_of(auth_context: Mapping[str, Iterable[bytes]]) -> str:
 
 
 def person_of(auth_context: Mapping[str, Iterable[bytes]]) -> str:
-    """The name in the certificate; "" = none."""
+    """Return the person's or process's name in the certificate, or "" if it has no valid name."""
     if not role_of(auth_context):
         return ""
     return next(iter(auth_context.get("peer_uri", ()))).decode(errors="replace").rpartition("/")[2]
 
 
 def person_key(name: str) -> str:
-    """One form of a name, to compare by: an operator's own authority may write Amina in one certificate and amina in
-    the next. What is stored stays as the certificate has it."""
+    """Return a name in the form in which names are compared. Stored names keep the certificate's spelling.
+
+    An operator's own certificate authority may write Amina in one certificate and amina in the next.
+    """
     return unicodedata.normalize("NFKC", unquote(name)).strip().casefold()
 
 
@@ -89,13 +91,15 @@ def is_same_person(one: str, other: str) -> bool:
     return person_key(one) == person_key(other)
 
 
-AuthContext = Mapping[str, Any]  # names to lists of bytes, as gRPC tells them of a caller
+AuthContext = Mapping[str, Any]  # gRPC's description of the caller: names mapped to lists of bytes
 
 
 class RoleChecks:
-    """Stands for a server while services are added to it, and wraps each of their methods with the check; a method
-    that is not in the table is refused to everybody. (An interceptor would do the same for every call, at a price.)
-    `is_refused`: whether a certificate was withdrawn."""
+    """A stand-in for the gRPC server that wraps each registered method in a role check.
+
+    A method that is missing from the table of roles is refused to everyone. An interceptor could do the same, but costs
+    more per call. `is_refused` returns whether a certificate is revoked.
+    """
 
     def __init__(
         self, server: grpc.aio.Server, is_refused: Callable[[AuthContext], bool] = lambda shown: False,
@@ -109,7 +113,7 @@ class RoleChecks:
         self._server.add_generic_rpc_handlers(tuple(checked))
 
     def add_registered_method_handlers(self, service_name: str, method_handlers: Mapping[str, Any]) -> None:
-        """The generic handlers hold the same methods."""
+        """Do nothing, because the generic handlers contain the same methods."""
 
 
 class _Checked(grpc.GenericRpcHandler):
@@ -126,7 +130,7 @@ class _Checked(grpc.GenericRpcHandler):
             method = STREAMED.get(path, path)
             handler = self._inner.service(handler_call_details if method == path else _Details(method))
             if handler is None:
-                return None  # another service's; gRPC answers UNIMPLEMENTED where it is nobody's
+                return None  # This is another service's method. gRPC returns UNIMPLEMENTED if no service has it.
             allowed = roles_allowed(method)
             door = _Door(method.lstrip("/"), allowed, self._is_refused)
             wrapped = _with_check(handler, door, self._edges)
@@ -141,7 +145,7 @@ class _Details(grpc.HandlerCallDetails):
 
 @dataclass(frozen=True, slots=True)
 class _Door:
-    """Of one method."""
+    """The access check of one gRPC method: the certificate must have an allowed role and must not be revoked."""
 
     called: str
     allowed: frozenset[str]
@@ -158,7 +162,7 @@ class _Door:
 
 
 def _repeated(checked: Any, door: _Door) -> Any:
-    """Returns a stream handler that passes one request after the other to a checked unary handler."""
+    """Return a stream handler that passes each request in turn to a checked unary handler."""
 
     async def stream(_: Any, context: Any) -> None:
         await door.check(context)
@@ -189,7 +193,7 @@ def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
                 await inner_watch(request, context)
                 return
             async for response in inner_watch(request, context):
-                await door.check(context)  # it may have been withdrawn since the last one
+                await door.check(context)  # the certificate may have been revoked since the last response
                 await context.write(response)
 
         return grpc.unary_stream_rpc_method_handler(watch, handler.request_deserializer, handler.response_serializer)
@@ -217,7 +221,7 @@ def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
 
 
 def _reason_of(context: Any) -> str | None:
-    """Returns the caller's reason, "" if there is none, and None if it breaks the rule."""
+    """Return the audit reason from the call's metadata: "" if there is none, or None if it is invalid."""
     for key, value in context.invocation_metadata() or ():
         if key == reasons.REASON_KEY:
             text: str = value.decode(errors="surrogateescape")

@@ -1,4 +1,4 @@
-"""Friendly protobuf messages <-> packed records, once, at the leader."""
+"""Converts between protobuf transfer messages and the ledger's packed records."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ _TRANSFER = struct.Struct("<QQQQqQQQQQIIHHI32s")  # the layout of records.TRANSF
 _WORD_MAX = (1 << 64) - 1
 _STATUS_NAMES = {status.value: status.name.lower() for status in Status}
 _ROW_BY_ROW_MAX = 4
-NOT_FOUND = 65_535  # in TransferResult.status: no transfer has this id
+NOT_FOUND = 65_535  # the TransferResult.status for an unknown transfer ID
 Marks = npt.NDArray[np.bool_]  # one for each transfer
 
 
 def id_from_bytes(raw: bytes, field: str, *, may_be_empty: bool = False) -> int:
-    """A 128-bit id out of its 16 big-endian bytes; raises InvalidRequestError."""
+    """Parse a 128-bit ID from 16 big-endian bytes. Raise InvalidRequestError for any other length."""
     if not raw and may_be_empty:
         return 0
     if len(raw) != 16:
@@ -33,7 +33,7 @@ def id_from_bytes(raw: bytes, field: str, *, may_be_empty: bool = False) -> int:
 
 
 def page_size(requested: int, default: int, maximum: int) -> int:
-    """What a request's page_size means, 0 = not said; raises InvalidRequestError."""
+    """Return the requested page size, or `default` for 0. Raise InvalidRequestError if it is above `maximum`."""
     if requested > maximum:
         raise InvalidRequestError(f"page_size: at most {maximum}, is {requested}")
     return requested or default
@@ -78,7 +78,7 @@ def _id_bytes(low: int, high: int) -> bytes:
 
 
 def transfer_message(record: Records) -> ledger_pb2.Transfer:
-    """One stored record (a 0-d row) as a message."""
+    """Convert one stored transfer record to a protobuf message."""
     return ledger_pb2.Transfer(
         id=_id_bytes(int(record["id_lo"]), int(record["id_hi"])),
         debit_account=int(record["debit_account"]),
@@ -96,7 +96,7 @@ def transfer_message(record: Records) -> ledger_pb2.Transfer:
 
 
 def result_messages(replies: Records) -> list[ledger_pb2.TransferResult]:
-    """Packed REPLY records as messages. Of many, columns are taken out whole, which is far quicker than row by row."""
+    """Convert packed REPLY records to messages. Larger batches are read one column at a time, which is faster."""
     if len(replies) <= _ROW_BY_ROW_MAX:
         rows = replies.tolist()
     else:
@@ -131,7 +131,7 @@ def result_messages(replies: Records) -> list[ledger_pb2.TransferResult]:
 
 
 def reply_status(outcome: Records) -> int:
-    """Of one stored OUTCOME, as its reply has it."""
+    """Return the status that the caller receives for a stored OUTCOME record."""
     return int(Status.HELD_FOR_REVIEW) if int(outcome["flags"]) & OutcomeFlag.HELD else int(outcome["status"])
 
 
@@ -163,7 +163,7 @@ def stored_message(stored: StoredTransfer | None) -> ledger_pb2.StoredTransfer:
 
 
 def whole_chains(marked: Marks, flags: npt.NDArray[np.uint16]) -> Marks:
-    """Extend the marks to all transfers that are linked to a marked one."""
+    """Return the mask extended to every transfer that is in the same linked chain as a marked one."""
     chain_ends = np.flatnonzero(flags & TransferFlag.LINKED == 0)
     chain = np.searchsorted(chain_ends, np.arange(len(flags)))
     return np.isin(chain, chain[marked])

@@ -34,8 +34,8 @@ from node.service.rpc.errors import NOT_APPLIED_KEY
 from node.service.rpc.metrics import NodeMetrics
 
 _SLOTS = 1 << 20
-BUSY_PHONES, BUSY_SHARE = 5_000, 0.1  # with so many right PINs, one call in ten says as much as all of them
-WRONG_PINS_PER_PHONE_MAX = 3  # that one calling phone adds to its edge's count in a window
+BUSY_PHONES, BUSY_SHARE = 5_000, 0.1  # above this many correct PINs, a sample of one call in ten is enough
+WRONG_PINS_PER_PHONE_MAX = 3  # the most that one calling phone adds to its edge's count in a window
 GUESSES_PER_PHONE_MAX = 6  # wrong PINs of other people's accounts, after which the calling phone is refused
 _LOCKED = int(PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
 _WRONG = frozenset({int(PaymentStatus.PIN_WRONG), _LOCKED})
@@ -46,9 +46,12 @@ _log = logging.getLogger("kibubu.service")
 
 @dataclass(frozen=True, slots=True)
 class EdgeLimits:
-    """Of one certificate in one window; `_per_pin`: more for each phone whose PIN was right. Of an edge's PINs a few
-    per cent are wrong, and one in a thousand locks an account. Before the first PIN comes, the customers of 2,000
-    payments a second have asked for two names each, for up to half a minute."""
+    """The limits of one edge certificate in one time window.
+
+    Each `_per_pin` field raises its limit for every phone that entered a correct PIN. Normally a few percent of PINs
+    are wrong, and one in a thousand locks an account. The default of `phones` covers 2,000 payments a second that each
+    look up two names, for the half minute before the first PIN arrives.
+    """
 
     window_s: float = 600.0
     wrong_pins: float = 300.0
@@ -57,11 +60,11 @@ class EdgeLimits:
     locked_per_pin: float = 0.02
     phones: float = 200_000.0
     phones_per_pin: float = 20.0
-    tries_at_once: float = 1_000.0  # and one more for each right one
+    tries_at_once: float = 1_000.0  # plus one for each phone with a correct PIN
 
 
 class _Distinct:
-    """Counts phones once each, or a few of many as one, in a megabyte."""
+    """An approximate count of distinct phones, in one megabyte. Hash collisions make it slightly too low."""
 
     __slots__ = ("_seen", "count")
 
@@ -70,7 +73,7 @@ class _Distinct:
         self.count = 0
 
     def add(self, phone: str) -> None:
-        slot = hash(phone) % _SLOTS  # hash() has a secret of this process, so nobody can choose the slot
+        slot = hash(phone) % _SLOTS  # hash() is randomised per process, so attackers cannot choose the slot
         if not self._seen[slot]:
             self._seen[slot] = 1
             self.count += 1
@@ -93,8 +96,8 @@ class _Window:
     def __init__(self, ends_s: float) -> None:
         self.ends_s = ends_s
         self.phones, self.proved = _Distinct(), _Distinct()
-        self.wrong: Counter[str] = Counter()  # by calling phone
-        self.guesses: Counter[str] = Counter()  # the same, at other people's accounts
+        self.wrong: Counter[str] = Counter()  # wrong PINs, by calling phone
+        self.guesses: Counter[str] = Counter()  # wrong PINs for other people's accounts, by calling phone
         self.locked: set[str] = set()
         self.counted: set[int] = set()  # hashes of the requests that had a wrong PIN
         self.wrong_total = self.trying = 0
@@ -112,18 +115,19 @@ class EdgeWatch:
         self._windows: dict[bytes, _Window] = {}  # by the certificate's URI name
 
     async def answer(self, name: bytes, inner: Answering, request: Any, context: Any) -> Any:
-        """What `inner` answers, unless this certificate may ask nothing more for now."""
+        """Call the handler `inner` and count its PIN checks, or refuse the call if the certificate is over a limit."""
         is_counted, window, tries = await self.admit(name, request, context), self._window(name), _tries(request)
         if window.guesses[_guessing_phone(request)] >= GUESSES_PER_PHONE_MAX:
             return p.OwnAccountResponse(status=PaymentStatus.PIN_LOCKED, status_name="pin_locked")
-        # Many at once are decided before the first wrong one is counted: so they become more as right ones come back.
+        # Concurrent PINs are all checked before the first wrong one is counted, so limit their number. The limit grows
+        # with each correct PIN.
         if tries and window.trying and window.trying + tries > self._limits.tries_at_once + window.proved.count:
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
             await context.abort(RESOURCE_EXHAUSTED, "this certificate has many PINs under way; nothing was applied")
         if not tries:
             return await inner(request, context)
         window.trying += tries
-        # A task of its own, so that a PIN is counted whose caller hangs up before it hears the answer.
+        # Use a separate task, so that a PIN is counted even if the caller disconnects before the response.
         answering = asyncio.ensure_future(inner(request, context))
         answering.add_done_callback(lambda done: _note(window, request, done, tries, is_counted=is_counted))
         return await asyncio.shield(answering)
@@ -171,7 +175,7 @@ class EdgeWatch:
 
 
 def _tries(request: Any) -> int:
-    """How many PINs it holds, or may hold."""
+    """Return the maximum number of PINs that the request can contain."""
     return len(request.payments) if type(request) is p.MakePaymentsRequest else int(type(request) in _TRIED)
 
 
@@ -187,8 +191,11 @@ def _note(window: _Window, request: Any, answered: asyncio.Future[Any], tries: i
 
 
 def _note_wrong(window: _Window, request: Any, phone: str, *, locks: bool) -> None:
-    """A gateway that sends whole paths repeats each wrong PIN with every later key press, so requests count once.
-    Payments need no hash, because their outcome says whether they are duplicates."""
+    """Count a wrong PIN, once for each distinct request.
+
+    A gateway that sends the whole input history repeats each wrong PIN with every later key press. Payments need no
+    hash, because their outcome says whether they are duplicates.
+    """
     if type(request) is not p.MakePaymentsRequest:
         if (digest := hash(request.SerializeToString())) in window.counted:
             return
@@ -232,7 +239,7 @@ def _payer(request: Any) -> tuple[str]:
     return (request.payer_msisdn,)
 
 
-# Whose names, payments or settings are told or changed without a PIN.
+# For each request type: the phones whose names, payments or settings it reads or changes without a PIN.
 _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     c.GetStandingRequest: _msisdn,
     c.RegisterRequest: _msisdn,
@@ -258,7 +265,7 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
 
 
 def _paid(request: p.MakePaymentRequest, outcome: p.Outcome) -> tuple[str, int]:
-    """A payment that is told again proves nothing: no PIN was compared."""
+    """Return the payer and the status of the PIN check. A duplicate gives -1, because no PIN was compared."""
     status = -1 if outcome.duplicate else outcome.status
     payment = request.payment
     if payment.payer and (terms := KINDS.get(payment.kind)) is not None and terms.payer_keys:
@@ -267,7 +274,7 @@ def _paid(request: p.MakePaymentRequest, outcome: p.Outcome) -> tuple[str, int]:
 
 
 def _one_form(msisdn: str, currency: str) -> str:
-    """Or one phone with its right PIN would count anew in each of its spellings."""
+    """Normalise a phone number, so that one phone cannot count several times under different spellings."""
     return normalised(msisdn, currency) or msisdn
 
 
@@ -281,13 +288,16 @@ def _of_agent(request: c.RegisterRequest, response: c.CustomerResponse) -> tuple
 
 
 def _of_id_number(request: c.CheckIdNumberRequest, response: c.CustomerResponse) -> tuple[tuple[str, int]]:
-    """A wrong one counts like a wrong PIN, also under the id of a right one. A right one is no secret and proves
-    nothing."""
+    """Return the phone and the status to count for an ID number check.
+
+    A wrong number counts as a wrong PIN, even under the request ID of a correct one. A correct number is not counted,
+    because it is no secret.
+    """
     is_wrong = response.status in (CustomerStatus.ID_NUMBER_WRONG, PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
     return ((request.msisdn, PaymentStatus.PIN_WRONG if is_wrong and not response.duplicate else -1),)
 
 
-# Whose PIN was tried, and what came of it.
+# For each request type: whose PIN was checked, and with what status.
 _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     p.MakePaymentRequest: lambda request, response: (_paid(request, response.outcome),),
     p.MakePaymentsRequest: lambda request, response: (

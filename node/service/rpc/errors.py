@@ -1,11 +1,11 @@
-"""How the service says that a request has no business answer, and how that becomes a gRPC status.
+"""Defines the errors of requests that get no business response, and the gRPC status code of each.
 
 ServiceError
-+-- NotAppliedError      surely nothing happened: retry as you like      UNAVAILABLE
-|   +-- QueueFullError   this node has all the work it can take          RESOURCE_EXHAUSTED
-+-- UnknownOutcomeError  it may have happened: ask again, same id        DEADLINE_EXCEEDED
-+-- InvalidRequestError  the request breaks a rule of its form           INVALID_ARGUMENT
-+-- AheadOfLogError      the feed was read further than the log goes     OUT_OF_RANGE
++-- NotAppliedError      nothing happened, so a retry is safe            UNAVAILABLE
+|   +-- QueueFullError   one of this node's queues is full               RESOURCE_EXHAUSTED
++-- UnknownOutcomeError  it may have happened; retry the same ID         DEADLINE_EXCEEDED
++-- InvalidRequestError  the request is malformed or invalid             INVALID_ARGUMENT
++-- AheadOfLogError      the feed position is not in the log             OUT_OF_RANGE
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ class NotAppliedError(ServiceError):
 
 
 class QueueFullError(NotAppliedError):
-    """Made by NodeMetrics.queue_full, which counts it."""
+    """A queue is full, and nothing was applied. Create it with `NodeMetrics.queue_full`, which counts it."""
 
     code = grpc.StatusCode.RESOURCE_EXHAUSTED
 
     def __init__(self, message: str, leader_address: str = "", *, is_of_one_customer: bool = False) -> None:
-        """`is_of_one_customer`: others do not feel it."""
+        """`is_of_one_customer` means that the queue belongs to one customer, so that others are unaffected."""
         super().__init__(message, leader_address)
         self.is_of_one_customer = is_of_one_customer
 
@@ -52,13 +52,16 @@ class UnknownOutcomeError(ServiceError):
 
 
 class InvalidRequestError(ServiceError):
-    """The message names the field and the rule."""
+    """The request is invalid. The message names the field and the rule."""
 
     code = grpc.StatusCode.INVALID_ARGUMENT
 
 
 class AheadOfLogError(ServiceError):
-    """`next_position`: where the reader goes on, 0 = only people can know."""
+    """A feed subscriber requested a position that the log does not have, usually after a backup was restored.
+
+    `next_position` is where to resume, or 0 if an operator must determine that.
+    """
 
     code = grpc.StatusCode.OUT_OF_RANGE
 

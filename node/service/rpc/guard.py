@@ -1,4 +1,4 @@
-"""What every call goes through: leadership, errors to gRPC codes, counting. One place, so that no servicer guesses."""
+"""Wraps every gRPC call: checks leadership, converts errors to gRPC status codes, and counts the call."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ class Guard:
         self._metrics = metrics
         self.registry = metrics.registry  # for services with metrics of their own
         self._leader_address = leader_address
-        self._answered: dict[str, Counter] = {}  # by method: looking a label up costs more than counting
+        self._answered: dict[str, Counter] = {}  # by method; looking up a label costs more than counting
         self.on_storage_failure: Callable[[BaseException], None] = lambda error: None  # ends the process
 
     def check_leader(self) -> None:
-        """Raises NotAppliedError unless this node is a leader that has applied an entry of its own term."""
+        """Raise NotAppliedError unless this node is the leader and has applied an entry of its own term."""
         if not self._consensus.status().ready:
             raise NotAppliedError("this node is not the leader; nothing was applied", self._leader_address())
 
     async def wait_until_ready(self) -> None:
-        """A leader of a moment ago may admit in a few milliseconds; refusing now would cost its callers more."""
+        """Wait briefly for a newly elected leader to become ready, which costs callers less than a refusal."""
         for _ in range(READY_POLLS_MAX):
             status = self._consensus.status()
             if status.ready or status.role != "leader":
@@ -47,11 +47,11 @@ class Guard:
             await asyncio.sleep(READY_POLL_S)
 
     def queue_full(self, queue: str, message: str) -> QueueFullError:
-        """See NodeMetrics.queue_full."""
+        """Count a refusal by a full queue, and return the error to raise."""
         return self._metrics.queue_full(queue, message)
 
     def count_answers(self, results: Sequence[payments_pb2.Outcome | bytes | ServiceError]) -> None:
-        """Of payments, as their callers hear them."""
+        """Count the payment results that are returned to callers, by the party at fault."""
         self._metrics.count_answers(results)
 
     def call(self, method: str, context: Any, *, leader_only: bool = False) -> _Guarded:
@@ -64,11 +64,13 @@ class Guard:
         counter = self._answered.get(method)
         if counter is None:
             counter = self._answered[method] = self._metrics.calls.labels(method, "OK")
-            self._metrics.calls.labels(method, "INTERNAL")  # Prometheus sees no increase in a counter's first value
+            # Prometheus misses the increase in a counter's first sample.
+            self._metrics.calls.labels(method, "INTERNAL")
         counter.inc()
 
     async def failed(self, method: str, context: Any, error: Exception) -> None:
-        if isinstance(error, ArchiveError):  # This may be the retry of a payment that was made.
+        # The outcome is unknown, because this may be a retry of a completed payment.
+        if isinstance(error, ArchiveError):
             _log.error("call %s failed: %s", method, error)
             error = UnknownOutcomeError("this node cannot read a file of its archive: `kibubu archive check` names it")
         if isinstance(error, ServiceError):
@@ -78,7 +80,7 @@ class Guard:
             return
         if isinstance(error, STORAGE_FAILURES):
             self.on_storage_failure(error)
-        # Where it happened, never what the error says: that may quote the request, which holds a PIN or a number.
+        # Log only the traceback. The error's message may quote the request, which can contain a PIN or a phone number.
         where = "".join(traceback.format_tb(error.__traceback__))
         _log.error("call %s failed: %s, nothing is known of the outcome\n%s", method, type(error).__name__, where)
         self._metrics.calls.labels(method, "INTERNAL").inc()
@@ -86,7 +88,7 @@ class Guard:
 
 
 class _Guarded:
-    """Around one call. A class, since a generator as context manager takes three times as long, at each call."""
+    """The context manager around one call. It is a class because a generator-based one takes three times as long."""
 
     __slots__ = ("_context", "_guard", "_leader_only", "_method")
 

@@ -1,4 +1,4 @@
-"""Giving up the lead, for callers on the event loop: before this node stops, or because an operator asks."""
+"""Transfers Raft leadership to another node, before this node stops or at an operator's request."""
 
 from __future__ import annotations
 
@@ -6,11 +6,14 @@ import asyncio
 
 from node.consensus.contract import Consensus
 
-HANDOVER_WAIT_S = 1.0  # the engine itself gives up after half of it
+HANDOVER_WAIT_S = 1.0  # the Raft engine itself gives up after half of this
 
 
 async def transfer_leadership(consensus: Consensus, target: str = "") -> bool:
-    """True = another node leads now. False at once when this one does not lead or `target` cannot."""
+    """Hand over leadership, and return True if another node now leads.
+
+    Returns False at once if this node is not the leader or `target` cannot lead.
+    """
     loop = asyncio.get_running_loop()
     done: asyncio.Future[bool] = loop.create_future()
 

@@ -1,4 +1,4 @@
-"""The node's Prometheus metrics; units stand in the names."""
+"""Defines the node's Prometheus metrics. Each metric's name includes its unit."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ STAGE_BUCKETS_S = (0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.12
 BATCH_BUCKETS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 4_000, 8_190)
 CALL_BUCKETS_S = (0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1)
 QUEUES = ("transfers", "commands", "scoring", "payments", "feed", "log", "storage", "reports")
-"""Where all callers are refused once it is full."""
+"""The shared queues. When one is full, all callers are refused."""
 QUEUES_OF_ONE_CUSTOMER = ("pin", "same_payment", "pay_requests", "validations", "resends")
 
 
@@ -95,20 +95,22 @@ class NodeMetrics:
         self.calls = Counter("kibubu_calls", "gRPC calls by method and code", ["method", "code"], registry=registry)
 
     def queue_full(self, queue: str, message: str, leader_address: str = "") -> QueueFullError:
-        """To be raised; it is counted, for nobody hears of a refusal that is not. `queue`: one of QUEUES or
-        QUEUES_OF_ONE_CUSTOMER."""
+        """Count a refusal by a full queue, and return the error to raise.
+
+        `queue` must be in `QUEUES` or `QUEUES_OF_ONE_CUSTOMER`. Counting here ensures that operators see every refusal.
+        """
         self._queue_refusals.labels(queue).inc()
         return QueueFullError(message, leader_address, is_of_one_customer=queue in QUEUES_OF_ONE_CUSTOMER)
 
     def count_answers(self, results: Sequence[payments_pb2.Outcome | bytes | ServiceError]) -> None:
-        """Packed outcomes are of payments that went through."""
+        """Count payment results by the party at fault. A result in packed bytes is always a successful payment."""
         for fault, count in Counts(map(_fault_of, results)).items():
             if fault is not None:
                 self._payment_answers.labels(fault).inc(count)
 
 
 def _fault_of(result: payments_pb2.Outcome | bytes | ServiceError) -> Fault | None:
-    """None = it is asked again at the leader."""
+    """Return who is at fault for a payment's result, or None if the client will retry at the leader."""
     if isinstance(result, bytes):
         return Fault.NOBODY
     if isinstance(result, payments_pb2.Outcome):
@@ -119,7 +121,7 @@ def _fault_of(result: payments_pb2.Outcome | bytes | ServiceError) -> Fault | No
 
 
 class EngineCollector:
-    """Reads the engine and the ledger when scraped, so that the hot path counts nothing twice."""
+    """Exports Raft, ledger and queue metrics. It reads them at each scrape, which costs the payment path nothing."""
 
     def __init__(
         self,
@@ -130,8 +132,11 @@ class EngineCollector:
         queues: Callable[[], Mapping[str, tuple[int, int]]],
         held: Callable[[], tuple[int, int]],
     ) -> None:
-        """`queues`: how many wait in each of QUEUES that has a length, and how many may; `held`: how many transfers
-        wait for an analyst, and how many of them end soon."""
+        """Store the functions that supply the figures.
+
+        `queues` returns the current and maximum length of each queue. `held` returns the number of transfers held for
+        review, and how many of those expire soon.
+        """
         self._status = status
         self._clock_ahead_s = clock_ahead_s
         self._transfers = transfers
@@ -197,7 +202,7 @@ class EngineCollector:
 
 
 class StorageCollector:
-    """What ends when a disk is full, and what is left when disks are lost."""
+    """Exports the metrics of free disk space and of the latest backups."""
 
     def __init__(self, room: RoomWatch, data_folder: Path) -> None:
         self._room, self._data_folder = room, data_folder
@@ -237,7 +242,7 @@ class StorageCollector:
 
 
 class RateMeter:
-    """Transfers per second over the last ten seconds, for the status table."""
+    """Measures transfers per second over the last ten seconds, for the status table."""
 
     def __init__(self, total: Callable[[], int], window_s: float = 10.0) -> None:
         self._total = total

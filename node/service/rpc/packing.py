@@ -1,6 +1,7 @@
-"""Many protobuf messages of one type written from columns: making each in Python costs more than deciding it.
+"""Serialises many protobuf messages of one type from arrays, in compiled code.
 
-Only written, never read here: the library parses the result before it leaves the node.
+Building each message in Python would cost more than deciding its payment. This module only writes; the protobuf library
+parses the result before it leaves the node.
 """
 
 from __future__ import annotations
@@ -15,15 +16,18 @@ from node.ledger.compiled import merged, njit
 from node.ledger.history import Int64s
 
 _FIELD_BYTES_MAX = 5 + 10  # a tag and a number, or a tag and a length
-_LENGTH_BYTES = 3  # a varint may be longer than needed, so room is left for it before the length is known
+_LENGTH_BYTES = 3  # Varints may be padded, so this space is reserved before the length is known.
 _TEXT = 2  # wire type
 
 
 def packed_items(
     number_fields: Int64s, numbers: Int64s, text_fields: Int64s, texts: Sequence[Sequence[bytes]]
 ) -> list[bytes]:
-    """For each row of `numbers` one item of a message `{ repeated Item items = 1; }`, with `Item { Row row = 1; }`.
-    Joined, they are that message. `texts` has a column for each of its fields; zero and nothing are left out."""
+    """Serialise each row of `numbers` as one item of `{ repeated Item items = 1; }`, with `Item { Row row = 1; }`.
+
+    The concatenated items form that message. `texts` has one column per string field. Zeros and empty strings are
+    omitted.
+    """
     in_order = list(chain.from_iterable(zip(*texts, strict=True)))
     letters = np.frombuffer(b"".join(in_order), np.uint8)
     lengths = np.fromiter(map(len, in_order), np.int64, len(numbers) * len(text_fields))

@@ -1,4 +1,4 @@
-"""Linearizable reads: one quorum round shared by every read that waits for it."""
+"""Provides linearizable reads. Concurrent reads share one leadership confirmation by a quorum."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from node.service.rpc.errors import NotAppliedError
 
 
 class ReadBarrier:
-    """`await barrier()` returns once this node was proven leader and has applied all that was acknowledged before."""
+    """A barrier for linearizable reads.
+
+    `await barrier()` returns once a quorum has confirmed this node as the leader, and the node has applied everything
+    that was acknowledged earlier.
+    """
 
     def __init__(self, consensus: Consensus, leader_address: Callable[[], str]) -> None:
         self._consensus = consensus
@@ -22,11 +26,11 @@ class ReadBarrier:
 
     @property
     def term(self) -> int:
-        """The term in which the last reads were proven, or a later one in which nothing older can be answered."""
+        """The current Raft term, which is never older than the term in which the last reads were confirmed."""
         return self._consensus.status().term
 
     async def __call__(self) -> int:
-        """The position read at. Raises NotAppliedError when leadership could not be proven."""
+        """Wait at the barrier and return the log position. Raise NotAppliedError if leadership cannot be confirmed."""
         future: asyncio.Future[int] = self._loop.create_future()
         self._waiting.append(future)
         if not self._round_is_due:

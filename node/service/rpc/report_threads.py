@@ -1,5 +1,7 @@
-"""Reports walk through the history, which takes long and can wait: they have a few threads of their own, so that no
-phone's menu and no reader of the feed stands behind them. A call does a part, and says where the next one goes on."""
+"""Runs reports in a few dedicated threads, so that their long history scans delay neither menus nor the feed.
+
+Each call does part of a report, and returns where the next call should resume.
+"""
 
 from __future__ import annotations
 
@@ -24,21 +26,24 @@ class ReportThreads:
     def __init__(
         self, queue_full: Callable[[str, str], QueueFullError], monotonic: Callable[[], float] = time.monotonic
     ) -> None:
-        """`queue_full`: see NodeMetrics.queue_full."""
+        """`queue_full` counts a refusal and returns its error, like `NodeMetrics.queue_full`."""
         self._queue_full = queue_full
         self._pool = ThreadPoolExecutor(limits.REPORT_THREADS, "kibubu-reports")
         self._monotonic = monotonic
         self._inside = 0
 
     async def run(self, work: Callable[[IsOver], T], *, goes_on: bool = False) -> T:
-        """`work` asks after each step whether its time is over. Raises QueueFullError when too many wait already; not
-        for what `goes_on`, of which somebody has read a part."""
+        """Run `work` in a report thread. It receives a function that returns whether its time is up.
+
+        Raises QueueFullError if too many reports are queued, unless `goes_on` marks the continuation of a partly read
+        report.
+        """
         if self._inside >= limits.REPORT_THREADS + limits.REPORTS_WAITING_MAX and not goes_on:
             raise self._queue_full(
                 "reports", f"busy: {self._inside} reports are being made here; try later, or ask another node"
             )
         self._inside += 1
-        try:  # when its caller has gone before its turn, it is never begun
+        try:  # If the caller disconnects while the work is queued, it never starts.
             return await asyncio.get_running_loop().run_in_executor(self._pool, self._in_turn, work)
         finally:
             self._inside -= 1
@@ -48,7 +53,7 @@ class ReportThreads:
         return work(lambda: self._monotonic() >= end_s)
 
     def close(self) -> None:
-        """Wait for what runs: nobody may read a store that is closed."""
+        """Cancel queued reports and wait for running ones, so that the store can be closed safely."""
         self._pool.shutdown(cancel_futures=True)
 
 
@@ -60,8 +65,10 @@ class _Run(Generic[T]):
 
 
 class OneAtATime(Generic[T]):
-    """Work through the whole history: who asks while it runs gets the same answer, and it ends when the last caller has
-    gone. `work` is given a function to look at now and then: once that says True, nobody wants the answer."""
+    """Runs one long job at a time in a thread, and gives all concurrent callers the same result.
+
+    `work` receives a function to poll, which returns True once the last caller has gone and the job should stop.
+    """
 
     def __init__(self, work: Callable[[Callable[[], bool]], T], name: str) -> None:
         self._work = work
@@ -86,11 +93,12 @@ class OneAtATime(Generic[T]):
     def _begin(self) -> _Run[T]:
         is_unwanted = threading.Event()
         answer = asyncio.get_running_loop().run_in_executor(self._pool, self._work, is_unwanted.is_set)
-        answer.add_done_callback(lambda done: done.cancelled() or done.exception())  # perhaps nobody else looks
+        # avoids a warning if nobody awaits it
+        answer.add_done_callback(lambda done: done.cancelled() or done.exception())
         return _Run(answer, is_unwanted)
 
     def close(self) -> None:
-        """Stop what runs, and wait for it."""
+        """Ask the running job to stop, and wait for it."""
         if self._run is not None:
             self._run.is_unwanted.set()
         self._pool.shutdown(cancel_futures=True)

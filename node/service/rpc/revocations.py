@@ -1,8 +1,8 @@
-"""Reports commands that take away the right to pay from an account: a block, a new PIN, a SIM swap, a removed number,
-or a change of an API key.
+"""Tracks the commands that revoke an account's authority to pay.
 
-Only the leader checks these, before a payment is scored. The ledger's kernel does not. So a round of payments watches
-for such commands until it proposes, and is decided again if one of them would stand before it in the log.
+These are a block, a new PIN, a SIM swap, a removed phone number and a changed API key. Only the leader checks for them,
+before a payment is scored; the ledger's kernel does not. A micro-batch therefore watches for such commands until it is
+proposed, and is decided again if one would precede it in the log.
 """
 
 from __future__ import annotations
@@ -33,14 +33,17 @@ def accounts_revoked_by(commands: Iterable[raft_pb2.Command]) -> set[int]:
 
 
 class Watch:
-    """The accounts of such commands that were not applied when the watch began, or were submitted since."""
+    """The accounts whose revocations were unapplied when the watch began, or have been submitted since."""
 
     def __init__(self, accounts: set[int]) -> None:
         self.accounts = accounts
 
 
 class Revocations:
-    """Runs on the service's event loop alone. `unapplied` returns the commands that are queued or proposed."""
+    """Reports revoking commands to every active `Watch`. Use it only on the service's event loop.
+
+    `unapplied` returns the commands that are queued or proposed.
+    """
 
     def __init__(self, unapplied: Callable[[], Iterable[raft_pb2.Command]]) -> None:
         self._unapplied = unapplied
@@ -48,7 +51,7 @@ class Revocations:
         self._watches: WeakSet[Watch] = WeakSet()
 
     def note(self, commands: Iterable[raft_pb2.Command]) -> bool:
-        """Take note of submitted commands. Returns True if one of them is a revocation."""
+        """Add the accounts that these submitted commands revoke to every watch. Return True if there are any."""
         accounts = accounts_revoked_by(commands)
         if accounts:
             self._may_be_unapplied = True

@@ -1,6 +1,6 @@
-"""The roles that certificates carry, and which role may call which method.
+"""Defines the roles that certificates carry, and which role may call which method.
 
-A method that no table names is refused to everybody. Products add their permissions when they are installed.
+A method that no table lists is refused to everyone. Products add their permissions when they are installed.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ APPROVERS = frozenset({FINANCE, OPERATIONS})
 ALL_METHODS = "*"
 
 Permissions = Mapping[str, Mapping[str, Set[str]]]
-"""By a service's full name, then by method names with spaces between them: the roles that may call those methods."""
+"""The allowed roles, by a service's full name and then by a space-separated list of method names."""
 
 ROLES_BY_SERVICE: dict[str, frozenset[str]] = {}
 ROLES_BY_METHOD: dict[str, frozenset[str]] = {}
@@ -31,7 +31,7 @@ def grant(permissions: Permissions) -> None:
 
 
 def roles_allowed(path: str) -> frozenset[str]:
-    """Returns the roles that may call the method with this path, /SERVICE/METHOD."""
+    """Return the roles that may call the method with this path, /SERVICE/METHOD."""
     service = path.lstrip("/").partition("/")[0]
     return ROLES_BY_SERVICE.get(service, frozenset()) | ROLES_BY_METHOD.get(path, frozenset())
 

@@ -1,4 +1,4 @@
-"""Mutual TLS for every port: both sides show a certificate of the operator's own authority."""
+"""Loads the credentials for mutual TLS, in which both sides present a certificate from the operator's own CA."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ from kibubu_client.channels import TlsFiles, server_credentials
 
 
 def load_server_credentials(ca: Path, cert: Path, key: Path) -> grpc.ServerCredentials:
-    """Raises OSError when a file is missing."""
+    """Return the server's mutual TLS credentials. Raise OSError if a file is missing."""
     return server_credentials(TlsFiles(ca, cert, key))

@@ -1,4 +1,4 @@
-"""AdminService: status, state hash, verification, export, archive, leadership. Operators only."""
+"""Implements AdminService: node status, state hashes, verification, log export, archiving and leadership transfer."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from node.storage.books.scrub import Journal, Scrubber
 from node.storage.books.verify import VerifyReport
 from node.storage.damage import STORAGE_FAILURES
 
-CHECKPOINT_S_MAX = 30.0  # what a slow disk has not written by then is left out
+CHECKPOINT_S_MAX = 30.0  # entries that are not checkpointed within this time are not verified
 _POLL_S = 0.01
 
 
@@ -66,14 +66,14 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._beginning = Beginning(node_ids, consensus, lambda: store.applied_position)
 
     def close(self) -> None:
-        """Before the store is closed."""
+        """Stop verification and archiving. Call this before the store is closed."""
         self._proof.close()
         self._archiver.close()
 
     async def GetStatus(self, request: admin_pb2.GetStatusRequest, context: Any) -> admin_pb2.GetStatusResponse:
         async with self._guard.call("GetStatus", context):
             status = self._consensus.status()
-            # The pair belongs together: read the hash of the very position that is reported.
+            # Read the position once, so that the reported hash belongs to it.
             position = self._store.applied_position
             return admin_pb2.GetStatusResponse(
                 node_id=self._config.node_id,
@@ -142,7 +142,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
             )
 
     def _verify(self, is_unwanted: Callable[[], bool]) -> VerifyReport:
-        """The books by their history, with all that is applied by now, then every stored byte by its checksum."""
+        """Verify the ledger against its history up to the last applied entry, then verify all stored checksums."""
         applied, end_s = self._store.applied_position, time.monotonic() + CHECKPOINT_S_MAX
         self._store.write_soon()
         while self._store.durable_position < applied and time.monotonic() < end_s and not is_unwanted():
@@ -172,7 +172,8 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
             if request.to_position and request.to_position < first:
                 raise InvalidRequestError(f"to_position: {request.to_position} is before from_position {first}")
             if (stored := self._store.stored_from(first)) != first:
-                first, last = stored, max(last, stored)  # whoever asks part by part gets over what a restore left out
+                # Skip the gap that a restore left, so that a paging caller gets past it.
+                first, last = stored, max(last, stored)
             is_begun = False
             while first <= last:
                 previous = self._store.chain_hash_at(first - 1) if first > 1 else CHAIN_START

@@ -1,4 +1,4 @@
-"""CredentialsService for API edges, and KeysService for operators and the console's people."""
+"""Implements CredentialsService, which authenticates API keys for edges, and KeysService, which manages the keys."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         if own is None:
             return changes.key_after(self._store, request, before, author)
         if before is not None:
-            changes.check_power(own, before)  # first, since other refusals tell whose key it is
+            changes.check_power(own, before)  # This comes first, because other errors would reveal whose key it is.
         after = changes.key_after(self._store, request, before, author)
         changes.check_power(own, after)
         if before is not None and after.secret_hash == before.secret_hash:
@@ -165,7 +165,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             return keys_pb2.SetValidationResponse(business=before.business)
 
     def _own_key(self, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.Key | None:
-        """Of a business's person; None = one of the operator's calls."""
+        """Return the caller's own API key if the caller is a business user, or None if it is the operator's staff."""
         if role_of(context.auth_context()) != BUSINESS:
             return None
         own = self._keys.check(request.credential)
@@ -178,8 +178,11 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         return self._keys.described(record) if record is not None else None
 
     def _claims(self, key_id: str, key: StoredKey, author: str) -> Iterator[raft_pb2.Command]:
-        """Reserves the secret for the key and the accounts for its business. Neither allows anything without the key,
-        so they need no second person. Raises InvalidRequestError."""
+        """Yield the commands that reserve the secret for this key, and the accounts for its business.
+
+        Neither grants anything without the key, so they need no approval. Raises InvalidRequestError if the secret or
+        an account is already taken.
+        """
         owner = SECRET_OWNER.read(self._store, key.secret_hash)
         if owner is None:
             yield SECRET_OWNER.put(key.secret_hash, SecretOwner(key_id), author=author, replaces_version=0)
@@ -194,7 +197,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {business}")
 
     async def _write_or_propose(self, command: raft_pb2.Command, *, waits: bool) -> str:
-        """The id of the proposal, if it waits for another operator."""
+        """Log the command, or if `waits` is set, propose it for approval. Return the proposal's ID, or ""."""
         proposal_id = ""
         if waits:
             proposal_id, command = self._proposals.proposing(command.put_document.author, [command])

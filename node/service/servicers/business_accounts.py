@@ -1,4 +1,4 @@
-"""AccountsService: all that a business reads beside its operations."""
+"""Implements AccountsService, through which a business reads accounts, statements, consents, bills and batches."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
             return response(refusal=error.refusal)
 
     async def _read(self, read: Callable[[Key, Any], Awaitable[R]], request: Any, response: Callable[..., R]) -> R:
-        """A business walks one list at a time, so that many calls of its own delay only itself."""
+        """Authenticate and run a read. A business's list calls run one at a time, so that it can only delay itself."""
         await self._barrier()
         try:
             key = parties.key_of(self._keys, request.credential)

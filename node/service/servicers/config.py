@@ -1,4 +1,4 @@
-"""ConfigService: documents go into the log, and are read from it."""
+"""Implements ConfigService, which stores and reads configuration documents, and lists and decides proposals."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         fraud_rules: FraudRules = NO_LISTS,
         policies: Sequence[Policy] = (),
     ) -> None:
-        """`fraud_rules`: from this node's configuration. `policies`: the approval policies of all products."""
+        """`fraud_rules` come from this node's configuration. `policies` are the approval policies of all products."""
         self._tariffs = tariffs
         self._changes = DocumentChanges(store, tariffs, time_ns, fraud_rules)
         self._time_ns = time_ns
@@ -76,7 +76,8 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             differs = put.HasField("replaces_version") and put.replaces_version != version
             if (role in STAFF or self._two_persons.of_document(put)) and is_new:
                 if differs:
-                    # Said here, since another version may be on its way, with which the ledger would take it at once.
+                    # Refuse here. Another version may be in flight, after which the ledger would apply this one without
+                    # approval.
                     status = CommandStatus.DOCUMENT_VERSION_DIFFERS
                     return config_pb2.PutDocumentResponse(
                         status=status,
@@ -86,8 +87,8 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                         author=put.author,
                     )
                 proposal_id, command = self._proposals.proposing(put.author, [command])
-            if is_new and not differs:  # else the ledger changes nothing
-                # Whoever approves a proposal sees both versions, and says by that that it is meant.
+            if is_new and not differs:  # Otherwise the ledger changes nothing.
+                # An approver sees both versions, so approval confirms any unusual change.
                 self._check_changes(put, accept_unusual=request.accept_unusual or bool(proposal_id))
             (outcome,) = (await self._admission.submit(commands=[command])).commands
             response = config_pb2.PutDocumentResponse(
@@ -122,7 +123,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             )
 
     def _version(self, put: raft_pb2.PutDocument) -> int:
-        """That is in force, 0 = none."""
+        """Return the document's current version, or 0 if it does not exist."""
         before = self._store.document(put.kind, put.key)
         return before.version if before is not None else 0
 
@@ -144,7 +145,10 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
     def _as_first_requested(
         self, request: config_pb2.PutDocumentRequest, put: raft_pb2.PutDocument
     ) -> raft_pb2.Command:
-        """Release 0.1.0 wrote down whatever author a request named: a retry of that is the same request still."""
+        """Return the command for a request, in the form in which it was first logged if this is a retry.
+
+        Release 0.1.0 stored the author that the request named, and a retry of such a request must still match.
+        """
         command = raft_pb2.Command(request_id=request.request_id, put_document=put)
         first = self._store.remembered(request.request_id)
         if first is not None and first.content_hash != content_of(command.SerializeToString()):
@@ -291,7 +295,10 @@ def _table(kind: PaymentKind, table: Table, *, is_commission: bool) -> config_pb
 
 
 def _checked(request: config_pb2.PutDocumentRequest, tiers: Tiers, author: str) -> raft_pb2.PutDocument:
-    """By the rules of its kind. `author`: the name that a certificate proves. Raises InvalidRequestError."""
+    """Validate a document by the rules of its kind, and return its command. Raise InvalidRequestError if invalid.
+
+    `author` is the name in the caller's certificate.
+    """
     id_from_bytes(request.request_id, "request_id")
     if not 0 < len(author.encode()) <= AUTHOR_BYTES_MAX:
         raise InvalidRequestError(f"author: 1 to {AUTHOR_BYTES_MAX} bytes: a document says who answers for it")

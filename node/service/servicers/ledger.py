@@ -1,4 +1,4 @@
-"""LedgerService: accounts, transfers, lookups, statements. Operators only (node/service/rpc/auth.py)."""
+"""Implements LedgerService: accounts, raw transfers, look-ups and statements, for operators and staff."""
 
 from __future__ import annotations
 
@@ -81,8 +81,6 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._statement_style = style_in_force(store)
         self._reports = reports or ReportThreads(guard.queue_full)
 
-    # --- writes -------------------------------------------------------------------------------------------------
-
     async def CreateTransfersPacked(
         self, request: ledger_pb2.CreateTransfersPackedRequest, context: Any
     ) -> ledger_pb2.CreateTransfersPackedResponse:
@@ -114,7 +112,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             return response
 
     async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
-        """Replies, and the proposal that some of them have become, where the operator wants two persons for them."""
+        """Create the transfers. Return their replies, and the proposal's ID if some of them need a second approver."""
         waiting = self._two_persons.of_transfers(packed)
         if waiting is None:
             return await self._pipeline.create(packed), ""
@@ -196,7 +194,8 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                     proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
             beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
             if role in STAFF:
-                at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # those name their maker
+                # Proposals already record their maker.
+                at_once = (one for i, one in enumerate(request.updates) if i not in proposals)
                 new = (one for one in at_once if self._store.remembered(one.request_id) is None)
                 beside += staff_rules.signatures(self._store, new, person, self._time_ns())
             applied = await self._admission.submit(commands=[*commands, *beside])
@@ -212,15 +211,13 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         return known_to_all(command, store.rules, flags)
 
     async def _set_pins(self, wanted: Any) -> None:
-        """In a second entry, before the reply."""
+        """Set the PINs of new accounts in a second log entry, because a PIN verifier depends on the account number."""
         commands = [self._key_ring.command(partial(pin_setting, *one)) for one in wanted]
         if commands:
             try:
                 await self._admission.submit(commands=commands)
             except Exception as error:
                 raise UnknownOutcomeError("accounts exist, their PINs may not be set; ask again") from error
-
-    # --- reads --------------------------------------------------------------------------------------------------
 
     async def LookupAccounts(
         self, request: ledger_pb2.LookupAccountsRequest, context: Any
@@ -318,20 +315,20 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             parts = await self._reports.run(lambda _: parse_parts(store, request.page_token, to_ns))
             last = max((part.last for part in parts or ()), default=0)
             if last > store.applied_position:
-                await self._barrier()  # on a follower it says that the leader has come further
+                await self._barrier()  # On a follower, this redirects the caller to the leader.
             if parts is None or last > store.applied_position:
                 raise InvalidRequestError("page_token: not one that this service gave")
             return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
 
     async def _walk(self, work: Callable[[IsOver], _Page]) -> _Page:
-        """Along an account's history, from where a page token says."""
+        """Run a scan of an account's history in a report thread. Raise InvalidRequestError for a bad page token."""
         try:
             return await self._reports.run(work)
         except UnknownReferenceError as error:
             raise InvalidRequestError("page_token: not one that this service gave for this account") from error
 
     def _is_past(self, time_ns: int, account_number: int = 0, reference: int = 0) -> bool:
-        """Whether all before that time is here, so that a follower's answer is as good as the leader's."""
+        """Return whether this node has applied everything before that time, so that even a follower may respond."""
         store = self._store
         is_known = account_number <= store.accounts_total and reference >> OFFSET_BITS <= store.applied_position
         return is_known and 0 < time_ns <= store.last_timestamp_ns

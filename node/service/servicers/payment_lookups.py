@@ -1,4 +1,4 @@
-"""The calls of PaymentsService that move no money and serve a person's habits."""
+"""Implements the PaymentsService calls that move no money: profiles, recent payees, disputes and repeat rules."""
 
 from __future__ import annotations
 
@@ -54,7 +54,8 @@ class HabitsServicer:
         self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
     async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:
-        # Without a barrier, for it is asked at every dial. A follower that lags would say "no account" to a customer.
+        # Every session calls this, so it skips the read barrier. It still needs the leader, because a lagging follower
+        # could report that a customer has no account.
         async with self._guard.call("GetProfiles", context, leader_only=True):
             check_count("phones", len(request.phones))
             as_of_ns = moment_ns(self._view)
@@ -63,7 +64,8 @@ class HabitsServicer:
             return p.GetProfilesResponse(profiles=profiles)
 
     async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:
-        async with self._guard.call("IdentifyNumbers", context, leader_only=True):  # the quote has the barrier
+        # The quote that follows has the read barrier.
+        async with self._guard.call("IdentifyNumbers", context, leader_only=True):
             check_count("numbers", len(request.numbers))
             return p.IdentifyNumbersResponse(identities=[identity_of(self._view, one) for one in request.numbers])
 
@@ -72,7 +74,7 @@ class HabitsServicer:
             check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
             if self._budget.is_spent():
                 return p.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
-            # Lists of now promise nothing, so they need no round of the quorum.
+            # A list of the current state guarantees nothing, so it needs no read barrier.
             if any(query.as_of_ns for query in request.queries):
                 await self._barrier()
             habits = await asyncio.to_thread(lambda: [self._habits(query) for query in request.queries])
@@ -113,7 +115,7 @@ class HabitsServicer:
             return _disputed(OK, self._returns.described(reversal, int(reversal.record["amount_minor"])))
 
     async def _own_reversal(self, request: p.DisputeReversalRequest) -> StoredPayment | None:
-        """The one that is meant, if it reserved this phone's money."""
+        """Return the reversal that the request names, or None unless it reserved this phone's money."""
         currency, msisdn = request.currency, request.msisdn
         if request.number:
             payment_id = await asyncio.to_thread(self._returns.numbered, currency, msisdn, request.number)

@@ -1,4 +1,4 @@
-"""PaymentsService: what the USSD edge and operators call. Quotes read, payments go through the pipeline."""
+"""Implements PaymentsService, through which the USSD edge and operators quote, make and look up payments."""
 
 from __future__ import annotations
 
@@ -96,14 +96,14 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Reply]:
         asked = [(request, request.payment) for request in requests]
         if any([request.answer for request, _ in asked]):  # noqa: C419 (every payment asks, and a generator costs more)
-            await self._barrier()  # only a proven leader may say that no question was asked
+            await self._barrier()  # Only a confirmed leader may report that no challenge is pending.
         await self._find_originals([payment for _, payment in asked])
         answers = await self._pipeline.answer_all(asked)
         self._guard.count_answers(answers)
         return answers
 
     async def _find_originals(self, payments: Sequence[payments_pb2.Payment]) -> None:
-        """Where a receipt or a number names another payment, fill in its id; it stays empty if there is none."""
+        """Fill in `original_payment_id` for payments that name their original by receipt or number, if it is found."""
         for payment in payments:
             if payment.original_receipt.strip() and not payment.original_payment_id:
                 payment.original_payment_id = await self._id_of_receipt(payment.original_receipt)
@@ -138,14 +138,18 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             return self._for_phone(found, request.msisdn) if is_edge else found
 
     def _for_phone(self, found: payments_pb2.LookupPaymentResponse, msisdn: str) -> payments_pb2.LookupPaymentResponse:
-        """What this phone may know of a payment. Edges of release 0.1.0 name none: they ask, by an id that they have
-        made themselves, what became of it."""
+        """Return only the details of a payment that this phone may see.
+
+        Edges of release 0.1.0 send no phone number. They look up a payment by an ID that they generated, and get only
+        its outcome.
+        """
         if not msisdn:
             found.ClearField("payment")
             return found
         payment = found.payment
         currencies = {payment.currency, payment.payee_currency or payment.currency}
-        phone = normalised(msisdn, payment.currency)  # once: a national form is another person in each country
+        # Normalise only once, because a national number means a different person in each country.
+        phone = normalised(msisdn, payment.currency)
         own = {self._view.parties.customer(currency, phone) for currency in currencies}
         payer, payee = self._stored.parties_of(payment.payment_id)
         if payer not in own:
@@ -170,7 +174,10 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     async def ListStoppable(
         self, request: payments_pb2.ListStoppableRequest, context: Any
     ) -> payments_pb2.ListStoppableResponse:
-        """Without the PIN: a stop gives back to the same account, and time is short."""
+        """List the payments that can still be stopped.
+
+        No PIN is needed, as a stop is urgent and only refunds the payer.
+        """
         async with self._guard.call("ListStoppable", context):
             await self._barrier()
             found = self._stops.of_customer(request.currency, request.msisdn)
@@ -179,7 +186,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     async def ListReturnable(
         self, request: payments_pb2.ListReturnableRequest, context: Any
     ) -> payments_pb2.ListReturnableResponse:
-        """Without the PIN: the same phone has it all by SMS."""
+        """List the payments that can be reversed. No PIN is needed, because the phone has received an SMS for each."""
         async with self._guard.call("ListReturnable", context):
             await self._barrier()
             found = await asyncio.to_thread(
@@ -233,7 +240,8 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         async with self._guard.call("BlockAccount", context, leader_only=True):
             command = raft_pb2.Command(block_account=raft_pb2.BlockAccount())
             response = await self._own_account(request, command, PaymentStatus.OK)
-            # A thief's guesses have locked it, so no PIN is compared; its holder must still be able to keep it shut.
+            # If a thief's guesses have locked the account, no PIN is compared. The owner must still be able to block
+            # it.
             store, account = self._view.store, command.block_account.account_number
             is_refused = response.status in (PaymentStatus.PIN_LOCKED, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
             if is_refused and blocks.is_locked(store, account) and not blocks.is_blocked(store, account):
@@ -286,7 +294,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     async def GetLanguage(
         self, request: payments_pb2.GetLanguageRequest, context: Any
     ) -> payments_pb2.GetLanguageResponse:
-        async with self._guard.call("GetLanguage", context):  # without a barrier: asked often, and no money in it
+        async with self._guard.call("GetLanguage", context):  # no read barrier: it is frequent and involves no money
             return self._language(request)
 
     async def GetLanguages(
@@ -310,6 +318,6 @@ _OF_COMMAND = {
 
 
 def _other_phone(request: payments_pb2.BlockAccountRequest) -> str:
-    """Returns the calling phone's number, or an empty string if the account's own phone calls."""
+    """Return the calling phone's number, or "" if the call comes from the account's own phone."""
     caller, owner = (normalised(number, request.currency) for number in (request.from_msisdn, request.msisdn))
     return "" if caller == owner else caller or request.from_msisdn

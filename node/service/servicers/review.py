@@ -1,4 +1,4 @@
-"""ReviewService: analysts decide held payments, and staff propose and decide reversals."""
+"""Implements ReviewService, through which analysts decide held payments, and staff propose and decide reversals."""
 
 from __future__ import annotations
 
@@ -96,8 +96,8 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             stored = self._queue.held(payment_id)
             if stored is None:
                 raise InvalidRequestError("payment_id: no held payment has this id")
-            # Any member of a chain leads here, and opinions are counted of the whole; of a payment that was challenged,
-            # what became of the answer is held.
+            # Use the canonical ID. Opinions count for a whole linked chain, whichever member was named. For a
+            # challenged payment, the held payment is the one that the answer created.
             payment_id = stored.ids[0] if isinstance(stored, HeldChain) else id_of(stored)
             waits = self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING
             opinion = Opinion(analyst, _VERDICTS[request.verdict], _comment(request.comment))
@@ -181,7 +181,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
 
 
 def _person(name: str, field: str, context: Any) -> bytes:
-    """Who calls, as the certificate proves it; a name that is given besides must be the same."""
+    """Return the caller's name from the certificate. A name given in the request must match it."""
     proven = person_of(context.auth_context())
     if proven and name not in ("", proven):
         raise InvalidRequestError(f"{field}: must be the name in the caller's certificate, {proven}, or empty")

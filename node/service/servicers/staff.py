@@ -1,4 +1,4 @@
-"""StaffService: float, interest, and copies of texts."""
+"""Implements StaffService: issuing and redeeming float, paying interest, and resending SMS messages."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         number = request.account_number
         if not id_from_bytes(request.transfer_id, "transfer_id"):
             raise InvalidRequestError("transfer_id: must not be zero")
-        if not request.reference.isprintable():  # a line break would forge a line of what the second person reads
+        if not request.reference.isprintable():  # A line break could forge a line in the approver's summary.
             raise InvalidRequestError("reference: must be characters that can be printed")
         if staff_rules.kind_of(self._store, number) in _WITHOUT_FLOAT:
             raise InvalidRequestError("account_number: must be an agent's, a business's or one of the operator's")
@@ -105,7 +105,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
                 replies = await self._pipeline.create(transfers.tobytes())
                 statuses = replies["status"]
                 response.paid_minor += int(shares["amount_minor"][statuses == Status.OK].sum())
-                # The next id is used only once this one is known to have moved nothing, for ever.
+                # Use the next attempt's ID only once this one is known to have failed permanently.
                 again = (statuses != Status.OK) & (replies["flags"] & OutcomeFlag.DUPLICATE != 0)
                 again &= attempt + 1 < INTEREST_ATTEMPTS_MAX
                 for at in np.flatnonzero((statuses != Status.OK) & ~again).tolist():
@@ -149,7 +149,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
                     raise InvalidRequestError("request_id: it was refused, or was of another request; take a new one")
                 return pb.TextAgainResponse()
             event = await asyncio.to_thread(self._feed.payment_at, request.position, request.offset)
-            if event is None or event.payment.outcome.duplicate:  # a retry's event has made no text
+            if event is None or event.payment.outcome.duplicate:  # A duplicate's event caused no SMS.
                 raise InvalidRequestError("position: no payment's event is there")
             copies = TEXT_COPY.version(self._store, key)
             if copies >= TEXT_COPIES_MAX:

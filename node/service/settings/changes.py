@@ -1,7 +1,8 @@
-"""A new version of a document against the present: from when on it counts, what it changes of what is in force, and
-what of that is more likely a slip than meant, which the leader refuses unless the request says that it is meant.
+"""Compares a new version of a configuration document with the current one.
 
-A document's form is checked before, in kinds.py."""
+The result says when the version takes effect, what it changes, and which changes look like mistakes. The leader refuses
+such changes unless the request confirms them. kinds.py validates the document's format beforehand.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +29,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 Describer = Callable[["DocumentChanges", raft_pb2.PutDocument], Changes]
 DESCRIBERS: dict[str, Describer] = {}
-"""By kind of document. Products add theirs when they are installed."""
+"""The function that describes a change, by kind of document. Products add theirs when they are installed."""
 _AHEAD_NS_MAX = 2 * 366 * 86_400 * 1_000_000_000
 _LIMITS = (
     "payment_minimum_minor", "payment_maximum_minor", "day_minor", "week_minor", "month_minor", "balance_maximum_minor",
@@ -36,7 +37,10 @@ _LIMITS = (
 
 
 class DocumentChanges:
-    """`configured`: the fraud rules of this node's own configuration, which hold until the first document."""
+    """Describes what a new configuration document would change.
+
+    `configured` are the fraud rules from this node's configuration, which apply until a `fraud_rules` document exists.
+    """
 
     def __init__(
         self, store: LedgerStore, tariffs: TariffsInForce, time_ns: Callable[[], int], configured: FraudRules
@@ -53,13 +57,16 @@ class DocumentChanges:
         }
 
     def of(self, put: raft_pb2.PutDocument) -> Changes:
-        """Raises ValueError where it cannot be in force in this cluster yet."""
+        """Return the document's changes. Raise ValueError if this cluster cannot accept the document yet."""
         if (describe := DESCRIBERS.get(put.kind)) is not None:
             return describe(self, put)
         return self._of_kind.get(put.kind, self.of_table)(put)
 
     def begins(self, put: raft_pb2.PutDocument) -> tuple[str, str]:
-        """The day from which it counts, "" = at once; and the document that counts in its place, "" = none."""
+        """Return the date on which the document takes effect, and the key of a later document that supersedes it.
+
+        The date is "" if it takes effect at once, and the key is "" if nothing supersedes it.
+        """
         if put.kind != TARIFF:
             return "", ""
         tariff = tariff_of(put.body, put.key)
@@ -67,8 +74,6 @@ class DocumentChanges:
             return tariff.effective.isoformat(), ""
         now = self._tariffs.with_document(tariff).in_force(tariff.ledger, self.time_ns())
         return "", f"{now.currency}/{now.effective}" if now is not None and now.version != tariff.version else ""
-
-    # --- by kind ------------------------------------------------------------------------------------------------------
 
     def _of_tariff(self, put: raft_pb2.PutDocument) -> Changes:
         tariff, now_ns = tariff_of(put.body, put.key), self.time_ns()
@@ -156,7 +161,7 @@ class DocumentChanges:
         return changes
 
     def of_table(self, put: raft_pb2.PutDocument) -> Changes:
-        """Line by line, of kinds that are a plain table."""
+        """Compare a document with its current version as TOML tables, key by key."""
         stored, changes = self.store.document(put.kind, put.key), Changes()
         before = tomllib.loads(stored.body.decode()) if stored is not None else {}
         _compare(changes, before, tomllib.loads(put.body.decode()))

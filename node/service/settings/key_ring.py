@@ -1,6 +1,7 @@
-"""The PIN key and those before it: which one makes what is new, and which ones still count.
+"""Selects among the current and earlier PIN keys, to support key rotation.
 
-The file says which keys there are, the ledger's document since when each is in force; so every leader answers alike.
+The key file lists the keys, and a record in the ledger says when each took effect, so every leader makes the same
+choice.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from node.storage.books.ledger_store import LedgerStore
 
 PIN_KEY_FINGERPRINT = RecordType("pin_key", TEXT_KEY, TEXT)  # has a version for each key that has been in force
 KEY = "fingerprint"
-ON_ITS_WAY_S = 60  # what was made just before a change may reach the log after it
+ON_ITS_WAY_S = 60  # something signed just before a rotation may reach the log this much later
 _NEVER_NS = 1 << 63
 _Made = TypeVar("_Made")
 
 
 class KeySource(Protocol):
-    keys: tuple[bytes, ...]  # the oldest first; it only grows
+    keys: tuple[bytes, ...]  # oldest first; keys are only ever appended
 
 
 class _OneKey:
@@ -36,7 +37,7 @@ class _OneKey:
 
 
 class KeyRing:
-    """Thread-safe. With one key it never reads the ledger."""
+    """The PIN keys, with the period in which each was in force. It is thread-safe, and with one key reads no ledger."""
 
     def __init__(self, store: LedgerStore, source: KeySource | bytes) -> None:
         self._store = store
@@ -45,7 +46,7 @@ class KeyRing:
 
     @property
     def all(self) -> tuple[bytes, ...]:
-        """The oldest first; the last may not be in force yet."""
+        """All keys, oldest first. The last one may not be in force yet."""
         return self.source.keys
 
     @property
@@ -53,12 +54,15 @@ class KeyRing:
         return self.at(_NEVER_NS)
 
     def at(self, time_ns: int) -> bytes:
-        """The key that was in force then."""
+        """Return the key that was in force at this time."""
         first, *successors = self.all
         return next((key for key in reversed(successors) if self._begins_ns().get(key, time_ns + 1) <= time_ns), first)
 
     def ends_ns(self, lifetime_s: int) -> dict[bytes, int]:
-        """By key: when the last thing ends that it has signed for so long. After that, its signature is forged."""
+        """Return, for each key, when the last item that it signed with this lifetime expires.
+
+        A signature by that key that appears valid after this time must be forged.
+        """
         *formers, successor = self.all
         ends_ns = {successor: _NEVER_NS}
         for key in reversed(formers):
@@ -71,15 +75,20 @@ class KeyRing:
         return tuple(key for key, end_ns in self.ends_ns(lifetime_s).items() if now_ns < end_ns)
 
     def is_right(self, account: int, pin: str, stored: bytes) -> bool:
-        """A PIN stays under the key that it was set with, however long its owner is away."""
+        """Return whether the PIN matches the verifier under any key.
+
+        A verifier keeps the key that it was created with.
+        """
         for key in self.source.keys:  # noqa: SIM110 (every payment asks, and a generator costs more)
             if pin_rules.is_right(key, account, pin, stored):
                 return True
         return False
 
     def as_before(self, make: Callable[[bytes], _Made], is_known: Callable[[_Made], object]) -> _Made:
-        """What `make` gives under a former key, if that is known; else under the current one. So a repeat that comes
-        after a change is still a repeat."""
+        """Return `make(key)` for an earlier key if `is_known` accepts the result, otherwise for the current key.
+
+        A retry that arrives after a key rotation is thereby still recognised as a retry.
+        """
         current = self.current
         for key in self.all:
             if key != current and is_known(made := make(key)):
@@ -87,11 +96,13 @@ class KeyRing:
         return make(current)
 
     def try_id(self, make: Callable[[bytes], int]) -> int:
-        """The id under which a PIN is compared and counted once."""
+        """Return the ID of a PIN attempt, reusing one from an earlier key so that the attempt is counted only once."""
         return self.as_before(make, lambda number: self._store.lookup_payment(number) is not None)
 
     def command(self, make: Callable[[bytes], raft_pb2.Command]) -> raft_pb2.Command:
-        """A command that may hold a verifier."""
+        """Build a command that may contain a PIN verifier, using an earlier key if it was already logged with that
+        key.
+        """
         return self.as_before(make, self._was_logged)
 
     def _was_logged(self, command: raft_pb2.Command) -> bool:

@@ -1,8 +1,8 @@
-"""Which documents a node knows, and the rules that the leader holds a new version to before it is proposed.
+"""Lists the kinds of configuration document, with the validator that the leader runs before it proposes one.
 
-A kind's rule gets key and body, raises ValueError with field and rule, and returns the key that the document is filed
-under. A document of an unknown kind would be read by nobody, so it is refused: a slip must not pass in silence. What a
-version changes of what is in force is judged by document_changes.
+A validator takes the key and the body, and returns the key to store the document under. It raises ValueError, naming
+the field and the rule. An unknown kind is refused, because nothing would read it and a typing error would go unnoticed.
+changes.py checks what a new version changes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""The key that PIN verifiers are made with, from its file, and whether it is the one of this cluster.
+"""Loads the PIN key from its file, and checks that it is this cluster's key.
 
-The ledger holds the key's fingerprint, a document of its own. With another key every PIN is wrong, and whoever pays is
-locked after three tries; so a node whose key does not fit does not start, and ends as soon as it learns of it. A
-successor comes into force by the next version of that document, which is written only when every node holds it."""
+The ledger stores the key's fingerprint. With another key, every PIN would be wrong and customers would be locked out
+after three tries. A node with the wrong key therefore refuses to start, or stops as soon as it detects the mismatch. In
+a key rotation, the new key takes effect with the next version of the fingerprint record, which is written only once
+every node has the key.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +26,15 @@ from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 1.0
-REPLACES_LOST = ".replaces-lost"  # behind the key file's name: a file with the fingerprint of a key that takes over
+REPLACES_LOST = ".replaces-lost"  # the suffix of a file that holds the fingerprint of a key that replaces a lost one
 
 
 class KeyFileError(Exception):
-    """The PIN key file is missing, too short, readable by others, or not that of this cluster."""
+    """The PIN key file is missing, malformed or readable by other users, or belongs to another cluster."""
 
 
 def read_keys(path: Path) -> tuple[bytes, ...]:
-    """The keys that PIN verifiers are made with, the oldest first, from a file that only its owner can read."""
+    """Return the PIN keys in the file, oldest first. Raise KeyFileError unless only its owner can access it."""
     try:
         mode = path.stat().st_mode
         content = path.read_bytes()
@@ -47,10 +49,10 @@ def read_keys(path: Path) -> tuple[bytes, ...]:
 
 
 class KeyFile:
-    """The keys that this node holds. `on_successor` is called, on the thread that reloads, when there is one more."""
+    """The PIN keys that this node has loaded. `on_successor` is called on the reloading thread when a key is added."""
 
     def __init__(self, path: Path, on_successor: Callable[[], None] = lambda: None) -> None:
-        """Raises KeyFileError."""
+        """Load the keys. Raise KeyFileError if the file is unusable."""
         self._path, self._on_successor = path, on_successor
         self.keys, self.problem = read_keys(path), ""
 
@@ -72,7 +74,7 @@ class KeyFile:
 
 
 class PinKeyWatch:
-    """This node's keys against the ledger's document."""
+    """Checks that this node has the PIN key whose fingerprint is stored in the ledger."""
 
     def __init__(self, store: LedgerStore, keys: KeySource | bytes, path: Path) -> None:
         self._store, self._ring, self._path = store, KeyRing(store, keys), path
@@ -92,7 +94,10 @@ class PinKeyWatch:
         return fingerprint in map(fingerprint_of, self._ring.all)
 
     def _replaces_lost(self) -> bool:
-        """A note that has served, and was left lying, says nothing of a key that came into force after it."""
+        """Return whether the operator has declared the ledger's key lost.
+
+        A leftover marker file does not apply to a key that took effect after the marker was used.
+        """
         if self._loss_noted_ns is None:
             return False
         newest, *earlier = PIN_KEY_FINGERPRINT.versions(self._store, KEY)
@@ -105,7 +110,10 @@ class PinKeyWatch:
         yield held
 
     def check(self) -> None:
-        """Raises KeyFileError. Asked on the engine's thread after all that is applied, so that no node leads before."""
+        """Raise KeyFileError if this node lacks the ledger's PIN key.
+
+        The Raft thread calls this after every apply, so a node with the wrong key never becomes the leader.
+        """
         known = self._known()
         if known == self._fitting or self._holds(known) or self._replaces_lost():
             self._fitting = known
@@ -118,8 +126,11 @@ class PinKeyWatch:
 
 
 class PinKeyRunner:
-    """Writes the fingerprint down. `all_same`: every node is there and has this key. `is_proved`: a PIN was right
-    by it; without that a ledger from an old backup would be tied to a key that was made for another one."""
+    """The background job that records the PIN key's fingerprint in the ledger.
+
+    `all_same` returns whether every node is connected and has the key. `is_proved` returns whether the key has verified
+    a PIN. Without that check, a ledger from an old backup could be bound to another cluster's key.
+    """
 
     def __init__(
         self, consensus: Consensus, store: LedgerStore, admission: Admission, watch: PinKeyWatch,
@@ -132,7 +143,7 @@ class PinKeyRunner:
         await repeat(self.look, POLL_S)
 
     async def look(self) -> bool:
-        """True when it was written down."""
+        """Record the newest key's fingerprint if that is due and safe. Return True if it was submitted."""
         before, own = PIN_KEY_FINGERPRINT.newest(self._store, KEY), self._watch.own
         if before is not None and before.value == own:
             return False

@@ -1,8 +1,10 @@
-"""Certificates that were withdrawn before their end, as a document of the ledger (kind `refused_certificates`, TOML).
-Each line is the URI name in a certificate and a time: what was issued for that name before it is refused, by every
-service and every node's link. A certificate that is issued later is good, so a name can have a new one.
+"""Checks callers against the revoked certificates, which the `refused_certificates` setting lists.
 
-    "spiffe://kibubu/analyst/amina" = 2027-03-01T09:30:00Z
+Each line of the TOML document has a certificate's URI name and a time. Every service and every link between nodes
+refuses certificates that were issued for that name before that time. Later ones are valid, so a name can get a new
+certificate. For example:
+
+"spiffe://kibubu/analyst/amina" = 2027-03-01T09:30:00Z
 """
 
 from __future__ import annotations
@@ -23,8 +25,11 @@ _REMEMBERED_MAX = 1_024
 
 
 def refused_from(body: bytes, put_s: float = float("inf")) -> dict[bytes, float]:
-    """By name, the time from which certificates are good: never later than `put_s`, when the document was put, or one
-    wrong date could refuse all certificates that can be made. Raises ValueError with field and rule."""
+    """Return, for each name, the issue time from which its certificates are valid. Raise ValueError if malformed.
+
+    Times are capped at `put_s`, when the document was stored. Otherwise one wrong date could revoke all future
+    certificates.
+    """
     table = parse_toml(body)
     refused = {}
     for name, time in table.items():
@@ -37,22 +42,22 @@ def refused_from(body: bytes, put_s: float = float("inf")) -> dict[bytes, float]
 
 
 def check_document(key: str, body: bytes) -> str:
-    """The rule of this kind of document: its key. Raises ValueError."""
+    """Validate a `refused_certificates` document and return its key. Raise ValueError if it is invalid."""
     check_only_key(key, KEY)
     refused_from(body)
     return KEY
 
 
 class RefusedCertificates:
-    """Asked at every call, so it is one look into a dictionary for all whose name is not in the document."""
+    """Checks whether a caller's certificate is revoked. It runs on every call, and usually costs one dict look-up."""
 
     def __init__(self, store: LedgerStore) -> None:
         nothing: dict[bytes, float] = {}
         self._in_force = InForce(store, KIND, KEY, lambda one: refused_from(one.body, one.timestamp_ns / 1e9), nothing)
-        self._issued_s: dict[bytes, float] = {}  # of the certificates that were looked at
+        self._issued_s: dict[bytes, float] = {}  # a cache of issue times, by certificate
 
     def __call__(self, auth_context: Mapping[str, Any]) -> bool:
-        """`auth_context`: as gRPC tells it of a caller, names to lists of bytes."""
+        """Return whether the certificate in this gRPC authentication context is revoked."""
         refused = self._in_force()
         if not refused:
             return False

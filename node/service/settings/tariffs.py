@@ -1,5 +1,7 @@
-"""The tariffs that the cluster has agreed on: documents of the kind `tariff`, one a currency and date. The days before
-the first of them, or all where a currency has none, are priced by the files of the node's installation."""
+"""Provides the tariffs in force, from the ledger's `tariff` documents, of which there is one per currency and date.
+
+Until a currency's first document takes effect, the tariff files installed on the node apply.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +14,18 @@ from node.payments.tariffs import DatedTariffs, Tariff, tariff_of
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "tariff"
-_parsed = lru_cache(maxsize=256)(tariff_of)  # customers' documents change all day, tariffs a few times a year
+_parsed = lru_cache(maxsize=256)(tariff_of)  # Tariffs change only a few times a year.
 
 
 class TariffsInForce:
-    """Implements tariffs.Tariffs. Read anew when a document has changed."""
+    """Implements `tariffs.Tariffs` from the ledger's documents and the installed files, reloading after a change."""
 
     def __init__(self, store: LedgerStore, files: DatedTariffs) -> None:
         self._store = store
         self._files = files
         self._version = -1
         self._current, self._agreed = files, list[Tariff]()
-        self._sources: dict[tuple[int, int], str] = {}  # (ledger, version of the tariff) -> where it is from
+        self._sources: dict[tuple[int, int], str] = {}  # each tariff's origin, by ledger and tariff version
 
     def _now(self) -> DatedTariffs:
         version = self._store.kind_version(KIND)
@@ -51,7 +53,10 @@ class TariffsInForce:
         return self._with_files(found)
 
     def _with_files(self, agreed: Sequence[Tariff]) -> DatedTariffs:
-        """From the day of a currency's first document on, no file of whatever date counts in it."""
+        """Combine the documents with the tariff files.
+
+        A currency's files are ignored from its first document's date on.
+        """
         first = dict[int, date]()
         for one in agreed:
             first[one.ledger] = min(one.effective, first.get(one.ledger, one.effective))
@@ -59,13 +64,15 @@ class TariffsInForce:
         return DatedTariffs.of([*agreed, *earlier])
 
     def with_document(self, tariff: Tariff) -> DatedTariffs:
-        """All prices as they were if this one were agreed on, too."""
+        """Return all tariffs as they would be if this one were stored too."""
         self._now()
         own = (tariff.ledger, tariff.version)
         return self._with_files([tariff, *[one for one in self._agreed if (one.ledger, one.version) != own]])
 
     def is_agreed(self, tariff: Tariff) -> bool:
-        """False: it is a file of this installation."""
+        """Return True if the tariff comes from a document in the ledger, and False if it comes from an installed
+        file.
+        """
         return any(one is tariff for one in self._agreed)
 
     def source_of(self, tariff: Tariff) -> str:

@@ -1,1 +1,4 @@
-"""An account's statement for its owner: one line a payment. The operator's has every leg (transfers/statements.py)."""
+"""Builds account statements, past balances and the trial balance.
+
+A customer's statement has one line per payment (pages.py). The operator's statement lists every leg (periods.py).
+"""

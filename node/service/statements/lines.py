@@ -1,6 +1,6 @@
-"""The legs that a payment has in one account, as one line: what it was, with whom, and what it did to the balance.
+"""Combines a payment's legs in one account into a statement line, with its counterparty and its amounts.
 
-A transfer's narrative never gets into a line: that is where the names of makers and analysts stand.
+A line never includes a transfer's narrative, because narratives contain the names of makers and analysts.
 """
 
 from __future__ import annotations
@@ -39,15 +39,18 @@ _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
 
 
 class Lines:
-    """Of one account, as things stood at `to_ns`; 0 = now."""
+    """Builds the statement lines of one account as of `to_ns`, or as of now if that is 0."""
 
     def __init__(self, store: LedgerStore, names: Names, account: int, to_ns: int) -> None:
         self._store, self._past, self._names = store, PaymentHistory(store), names
         self._account, self._to_ns, self._manual = account, to_ns, ManualReceipts(store)
 
     def of(self, moves: Sequence[Move], *, is_posted: bool = False) -> StatementLine | None:
-        """`moves`: newest first. None = money that has not arrived: its payee must neither count on it, nor learn
-        that the fraud check holds it. `is_posted`: they are a reservation that has since been paid."""
+        """Return the line for one payment's moves, given newest first.
+
+        Returns None for incoming money that has not arrived, because the payee must neither rely on it nor learn of a
+        fraud hold. `is_posted` means that the moves are a reservation that has since been posted.
+        """
         first = moves[-1]
         pays = first.debits(self._account)
         is_unmoved = first.flags & _NOT_MOVED and not is_posted
@@ -69,7 +72,10 @@ class Lines:
         return line
 
     def _has_run_out(self, move: Move) -> bool:
-        """That leaves no transfer in the account's history."""
+        """Return whether the reservation had expired by the statement's end.
+
+        An expiry leaves no transfer in the history.
+        """
         due_ns = move.leg.timestamp_ns + int(move.leg.record["timeout_s"]) * 1_000_000_000
         return (not self._to_ns or due_ns < self._to_ns) and self._store.pending_end(move.first_leg) == layout.EXPIRED
 
@@ -112,7 +118,7 @@ class Lines:
     def _payer(self, payment: StoredPayment) -> Party:
         source = self._past.paid_by(payment)
         if source is not payment and _terms(payment).hands_over_at_once:
-            return self._payee(source)  # an agent has met the voucher's receiver, and never its sender
+            return self._payee(source)  # An agent meets the voucher's recipient, never its sender.
         return self._names.of_account(int(source.record["payer_account"]))
 
     def _reference(self, payment: StoredPayment) -> str:
@@ -121,14 +127,16 @@ class Lines:
             original = self._past.named(reference_as_id(payment.record["reference"]))
             if original is None:
                 return ""
-            sent = self._past.paid_by(original)  # a voucher's sender knows it by the receipt of the sending
+            sent = self._past.paid_by(original)  # A voucher's sender knows it by the receipt for sending it.
             return receipt_text(self._store, sent if int(sent.record["payer_account"]) == self._account else original)
         return "" if terms.reference_is_payee else whole_reference(self._store, payment)
 
 
 def _payees_share_minor(move: Move) -> int:
-    """The ledger takes a shop's share of the charge out of the principal. To both sides the whole amount was paid, as
-    their receipts say, and that share is the shop's fee."""
+    """Return the merchant's share of the fee, which the ledger deducts from the principal.
+
+    Statements, like receipts, show the whole amount as paid, and this share as the merchant's fee.
+    """
     if move.payment is None or move.leg.offset != int(move.payment.record["first_transfer"]):
         return 0
     return int(move.payment.record["amount_minor"]) - int(move.leg.record["amount_minor"])

@@ -1,4 +1,4 @@
-"""A transfer in an account's history, traced back to the payment that it is a leg of."""
+"""Traces each transfer in an account's history back to the payment of which it is a leg."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 @dataclass(frozen=True, slots=True)
 class Move:
     transfer: StoredTransfer
-    leg: StoredTransfer  # the transfer itself; of a post or void the reservation, which alone says what it was for
+    leg: StoredTransfer  # the transfer itself or, for a post or void, the reservation, which records the purpose
     payment: StoredPayment | None
 
     @property
@@ -28,12 +28,12 @@ class Move:
 
     @property
     def first_leg(self) -> int:
-        """Its reference, which stands for the whole payment."""
+        """The reference of the payment's first leg, which identifies the whole payment."""
         offset = self.leg.offset if self.payment is None else int(self.payment.record["first_transfer"])
         return reference_of(self.leg.position, offset)
 
     def line_key(self) -> tuple[int, int, int]:
-        """Equal for neighbours that make one line."""
+        """Return a key that is equal for adjacent moves that belong on one statement line."""
         return self.first_leg, self.transfer.position, self.flags
 
     def debits(self, account: int) -> bool:
@@ -50,7 +50,7 @@ class Move:
 class Moves:
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
-        self._payment = lru_cache(maxsize=1)(store.lookup_payment)  # its legs come one after the other
+        self._payment = lru_cache(maxsize=1)(store.lookup_payment)  # A payment's legs are consecutive.
 
     def of(self, transfer: StoredTransfer) -> Move:
         is_end = int(transfer.record["flags"]) & _ENDS
@@ -61,6 +61,6 @@ class Moves:
 
 
 def _is_leg_of(payment: StoredPayment, transfer: StoredTransfer) -> bool:
-    """A client of the raw ledger may give its transfer any group, a payment's id as well."""
+    """Return whether the transfer really is a leg of the payment. A raw ledger client can use any group ID."""
     number = transfer.offset - int(payment.record["first_transfer"])
     return transfer.position == payment.position and 0 <= number < len(payment.transfers)

@@ -1,4 +1,4 @@
-"""How a statement names people. It goes by account and never looks a number up, which may be a stranger's by now."""
+"""Names the counterparties on a statement. It looks them up by account, as a phone number may have a new owner."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Party(NamedTuple):
 
 
 class Names:
-    """As the owner of the account `reader` is shown them."""
+    """Formats names and numbers as the owner of the account `reader` may see them."""
 
     def __init__(self, store: LedgerStore, style: StatementStyle, reader: int) -> None:
         self._store, self._style, self._reader = store, style, reader
@@ -44,12 +44,12 @@ class Names:
             return Party(profile.name, number, is_former)
         if account == self._reader:
             return Party(profile.name, national(number, self._currency), is_former)
-        # The ledger does not say which of several numbers was used, and an old payment must not give a new one away.
+        # The ledger does not record which of several numbers was used, and an old payment must not reveal a new number.
         shown = self.phone(number, shorten=len({*present, *former}) > 1)
         return Party(_with_initials(profile.name) if self._style.shorten_names else profile.name, shown, is_former)
 
     def phone(self, msisdn: str, *, shorten: bool = False) -> str:
-        """0712000002, or 07*****002."""
+        """Format a phone number in national form, such as 0712000002, or masked, such as 07*****002."""
         number = national(msisdn, self._currency)
         if not number or not (shorten or self._style.shorten_numbers):
             return number
@@ -57,6 +57,6 @@ class Names:
 
 
 def _with_initials(name: str) -> str:
-    """Wanjiku N. K."""
+    """Abbreviate all names but the first, such as Wanjiku N. K."""
     names = name.split()
     return " ".join([*names[:1], *(f"{one[0]}." for one in names[1:])])

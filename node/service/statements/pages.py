@@ -1,4 +1,4 @@
-"""A page of a customer's statement: it works for the time of a turn, and ends between two payments."""
+"""Builds one page of a customer's statement within a time limit. A page always ends between two payments."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ def customer_page(
     store: LedgerStore, style: StatementStyle, request: ledger_pb2.GetCustomerStatementRequest, before: int, size: int,
     is_over: IsOver,
 ) -> ledger_pb2.GetCustomerStatementResponse:  # fmt: skip
-    """`before`: the reference in the page token. Raises InvalidRequestError and UnknownReferenceError."""
+    """Return the statement page that follows the reference `before`, which comes from the page token.
+
+    Raises InvalidRequestError for an operator's account, and UnknownReferenceError for a bad reference.
+    """
     account, to_ns = request.account_number, request.to_time_ns
     if int(store.columns[account, Column.KIND]) not in NUMBER_KEYS:
         raise InvalidRequestError(f"account_number: {account} is the operator's own, and has no customer's statement")

@@ -1,5 +1,7 @@
-"""Statements of a span of time, and the balance at a moment. Both begin near the moment that is asked about, work for
-the time of a turn, and say where the next call goes on."""
+"""Reads an account's transfers for a period, and its balance at a past time.
+
+Both start near the requested time, work within a time limit, and return where the next call should resume.
+"""
 
 from __future__ import annotations
 
@@ -22,13 +24,16 @@ class StatementPage:
     transfers: list[StoredTransfer] = field(default_factory=list)
     receipts: list[str] = field(default_factory=list)
     payment_kinds: list[int] = field(default_factory=list)
-    next_reference: int = 0  # of the last transfer that was looked at; 0 = the end
+    next_reference: int = 0  # the last transfer that was scanned, or 0 on the last page
 
 
 def statement_page(
     store: LedgerStore, account: int, before: int, size: int, from_ns: int, to_ns: int, is_over: Callable[[], bool]
 ) -> StatementPage:
-    """Newest first, of from_ns <= time < to_ns (0 = without an end). Raises UnknownReferenceError."""
+    """Return a page of the transfers with from_ns <= time < to_ns, newest first. A `to_ns` of 0 means no end.
+
+    Raises UnknownReferenceError if `before` is not one of the account's transfers.
+    """
     page, receipts = StatementPage(), Receipts(store)
     for stored in store.history(account, page_start(store, account, before, to_ns)):
         if stored.timestamp_ns < from_ns:
@@ -45,14 +50,14 @@ def statement_page(
 
 
 def page_start(store: LedgerStore, account: int, before: int, to_ns: int) -> int:
-    """The reference at which the walk back begins; transfers from to_ns on may still come first."""
+    """Return the reference at which the backward scan starts. The first transfers may still be at or after `to_ns`."""
     if before:
         return store.behind(before, account)
     return newest_move_before(store, account, to_ns).reference if to_ns else store.newest_move(account)[1]
 
 
 class Receipts:
-    """Of the payment that a transfer is a part of, as its payer and payee read it by SMS; "" = of none."""
+    """Finds the receipt code of the payment that a transfer belongs to, or "" if it belongs to no payment."""
 
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
@@ -72,7 +77,10 @@ class Receipts:
 def balance_at(
     store: LedgerStore, account: int, before: int, time_ns: int, is_over: Callable[[], bool]
 ) -> ledger_pb2.GetBalanceAtResponse:
-    """The balance that the account's last transfer before time_ns left. Raises UnknownReferenceError."""
+    """Return the balance after the account's last transfer before `time_ns`, or a page token if time runs out.
+
+    Raises UnknownReferenceError if `before` is not one of the account's transfers.
+    """
     if before:
         reference = store.behind(before, account)
     else:
@@ -91,7 +99,7 @@ def balance_at(
 
 
 def _left_by(store: LedgerStore, reference: int, balance_minor: int) -> ledger_pb2.GetBalanceAtResponse:
-    """By a transfer; reference 0 = there is none."""
+    """Return the response for the balance after a transfer. A reference of 0 means that there was no transfer."""
     if not reference:
         return ledger_pb2.GetBalanceAtResponse()
     position = reference >> OFFSET_BITS

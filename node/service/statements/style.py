@@ -1,4 +1,4 @@
-"""What the operator chooses for all customers' statements: the document `statements`."""
+"""Parses the `statements` setting, which controls how all customers' statements look."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ KIND, KEY = "statements", "all"
 
 
 class StatementStyle(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Only private persons are shortened: a shop's or an agent's name and number hang above its counter."""
+    """The issuer's name and the masking options. Only individuals are masked, as businesses' details are public."""
 
     issuer: str = "Kibubu"
     shorten_numbers: bool = False
@@ -21,7 +21,7 @@ class StatementStyle(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def style_of(body: bytes) -> StatementStyle:
-    """Raises ValueError with field and rule."""
+    """Parse a `statements` document. Raise ValueError, naming the field and the rule, if it is invalid."""
     try:
         style = msgspec.convert(parse_toml(body), StatementStyle)
     except msgspec.ValidationError as error:
@@ -32,7 +32,7 @@ def style_of(body: bytes) -> StatementStyle:
 
 
 def check_document(key: str, body: bytes) -> str:
-    """Returns the key that it is filed under. Raises ValueError."""
+    """Validate a `statements` document and return its key. Raise ValueError if it is invalid."""
     check_only_key(key, KEY)
     style_of(body)
     return KEY

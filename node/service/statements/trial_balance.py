@@ -1,5 +1,8 @@
-"""The trial balance at any moment: the sums of the nearest day's end that is stored, and what was posted between it and
-the moment. A client adds up the rows of all pages."""
+"""Computes the trial balance at any time.
+
+It starts from the nearest stored end-of-day totals, and adjusts them by the postings in between. The client adds up the
+rows of all pages.
+"""
 
 from __future__ import annotations
 
@@ -25,13 +28,13 @@ _NOTHING: Int64s = np.zeros((0, 4), dtype=np.int64)
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Entries that are still to be added up, and how often what they posted counts: 1, 0 or -1."""
+    """A range of log entries that remains to be summed, with the factor (1, 0 or -1) for the balance and the period."""
 
     first: int
     last: int
     in_balance: int
     in_span: int
-    offset_s: int | None  # only of ledgers whose days end so; None = of all
+    offset_s: int | None  # restricts it to ledgers with this UTC offset; None means all ledgers
 
     def __str__(self) -> str:
         minutes = "" if self.offset_s is None else str(self.offset_s // 60)
@@ -39,7 +42,7 @@ class Part:
 
 
 def parse_parts(store: LedgerStore, token: str, to_ns: int) -> list[Part] | None:
-    """None = no token of this service."""
+    """Parse a page token. Return None if this service did not issue it."""
     older = _OLDER.fullmatch(token)
     if older is not None:
         parts = _as_parts(store, int(older[1]), int(older[2]), to_ns)
@@ -57,7 +60,7 @@ def _part(found: re.Match[str]) -> Part:
 
 
 def _as_parts(store: LedgerStore, first: int, last: int, to_ns: int) -> list[Part]:
-    """As a node of the release before left it: what came after the span is taken off, the span is told."""
+    """Convert an older release's page token: later postings are subtracted, and those in the period are reported."""
     if not 0 < first <= last:
         return []
     end = store.position_at(to_ns) if to_ns else last + 1
@@ -68,7 +71,10 @@ def _as_parts(store: LedgerStore, first: int, last: int, to_ns: int) -> list[Par
 def first_page(
     store: LedgerStore, from_ns: int, to_ns: int, ledgers: Sequence[int]
 ) -> ledger_pb2.GetTrialBalanceResponse:
-    """At to_ns, 0 = now; of the span from from_ns on, 0 = without one. `ledgers`: none = all."""
+    """Return the first page of the trial balance at `to_ns`, or now if that is 0.
+
+    A non-zero `from_ns` adds the turnover since then. An empty `ledgers` means all ledgers.
+    """
     position, now = store.posted_now()
     if ledgers:
         now = now[np.isin(now[:, 0], ledgers)]
@@ -88,7 +94,7 @@ def first_page(
 
 
 def _known_days(store: LedgerStore, offset_s: int, ledgers: Sequence[int]) -> Iterator[tuple[int, Int64s]]:
-    """(last position, what was posted up to it), newest first, down to the beginning."""
+    """Yield each closed day's last position and cumulative totals, newest first, and finally the empty ledger."""
     with store.database.snapshot() as snapshot:
         for closing in snapshot.closed_days(offset_s):
             posted = closing.posted
@@ -101,7 +107,7 @@ def _nearest(known: Sequence[tuple[int, Int64s]], position: int) -> tuple[int, I
 
 
 def _between(known: int, wanted: int, in_balance: int, in_span: int, offset_s: int) -> list[Part]:
-    """What leads from the sums at one position to those at another."""
+    """Return the range of entries that converts the totals at position `known` into those at `wanted`."""
     if known == wanted:
         return []
     if known < wanted:

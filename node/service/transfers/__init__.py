@@ -1,0 +1,1 @@
+"""Raw ledger transfers and account commands: their validation, fraud scoring and submission."""

@@ -1,5 +1,7 @@
-"""What callers want of accounts, held to the rules of each field, as commands of the log. Each raises
-InvalidRequestError with field and rule."""
+"""Converts requests to create or change accounts into log commands.
+
+The functions raise InvalidRequestError, naming the field and the rule, for an invalid request.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ def creating(account: ledger_pb2.NewAccount, field: str) -> raft_pb2.Command:
 
 
 def pin_setting(request_id: bytes, number: int, pin: str, pin_key: bytes) -> raft_pb2.Command:
-    """The PIN of an account that this request has made: its verifier is bound to the number, which exists only now."""
+    """Return the command that sets a new account's PIN. The verifier needs the account number, so it comes later."""
     return raft_pb2.Command(
         request_id=_derived_request_id(request_id),
         set_pin_verifier=raft_pb2.SetPinVerifier(
@@ -45,7 +47,7 @@ def pin_setting(request_id: bytes, number: int, pin: str, pin_key: bytes) -> raf
 
 
 def _derived_request_id(request_id: bytes) -> bytes:
-    """The PIN's own idempotency key: the account's, with the top four bits turned."""
+    """Return the request ID for setting the PIN: the account's request ID with its top four bits inverted."""
     return bytes([request_id[0] ^ 0xF0]) + request_id[1:]
 
 
@@ -65,7 +67,7 @@ def changing(update: ledger_pb2.AccountUpdate, field: str, pin_key: bytes) -> ra
                 raft_pb2.ChangeFlags(account_number=number, add=change.add, remove=change.remove)
             )
         case "remove_handle":
-            # As it stands there: older releases may have taken forms that are refused now.
+            # The handle is not validated, because older releases accepted forms that are now refused.
             named = raft_pb2.AccountHandle(key=update.remove_handle.key, value=update.remove_handle.value)
             command.remove_handle.CopyFrom(raft_pb2.RemoveHandle(account_number=number, handle=named))
         case "set_overdraft_limit_minor":
@@ -102,7 +104,10 @@ def changing(update: ledger_pb2.AccountUpdate, field: str, pin_key: bytes) -> ra
 
 
 def known_to_all(command: raft_pb2.Command, rules: int, flags_now: int) -> raft_pb2.Command:
-    """What older nodes of a cluster that is being upgraded can apply as well. `flags_now`: the account's."""
+    """Return the command in a form that older nodes can apply during an upgrade.
+
+    `flags_now` are the account's flags.
+    """
     kind = command.WhichOneof("action")
     if rules >= RETURNS_AND_NUMBERS or kind not in ("change_flags", "remove_handle"):
         return command
@@ -126,7 +131,7 @@ def _check_name(name: str, field: str) -> None:
 
 
 def _handle(handle: ledger_pb2.Handle, field: str) -> raft_pb2.AccountHandle:
-    """A phone number in the one form that payments look for; any other would be an account that nobody can pay."""
+    """Validate a handle. A phone number must be in E.164 form, because payments could not find it in any other."""
     if handle.key == "msisdn":
         try:
             is_e164 = normalise(handle.value) == handle.value

@@ -1,7 +1,8 @@
-"""Raw transfers whose ids, or the ids that they post or void, lead into the archive.
+"""Handles raw transfers whose own ID, or whose pending transfer's ID, is in the archive.
 
-Applying one makes every node read a file while its log stands still, and a node that cannot must stop. So the leader
-reads the files first, on a thread, and proposes such a call in parts, between which other callers have their turn.
+To apply one, every node must pause its log and read an archive file, and a node that cannot read it must stop. The
+leader therefore checks the files first, in a thread, and proposes such a call in parts, so that other callers are
+served in between.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 class Part(NamedTuple):
     packed: bytes
-    positions: set[int]  # of the archived entries that it leads to
+    positions: set[int]  # the archived log entries that it refers to
 
 
 class ArchivedIds:
@@ -32,7 +33,10 @@ class ArchivedIds:
         self._turn = asyncio.Lock()  # Parts of several callers must not share an entry.
 
     def parts_of(self, packed: bytes) -> list[Part]:
-        """Empty where nothing leads into the archive. Raises InvalidRequestError."""
+        """Split the transfers into parts that refer to few archived entries. Return [] if none refers to the archive.
+
+        Raises InvalidRequestError if one linked chain refers to too many.
+        """
         if not self._store.database.archived_position:
             return []
         transfers = np.frombuffer(packed, TRANSFER)
@@ -43,7 +47,7 @@ class ArchivedIds:
         return list(_cut(transfers, positions.tolist())) if positions.any() else []
 
     async def create(self, parts: list[Part]) -> Records:
-        """Raises ArchiveError or a ServiceError."""
+        """Check and submit the parts one by one, and return all replies. Raises ArchiveError or a ServiceError."""
         replies: list[Records] = []
         try:
             for part in parts:
@@ -57,7 +61,7 @@ class ArchivedIds:
         return np.concatenate(replies, dtype=replies[0].dtype)
 
     def _positions(self, transfers: Records, field: str) -> Int64s:
-        """Where the archive has each id; 0 = it has not."""
+        """Return the archived log position of each ID, or 0 for an ID that is not in the archive."""
         words, references = np.zeros((len(transfers), TRANSFER_WORDS), np.int64), np.zeros(len(transfers), np.int64)
         words[:, 0], words[:, 1] = transfers[f"{field}_lo"], transfers[f"{field}_hi"]
         self._store.database.find_ids(words, references)
@@ -66,7 +70,7 @@ class ArchivedIds:
 
 
 def _cut(transfers: Records, positions: list[list[int]]) -> Iterator[Part]:
-    """Cuts only between chains."""
+    """Split the transfers into parts, without splitting a linked chain."""
     chain_ends = [*(np.flatnonzero(transfers["flags"][:-1] & TransferFlag.LINKED == 0) + 1).tolist(), len(transfers)]
     first, of_part = 0, set[int]()
     for begin, end in zip([0, *chain_ends], chain_ends, strict=False):

@@ -1,9 +1,11 @@
-"""Raw transfers that customers' accounts send, scored before they are proposed: whatever waits, from all callers, is
-one round with one call to the sidecar; while one round is scored the ones before are in the log.
+"""Scores raw transfers from customers' accounts for fraud before they are proposed.
 
-Which transfers those are, and what a decision does to them, stands in node/ledger/scoring.py. Where nothing in a call
-is to be scored it goes straight to admission. Runs on the service's event loop; only the features of a large round are
-taken on a thread, which has copies of the rows.
+The queued transfers of all callers form one batch, with one call to the sidecar. A batch is scored while earlier ones
+are being committed. node/ledger/scoring.py defines which transfers are scored and what a decision does. A call with
+nothing to score goes straight to admission.
+
+This runs on the service's event loop. Only the features of a large batch are computed in a thread, on copies of the
+rows.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ from node.service.transfers.reservation_owners import RawEnds, Statuses, may_be_
 from node.storage.books.ledger_store import LedgerStore
 
 _SECOND_NS = 1_000_000_000
-THREAD_FROM_ROWS = 256  # a round of fewer takes its features at once: a thread's wake-up costs more
+THREAD_FROM_ROWS = 256  # smaller batches compute their features inline, because waking a thread costs more
 _LINKED = int(TransferFlag.LINKED) << 16
 _RECORD, _CODE_AT = TRANSFER.itemsize, 88
 _LOOKED_THROUGH_MAX = 8 * _RECORD  # bytes
@@ -58,9 +60,9 @@ _NONE: Int64s = np.zeros(0, dtype=np.int64)
 
 @dataclass(frozen=True, slots=True)
 class ScoringPolicy:
-    """What the operator's configuration says of raw transfers. `codes`: of those that customers send."""
+    """The operator's configuration for scoring raw transfers. `codes` are the transfer codes to score."""
 
-    codes: tuple[int, ...] = ()  # none = nothing is scored
+    codes: tuple[int, ...] = ()  # empty to score nothing
     unscored_allow_max_minor: int = 0
     rules: Callable[[], FraudRules] = lambda: NO_LISTS
     thresholds: Callable[[], Thresholds] = Thresholds
@@ -70,26 +72,29 @@ class ScoringPolicy:
 class _Call:
     packed: bytes
     payments: Payments
-    scored: int  # rows of them
+    scored: int  # the number of transfers to score
     chain_is_open: bool
-    late_ends: Int64s  # offsets of posts and voids whose reservation was not there yet
+    late_ends: Int64s  # offsets of the posts and voids whose reservation is not in the ledger yet
     future: asyncio.Future[Records]
     actor: Actor | None = field(default_factory=current_actor)
 
 
 @dataclass(slots=True)
 class _Decided:
-    """Of a round's scored transfers, in order."""
+    """The fraud decisions for a batch's scored transfers, in order."""
 
     decisions: npt.NDArray[np.uint8]  # FraudDecision
     scores_ppm: Int64s
-    reasons: npt.NDArray[np.uint8]  # the strongest
+    reasons: npt.NDArray[np.uint8]  # the strongest reason for each
     model_version: int
     thresholds_version: int
 
 
 class TransferPipeline:
-    """`fraud` None or no codes = nothing is scored. `listed`: the accounts that the rules' lists name."""
+    """Validates, scores and submits raw transfers. Without a fraud client or transfer codes, it scores nothing.
+
+    `listed` maps the entries of the fraud rules' lists to account numbers.
+    """
 
     def __init__(
         self,
@@ -120,7 +125,7 @@ class TransferPipeline:
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Call] = deque()
         self._queued_transfers = 0
-        self._rounds = self._scoring = 0  # in all, and of those the ones that have no decision yet
+        self._rounds = self._scoring = 0  # batches in flight, and those of them still being scored
         self._round_is_due = False
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -129,7 +134,7 @@ class TransferPipeline:
         return self._queued_transfers
 
     async def create(self, packed: bytes) -> Records:
-        """REPLY records for packed transfers. Raises a ServiceError or ArchiveError."""
+        """Submit packed transfers and return their REPLY records. Raises a ServiceError or ArchiveError."""
         if parts := self._archived.parts_of(packed):
             return await self._archived.create(parts)
         return await self._judge_and_create(packed)
@@ -174,7 +179,7 @@ class TransferPipeline:
             limit.cancel()
 
     def _has_scored_codes(self, packed: bytes) -> bool:
-        """Of few transfers that is known before a kernel is called."""
+        """Return whether any transfer has a scored code. For a few transfers, this is cheaper than calling a kernel."""
         codes = (int.from_bytes(packed[at : at + 2], "little") for at in range(_CODE_AT, len(packed), _RECORD))
         return not self._scored_codes.isdisjoint(codes)
 
@@ -184,7 +189,7 @@ class TransferPipeline:
         )
 
     def _wake(self) -> None:
-        # One turn of the loop later, so that calls which arrived together share a round.
+        # Wait one loop iteration, so that simultaneous calls share a batch.
         if not self._round_is_due and self._may_start():
             self._round_is_due = True
             self._loop.call_soon(self._start_round)
@@ -201,7 +206,7 @@ class TransferPipeline:
         self._wake()
 
     def _gather(self) -> list[_Call]:
-        """The longest prefix of the queue that fits one entry; what its caller has given up is left out."""
+        """Dequeue as many calls as fit in one log entry, dropping those whose callers have given up."""
         calls: list[_Call] = []
         transfers = 0
         while self._waiting:
@@ -234,7 +239,7 @@ class TransferPipeline:
             is_scoring = False
             self._scoring -= 1
             self._wake()
-            # Without a limit: until it is known what became of them, the next scores see these transfers.
+            # There is no timeout, because later scores must include these transfers until their outcome is known.
             applied = await self._admission.submit(
                 transfers=bytes(packed),
                 scored=True,
@@ -261,8 +266,11 @@ class TransferPipeline:
             at += len(call.payments)
 
     def _refuse_late_ends(self, calls: list[_Call], packed: bytearray, words: Int64s) -> Statuses | None:
-        """Meanwhile a reservation may have come that they must not end: one that was held in this very round, or a
-        payment's. The ledger then refuses them by their scoring word."""
+        """Refuse posts and voids of platform reservations that appeared during scoring. Return their statuses, or None.
+
+        Such a reservation belongs to a payment, or was held in this same batch. The transfer is marked through its
+        scoring word, so that the ledger refuses it.
+        """
         starts = np.cumsum([0, *(len(call.payments) for call in calls)])
         late = np.concatenate([call.late_ends + start for call, start in zip(calls, starts.tolist(), strict=False)])
         if not len(late):
@@ -273,7 +281,7 @@ class TransferPipeline:
         return refusals
 
     async def _decide(self, before: Payments, payments: Payments) -> _Decided:
-        """What the sidecar does not answer is decided by the stated policy; the rules may raise either."""
+        """Decide each transfer by its score, or by the fallback policy if it has none. Then apply the fraud rules."""
         now_ns = self._time_ns()
         wanted = payments[payments[:, KIND] != 0]
         scores = await self._scores(before, payments, now_ns)
@@ -330,7 +338,7 @@ class TransferPipeline:
 
 
 def _may_be_raised(rules: FraudRules, columns: AnyRows, wanted: Payments, now_ns: int) -> npt.NDArray[np.bool_]:
-    """Which of them the rules have to look at one by one, lists apart: few, since that takes longer than a score."""
+    """Return a mask of the transfers that a cool-down or the cap may affect. Only those are checked one by one."""
     amounts, payers = wanted[:, AMOUNT], wanted[:, PAYER]
     may: npt.NDArray[np.bool_] = amounts >= (rules.cap_minor or np.iinfo(np.int64).max)
     if bool((amounts >= rules.least_minor).any()):

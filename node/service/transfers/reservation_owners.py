@@ -1,10 +1,11 @@
-"""Who may end a reservation: whoever made it. A client of the raw ledger posts and voids what it has reserved itself;
-what a payment, a reversal or the fraud check has reserved ends through their own services, which ask who decides, and
-whether two persons have to.
+"""Ensures that a reservation is ended only through the service that made it.
 
-Plain transfers cost a look at one word of each. Of a post or void the batch is read that has its reservation; one that
-is not there yet may still be on its way, made by this node, and lie before the post in the log. So those are looked at
-last, in the same turn of the loop in which the post is submitted.
+A raw ledger client may post and void raw reservations. Those of a payment, a reversal or the fraud check end only
+through their own services, which check who decides and whether a second approver is needed.
+
+For ordinary transfers, this reads one word of each. For a post or void, it reads the entry that holds the reservation.
+A reservation that is not in the ledger yet may be in flight from this node, and precede the post in the log. Those are
+checked last, in the same iteration of the event loop that submits the post.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from node.ledger.statuses import FraudDecision, PaymentStatus, Status, TransferC
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.reservations import NOBODY
 
-READ_AT_ONCE_MAX = 64  # reservations; more are read on a thread, since each may lie in a batch of its own
+READ_AT_ONCE_MAX = 64  # more reservations are read in a thread, because each may be in a different entry
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _CODES = frozenset(
     map(int, (TransferCode.VERDICT, TransferCode.VOUCHER_END, TransferCode.REVERSAL_END, TransferCode.PROVIDER_END,
@@ -31,19 +32,20 @@ _IS_THE_PLATFORMS = np.isin(np.arange(1 << 16), list(_CODES))  # by code
 _CLIENTS_CODES_MIN = 1_000
 _BY_REVIEW = (int(PaymentStatus.HELD_FOR_REVIEW), int(PaymentStatus.REVERSAL_IS_RESERVED))
 _HOLDS = (int(FraudDecision.HOLD), int(FraudDecision.HOLD_UNSCORED))
-_RECORD, _CODE_AT = TRANSFER.itemsize, 88  # the flags are two bytes behind the code
+_RECORD, _CODE_AT = TRANSFER.itemsize, 88  # the flags are two bytes after the code
 _LOOKED_THROUGH_MAX = 8 * _RECORD  # bytes
-Statuses = npt.NDArray[np.int64]  # of each transfer; OK = it may go on
+Statuses = npt.NDArray[np.int64]  # one per transfer; OK means that it may proceed
 
 
 def may_be_refused(packed: bytes) -> bool:
-    """Whether any of them posts or voids, or has a code by which the platform does."""
+    """Return whether any transfer is a post or a void, or uses a code that is reserved for the platform."""
     if len(packed) <= _LOOKED_THROUGH_MAX:
         for at in range(_CODE_AT, len(packed), _RECORD):
             if packed[at + 2] & _ENDS or (packed[at] in _CODES and not packed[at + 1]):
                 return True
         return False
-    words = np.frombuffer(packed, "<u4")[_CODE_AT // 4 :: _RECORD // 4].copy()  # code, and flags above it
+    # the code in the low half, the flags in the high half
+    words = np.frombuffer(packed, "<u4")[_CODE_AT // 4 :: _RECORD // 4].copy()
     if np.bitwise_or.reduce(words) & _ENDS << 16:
         return True
     codes = words.astype(np.uint16)
@@ -51,15 +53,20 @@ def may_be_refused(packed: bytes) -> bool:
 
 
 class RawEnds:
-    """`on_their_way`: transfers that this node made or scored and that are not applied yet (Admission.on_their_way)."""
+    """Checks that raw posts and voids do not end the platform's reservations.
+
+    `on_their_way` returns this node's payment legs and scored transfers that are not applied yet.
+    """
 
     def __init__(self, store: LedgerStore, on_their_way: Callable[[], Iterable[tuple[Records, bool]]]) -> None:
         self._store = store
         self._on_their_way = on_their_way
 
     async def judge(self, transfers: Records) -> tuple[Statuses, Int64s]:
-        """What each is told, and where those stand whose reservation is not in the ledger: `judge_late` must look at
-        these once more where they are not submitted in the same turn of the loop."""
+        """Return each transfer's refusal status, and the offsets of those whose reservation is not in the ledger.
+
+        The latter must be checked again with `judge_late`, unless they are submitted without awaiting anything.
+        """
         refusals = np.where(_IS_THE_PLATFORMS[transfers["code"]], int(Status.CODE_IS_FOR_THE_PLATFORM_ALONE), 0)
         ends = np.flatnonzero(transfers["flags"] & _ENDS)
         references = self._store.references(_named(transfers[ends]))
@@ -74,7 +81,10 @@ class RawEnds:
         return refusals, late
 
     def judge_late(self, transfers: Records, ends: Int64s, refusals: Statuses) -> None:
-        """Those at `ends`; `transfers` may have been scored meanwhile, and some of them be held."""
+        """Update `refusals` for the posts and voids at `ends`, considering reservations that are still in flight.
+
+        `transfers` may have been scored in the meantime, so some of them may now be held.
+        """
         if not len(ends):
             return
         named = _named(transfers[ends])
@@ -89,12 +99,12 @@ class RawEnds:
 
 
 def _named(ends: Records) -> Int64s:
-    """Low and high word of the ids that they name."""
+    """Return the low and high words of each transfer's pending ID."""
     return np.stack((ends["pending_id_lo"], ends["pending_id_hi"]), axis=1).view(np.int64)
 
 
 def _reserved_in(transfers: Records, of_payments: bool) -> Iterable[tuple[int, int]]:
-    """The ids, as `_named` has them, of what reserves for the platform: legs that wait, raw ones that are held."""
+    """Return the IDs of the platform's reservations, as word pairs: pending payment legs, or held raw transfers."""
     if of_payments:
         mine = transfers[transfers["flags"] & TransferFlag.PENDING != 0]
     else:

@@ -1,4 +1,7 @@
-"""Finds audit records through their index (writing.py), and describes the changes that they cover."""
+"""Finds audit records through their index, and describes the changes that they cover.
+
+node/service/rpc/audit_records.py writes the records and the index.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,10 @@ _VERSIONS_AT_ONCE = 100
 def page_of(
     store: LedgerStore, request: pb.ListAuditRecordsRequest, before: int, size: int, is_over: IsOver
 ) -> pb.ListAuditRecordsResponse:
-    """Returns the matching records below position `before` (0 = the newest), until the page or its time is full."""
+    """Return a page of matching audit records, newest first, from below position `before` (0 starts at the newest).
+
+    The page ends when it is full or its time is up.
+    """
     end = store.position_at(request.to_time_ns) if request.to_time_ns else store.applied_position + 1
     first = store.position_at(request.from_time_ns) if request.from_time_ns else 1
     page = pb.ListAuditRecordsResponse()
@@ -54,7 +60,7 @@ def _fits(record: raft_pb2.AuditRecord, request: pb.ListAuditRecordsRequest) -> 
 
 
 def _positions(store: LedgerStore, first: int, end: int) -> Iterator[int]:
-    """Yields the positions in [first, end) that may have records, newest first."""
+    """Yield the log positions in [first, end) that may contain audit records, newest first."""
     for version in _versions_before(store, end):
         position = version.position
         if window_ms := int(version.body):
@@ -100,7 +106,7 @@ def _ranges(bounds: Sequence[int]) -> list[range]:
 
 
 def _command(store: LedgerStore, opened: OpenBatch, command: raft_pb2.Command, written: bytes) -> pb.Change:
-    """Shows no values and only some keys, because commands hold PIN verifiers, ID numbers and secrets."""
+    """Describe a command without its values, because commands contain PIN verifiers, ID numbers and secrets."""
     action, first = command.WhichOneof("action") or "", store.remembered(command.request_id)
     change = pb.Change(action=action, id=command.request_id)
     if first is None:

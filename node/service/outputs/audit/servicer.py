@@ -1,4 +1,4 @@
-"""AuditService: lists the audit records."""
+"""Implements AuditService, which lists the audit records."""
 
 from __future__ import annotations
 

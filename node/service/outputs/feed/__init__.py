@@ -1,0 +1,1 @@
+"""The change feed: a resumable stream of the ledger's payments, transfers and account changes."""

@@ -1,5 +1,7 @@
-"""What a payer could still send that day after an event. The account's row says it for now; what was paid since is
-added again."""
+"""Computes how much of the daily limit a payer had left just after a past event.
+
+The account's row holds the current figure, so the payments made since the event are added back.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +20,10 @@ _COUNTED = COUNTED_CODES | {TransferCode.PAYEE_FEE}
 
 
 def can_send_minor(store: LedgerStore, account: int, position: int, timestamp_ns: int) -> int | None:
-    """None = there is no limit, or the row no longer tells."""
+    """Return the payer's remaining daily limit after the event, or None if it is unlimited or no longer known."""
     if not store.columns.item(account, usage.TIER) & usage.TIER_MASK:
         return None
-    # A copy, for tiers remember the day that they were last asked about, and the ledger needs them to remember today.
+    # The tiers cache the last day that was queried, and the ledger relies on that being today, so use a copy.
     row, tiers = store.applied_row(account), copy(store.tiers)
     used = usage_of(row, tiers, timestamp_ns)
     if used is None or used.left_today_minor < 0:
@@ -33,7 +35,10 @@ def can_send_minor(store: LedgerStore, account: int, position: int, timestamp_ns
 
 
 def _counted_since(store: LedgerStore, account: int, newest: int, position: int) -> int | None:
-    """None = too much has happened since, or something went back to the limit."""
+    """Return how much of the daily limit the account has used since `position`.
+
+    Returns None if there are too many later transfers, or if one of them gave some of the limit back.
+    """
     if newest >> OFFSET_BITS <= position:
         return 0
     sum_minor = 0

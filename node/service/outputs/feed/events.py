@@ -1,5 +1,8 @@
-"""Applied batches as events of the change feed. An event's offset follows from its batch alone, so it is the same on
-every node: payments first, then transfers, then the reservations that ended there, then notices."""
+"""Turns applied log entries into events of the change feed.
+
+An event's offset depends only on its log entry, so it is the same on every node. Payments come first, then transfers,
+then the reservations that ended in the entry, then notifications.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +36,14 @@ from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 from node.storage.books.replies import stored_payment, stored_transfer
 
-_NOT_APPLIED = 0xFFFF | int(OutcomeFlag.DUPLICATE) << 16  # in an outcome's first word: a status, or said before
+_NOT_APPLIED = 0xFFFF | int(OutcomeFlag.DUPLICATE) << 16  # the bits of an outcome that mean refused or duplicate
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _PAID = (feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_RELEASED)
 
 
 @dataclass(slots=True)
 class Page:
-    """What fits one message, and where the next begins."""
+    """The events of one feed message, and the position and offset at which the next page starts."""
 
     position: int
     offset: int
@@ -58,15 +61,15 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class _Ended:
-    """A reservation that was posted, voided, or whose time was up (offset of the transfer -1)."""
+    """A reservation that was posted, was voided or expired. `offset` is the ending transfer's, or -1 for an expiry."""
 
-    pending: int  # its reference
+    pending: int  # the reference of the pending transfer
     offset: int
     state: feed_pb2.PaymentState.ValueType
 
 
 class FeedReader:
-    """Holds nothing between pages; `read` runs in any thread."""
+    """Reads pages of the change feed. It keeps no state between pages, so `read` may run in any thread."""
 
     def __init__(self, store: LedgerStore, view: LedgerView) -> None:
         self._store = store
@@ -77,7 +80,9 @@ class FeedReader:
         self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False,
         brief: bool = False, in_columns: bool = False, shard: Shard = WHOLE,
     ) -> Page:  # fmt: skip
-        """From event `offset` of `position` up to the end of `last`, as far as a page goes."""
+        """Return one page of events, starting at event `offset` of `position` and ending no later than position
+        `last`.
+        """
         page = Page(position, offset)
         for batch in self._store.export(position, last, EXPORT_PAGE_BYTES_MAX):
             if batch.entry:
@@ -93,12 +98,14 @@ class FeedReader:
                 if notices and not page.is_full:
                     self._add(page, self._notices(opened, page.offset))
             if page.is_full:
-                break  # the batch may hold more; if not, the next page goes on behind it
+                break  # This entry may have more events, so the next page starts within it.
             page.position, page.offset = batch.position + 1, 0
         return page
 
     def payment_at(self, position: int, offset: int) -> feed_pb2.Event | None:
-        """The event of a payment, or of the end of its reservation; None = there is none at this place."""
+        """Return the event at this position and offset if it reports a payment or the end of a reservation, else
+        None.
+        """
         if not 0 < position <= self._store.applied_position:
             return None
         for batch in self._store.export(position, position, EXPORT_PAGE_BYTES_MAX):
@@ -166,7 +173,10 @@ class FeedReader:
             yield event
 
     def _special(self, stored: StoredTransfer, kind: int) -> tuple[ledger_pb2.StoredTransfer, int]:
-        """With the kind of its payment, which for the end of a reservation is that of the one that has reserved."""
+        """Return a transfer's message and its payment kind.
+
+        A post or void has the kind of the payment that reserved.
+        """
         if not int(stored.outcome["flags"]) & OutcomeFlag.DUPLICATE:
             stored = self._store.filled(stored)
             if int(stored.record["flags"]) & _ENDS and (pending := int(stored.outcome["original"])):
@@ -177,7 +187,10 @@ class FeedReader:
     def _endings(
         self, opened: OpenBatch, first: int, shard: Shard = WHOLE, *, allowance: bool = True
     ) -> Iterator[feed_pb2.Event]:
-        """Of what was only reserved, once for each payment: by its first leg."""
+        """Yield one event for each payment whose reservation ended in this entry.
+
+        A payment is found by its first leg.
+        """
         base = len(opened.entry.payments) + len(opened.batch.outcomes)
         for number, ended in enumerate(_ended_in(opened)):
             if base + number < first:
@@ -222,7 +235,7 @@ class FeedReader:
                 event.payer_can_send_today_minor = left_minor
 
     def _held_payment(self, pending: StoredTransfer) -> StoredPayment | None:
-        """Whose first leg this is; None = another leg, or no payment's."""
+        """Return the payment whose first leg is this transfer, or None if there is no such payment."""
         record = pending.record
         number = int(record["group_id_hi"]) << 64 | int(record["group_id_lo"])
         stored = self._store.lookup_payment(number) if number else None
@@ -231,7 +244,7 @@ class FeedReader:
         return stored if int(stored.record["first_transfer"]) == pending.offset else None
 
     def _add_balances(self, event: feed_pb2.PaymentEvent, opened: OpenBatch, ended: _Ended) -> None:
-        """After the last leg, of the chain that ended it, that each is a party of."""
+        """Add each party's balance after its last leg in the linked chain that ended the reservation."""
         transfers, at = opened.entry.transfers, ended.offset
         while at < len(transfers):
             leg = self._store.filled(stored_transfer(opened, at))
@@ -247,7 +260,7 @@ class FeedReader:
         if terms is not None and terms.ends_abroad and len(stored.transfers):
             payee = int(
                 stored.transfers["credit_account"][-1]
-            )  # the record names the account where it left the country
+            )  # The record names only the account through which the money left the country.
             found.outcome.payee_name = self._view.parties.name_of(payee)
         got = stored.transfers[stored.transfers["credit_account"] == payee]
         is_return = int(stored.record["kind"]) in (PaymentKind.REVERSAL, PaymentKind.REFUND)
@@ -270,13 +283,13 @@ class FeedReader:
 
 
 def _kinds_of_legs(opened: OpenBatch) -> dict[int, int]:
-    """By the transfer's offset."""
+    """Return the payment kind of each leg in the entry, keyed by the transfer's offset."""
     columns = (opened.entry.payments[name].tolist() for name in ("first_transfer", "legs", "kind"))
     return {first + leg: kind for first, legs, kind in zip(*columns, strict=True) for leg in range(legs)}
 
 
 def _note_balances(event: feed_pb2.PaymentEvent, transfer: Records, leg: Records) -> None:
-    """Each party's own, whoever entered the PIN; leg by leg, so the last that it is a party of counts."""
+    """Copy the payer's and payee's balances from one leg into the event, overwriting those of earlier legs."""
     for side in ("debit", "credit"):
         account, available_minor = int(transfer[f"{side}_account"]), int(leg[f"{side}_available_minor"])
         if account == event.payer_account:

@@ -1,5 +1,7 @@
-"""What people are told that is no payment: that a business asks them to pay, that their PIN is another one, that their
-account is blocked, that a reversal is disputed, that an operator has debited them."""
+"""Builds the feed events that are not payments.
+
+Examples are a request to pay, a changed PIN, a blocked account, a disputed reversal and an operator's manual debit.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +28,12 @@ Notice = StoredPayment | ManualDebit | feed_pb2.Event
 
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
-    """In order; not of a command that was refused there, or said before."""
+    """Yield an entry's notifications in order, skipping commands that were refused or were retries."""
     payments, position = opened.entry.payments, opened.batch.position
     ids = zip(payments["id_hi"].tolist(), payments["id_lo"].tolist(), strict=True)
     by_pin = {high << 64 | low for high, low in ids}
     commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
-    # Those that older nodes do not tell come last, so that all nodes give the others the same offsets.
+    # Notifications that older nodes do not publish come last, so that all nodes give the others the same offsets.
     for command in sorted(commands, key=lambda one: _RANKS.get(one.put_document.kind, 0)):
         notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
         if notice is not None:
@@ -43,7 +45,11 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
 
 
 def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
-    """`by_owner`: logged with the verdict on a PIN. An operator's that is not temporary is an account's first."""
+    """Return the notification for a command, or None.
+
+    `by_owner` means that the command was logged together with a check of the owner's PIN. A permanent PIN that an
+    operator sets is the account's first PIN, and causes no notification.
+    """
     if (notification := _NOTIFICATIONS.get(command.put_document.kind)) is not None:
         return notification.build(view, command.put_document)
     is_temporary = command.set_pin_verifier.temporary
@@ -65,7 +71,8 @@ def _customer_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Eve
     notice = customer_notice(put, view)
     if notice is None:
         return None
-    is_new_change = notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED  # older readers of `account` do not know these
+    # Older readers of the field `account` do not know these changes.
+    is_new_change = notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED
     return feed_pb2.Event(customer=notice) if is_new_change else feed_pb2.Event(account=notice)
 
 
@@ -78,14 +85,14 @@ def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: Ledger
 
 
 def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:
-    """Of an Answer's document."""
+    """Return the account event that a `customer_answer` record contains, or None."""
     notice = ANSWER.decode(put.body).notice
     if notice is None:
         return None
     return feed_pb2.AccountEvent(
         account_number=notice.account,
         change=feed_pb2.AccountChange.ValueType(notice.change),
-        # As of now: a number that has left its account is somebody else's.
+        # Use the account's current number, because an earlier number may now belong to somebody else.
         msisdn=view.parties.handle_of(notice.account, "msisdn") if notice.account else notice.msisdn,
         language=view.parties.language_of(notice.account) or notice.language,
         due_time_ns=notice.due_time_ns,

@@ -1,7 +1,8 @@
-"""OutboxService: for each shard of the texts one SMS outbox holds the lease, and reports how far it is.
+"""Implements OutboxService, which leases each shard of the SMS traffic to one outbox and stores its progress.
 
-The log says who holds it. When the holder last called is only in the leader's memory, so renewing writes nothing. A new
-leader counts from its own beginning, which is later than any renewal that a former one has granted."""
+The lease holder is recorded in the log. The time of its last call is kept only in the leader's memory, so a renewal
+writes nothing. A new leader treats every lease as renewed when it took over, which is later than any real renewal.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +30,8 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
-KEY = "holder"  # its body is the holder's id in hex, or empty once the lease is given up
-_LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # of all counts that there may ever have been
+KEY = "holder"  # The record's body is the holder's ID in hex, or empty if the lease was released.
+_LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # all shards of every possible shard count
 _TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
 
 
@@ -52,7 +53,8 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
             _check(request)
             shard = shard_of(request.shard)
             if self._writing is not None:
-                await asyncio.wait([self._writing])  # its caller may have gone, and it may yet change the holder
+                # A write whose caller has disconnected may still change the holder.
+                await asyncio.wait([self._writing])
             term = self._admission.ready_term
             await self._barrier()
             if term != self._barrier.term:
@@ -82,7 +84,8 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         else:
             return HoldLeaseResponse(holder_name=leases[shard].author if holders.get(shard) else "")
         if request.takes:
-            # Whoever held a shard of another count must not go on by renewing it: its file is behind from now on.
+            # End the leases of other shard counts. Their holders must not renew, because their files are now out of
+            # date.
             for other in (one for one, holder in holders.items() if holder and one.count != shard.count):
                 transaction.overwrite(SMS_OUTBOX, other.key(KEY), b"")
         self._shares.renew(shard, now_s)
@@ -101,7 +104,7 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         return response
 
     def _leases(self) -> dict[Shard, RecordVersion[bytes]]:
-        """Of every shard that was ever held. Their keys come before those of the progress."""
+        """Return the lease record of every shard that was ever held. Lease keys sort before progress keys."""
         records = SMS_OUTBOX.page(self._store, limit=_LEASES_MAX)
         return {Shard.of_key(one.key): one for one in records if one.key.startswith(KEY)}
 
@@ -109,7 +112,7 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         return self._progress.setdefault(shard, StoredProgress(self._store, shard))
 
     def _further(self, others: list[Shard], own: OutboxProgress | None) -> list[feed_pb2.Shard]:
-        """Without those that are behind every text that this shard still has to send."""
+        """Return those of the other shards whose progress has reached the oldest message that this shard must send."""
         positions = [own.next_position, *(int(one.partition(".")[0]) for one in own.waiting_ids)] if own else [0]
         first = min(positions)
         return [

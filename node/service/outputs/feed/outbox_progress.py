@@ -1,7 +1,9 @@
-"""How far a shard of the texts is, as versions of one document. It names texts, and holds no phone and no word of them.
+"""Stores the progress of one shard of the SMS outbox as successive versions of a record.
 
-A version says only what has changed, so a text that waits for a day is not written down every second. Once the changes
-outweigh what still waits, all of that is written anew, and a reader need go back no further."""
+The record contains message IDs, but no phone numbers or message text. A version holds only the changes, so a message
+that is unsent for a day is not rewritten every second. Once the changes outweigh the unsent messages, the full state is
+written again, and readers need not look further back.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +18,8 @@ from node.storage.books.ledger_store import LedgerStore
 # Leases (outbox_lease.py) and progress share this stored name. Their keys tell them apart.
 SMS_OUTBOX = RecordType("outbox", TEXT_KEY, BYTES)
 KEY = "progress-1"  # the number is the format version
-IDS_IN_VERSION_MAX = 700  # of each of its two lists, so that it fits a document
-_VERSION_WEIGHT = 20  # reading a version costs about as much as so many ids
+IDS_IN_VERSION_MAX = 700  # per list, so that a version fits in one record
+_VERSION_WEIGHT = 20  # reading a version costs about as much as reading this many IDs
 _VERSIONS_IN_READ = 32
 
 
@@ -68,7 +70,9 @@ class StoredProgress:
             self._version, self._place = version, (change.position, change.offset)
 
     def _unread(self) -> list[tuple[int, _Change]]:
-        """The newest first."""
+        """Return the versions that have not been read yet, newest first, going back no further than the last full
+        state.
+        """
         unread: list[tuple[int, _Change]] = []
         while page := SMS_OUTBOX.versions(self._store, self.key, unread[-1][0] if unread else 0, _VERSIONS_IN_READ):
             for record in page:

@@ -1,5 +1,7 @@
-"""What one leader knows of the outboxes' leases beyond the log: when each ends, and which outboxes ask, so that the
-shards are spread evenly over them. Pure: time comes in as an argument."""
+"""Tracks, in the leader's memory, when the SMS outbox leases expire and which outboxes are alive.
+
+The leader uses this to spread the shards evenly over the outboxes. The module reads no clock; time is an argument.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +11,19 @@ from dataclasses import dataclass
 from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S
 from node.service.outputs.feed.shards import Shard
 
-Holders = Mapping[Shard, bytes]  # of every shard that was ever held; empty = given up
+Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; empty if released
 
 
 @dataclass(slots=True)
 class _Heard:
-    count: int  # of shards, as it is configured
+    count: int  # the outbox's configured number of shards
     first_s: float
     last_s: float
 
 
 class Shares:
     def __init__(self, began_s: float) -> None:
-        self._first_ends_s = began_s + OUTBOX_LEASE_S  # of every lease that this leader has not renewed
+        self._first_ends_s = began_s + OUTBOX_LEASE_S  # the expiry of leases that this leader has not renewed
         self._ends_s: dict[Shard, float] = {}
         self._heard: dict[bytes, _Heard] = {}
 
@@ -31,21 +33,24 @@ class Shares:
         self._heard[caller] = _Heard(count, known.first_s if known else now_s, now_s)
 
     def forget(self, caller: bytes) -> None:
-        """It may be stopping, and then the others' share is larger at once."""
+        """Stop counting an outbox that may be shutting down, so that the others' share of shards grows at once."""
         del self._heard[caller]
 
     def renew(self, shard: Shard, now_s: float) -> None:
         self._ends_s[shard] = now_s + OUTBOX_LEASE_S
 
     def may_take(self, caller: bytes, shard: Shard, holders: Holders, now_s: float, *, has_begun: bool) -> bool:
-        """The first lease of a cluster is left to an outbox that has sent before, for as long as a lease lasts."""
+        """Return whether the caller may take the shard's lease.
+
+        For one lease period, a cluster's first lease is reserved for an outbox that has sent messages before.
+        """
         if not holders:
             return has_begun or now_s >= self._first_ends_s
         held = self._held(holders, now_s)
         if shard in held or any(one.count != shard.count for one in held):
             return False
         own = list(held.values()).count(caller)
-        # Outboxes that start together get one each, instead of the quickest getting all and handing them over.
+        # Outboxes that start together get one shard each. Otherwise the fastest would take all and then hand them over.
         is_known = now_s - self._heard[caller].first_s >= OUTBOX_HEARD_S
         return not own or (is_known and own < self._share(shard.count))
 
@@ -61,5 +66,5 @@ class Shares:
         }
 
     def _share(self, count: int) -> int:
-        """Rounded up. The caller is among those that were heard."""
+        """Return an outbox's fair share of the shards, rounded up. The caller always counts as a live outbox."""
         return -(-count // sum(heard.count == count for heard in self._heard.values()))

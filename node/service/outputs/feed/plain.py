@@ -1,5 +1,8 @@
-"""Events of what simply went through, made from whole columns: a fifth of the work of reading each record. Whatever was
-refused, reserved, repeated or is otherwise special is None here, and events.py makes it."""
+"""Builds feed events for ordinary successful payments and transfers, with vectorised code.
+
+This costs a fifth as much as reading each record. For anything refused, reserved, repeated or otherwise special, these
+functions yield None, and events.py builds the event.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore
 
 _RESERVES_OR_ENDS = int(TransferFlag.PENDING | TransferFlag.POST | TransferFlag.VOID)
-_STATUS_AND_FLAGS = 0xFFFF_FFFF  # of an outcome's first word
+_STATUS_AND_FLAGS = 0xFFFF_FFFF  # in an outcome's first word
 _PLAIN_KINDS = [
     kind
     for kind, terms in KINDS.items()
@@ -37,7 +40,7 @@ _TRANSFER_FIELDS = (
 
 
 def _are_plain(opened: OpenBatch) -> NDArray[np.bool_]:
-    """For each transfer."""
+    """Return a mask of the transfers that were applied and that neither create nor end a reservation."""
     is_applied = opened.batch.outcomes[:, 0] & _STATUS_AND_FLAGS == 0
     plain: NDArray[np.bool_] = is_applied & (opened.entry.transfers["flags"] & _RESERVES_OR_ENDS == 0)
     return plain
@@ -52,8 +55,8 @@ def _ids(records: Records, name: str = "id") -> list[bytes]:
 def payment_rows(
     store: LedgerStore, opened: OpenBatch, offsets: list[int], fields: tuple[str, ...]
 ) -> Iterator[tuple[Any, ...] | None]:
-    """For each of these payments its offset, id and reference, then these fields of its record."""
-    # As words: numpy's own copy of records goes field by field.
+    """Yield each payment's offset, ID, reference and the named fields, or None if the payment is not ordinary."""
+    # Copy the records as words, because numpy copies structured records field by field.
     words = opened.entry.payments.view(np.uint64).reshape(-1, PAYMENT_WORDS)[offsets]
     records, position = words.view(PAYMENT)[:, 0], opened.batch.position
     special_before = np.concatenate([[0], np.cumsum(~_are_plain(opened))])
@@ -72,7 +75,7 @@ def payment_rows(
 
 
 def brief_payments(store: LedgerStore, opened: OpenBatch, offsets: list[int]) -> Iterator[feed_pb2.Event | None]:
-    """One for each of these payments, with the fields that FollowRequest.brief names."""
+    """Yield a brief event (see FollowRequest.brief) for each payment, or None if the payment is not ordinary."""
     position, timestamp_ns = opened.batch.position, opened.batch.timestamp_ns
     receipt_of = store.receipts.of
     for row in payment_rows(store, opened, offsets, _PAYMENT_FIELDS):
@@ -93,7 +96,7 @@ def brief_payments(store: LedgerStore, opened: OpenBatch, offsets: list[int]) ->
 
 
 def transfers(opened: OpenBatch, first: int) -> Iterator[ledger_pb2.StoredTransfer | None]:
-    """One for each transfer from `first` on, as far as a page goes; with all its fields."""
+    """Yield a full message for each transfer from `first` on, up to one page, or None if it is not ordinary."""
     part, batch = slice(first, first + FEED_EVENTS_IN_PAGE_MAX), opened.batch
     records = opened.entry.transfers[part]
     rows = zip(

@@ -1,5 +1,7 @@
-"""FeedService: the log's events from any position on, first those that are stored, then those that come. A reader is
-served at its own rate: the next page is read when the last one was taken."""
+"""Implements FeedService, which streams events from any log position: first stored events, then new ones.
+
+Each subscriber is served at its own pace, because a page is read only after the previous one was accepted.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
-NO_POSITION = 1 << 47  # no log gets so far: whoever asks from there on only wants to hear how far this one is
+NO_POSITION = 1 << 47  # No log gets this far. A request from here on asks only for the log's current position.
 
 
 class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
@@ -39,17 +41,18 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         self._consensus = consensus
         self._guard = guard
         self._barrier = ReadBarrier(consensus, lambda: "")
-        self._followers: Counter[str] = Counter()  # by role: none can take the places of another
+        self._followers: Counter[str] = Counter()  # by role, so that one role cannot use up another's slots
         self._is_closed = False
-        self._threads = ThreadPoolExecutor(FEED_THREADS, "kibubu-feed")  # texts to customers wait behind nobody else
+        # Dedicated threads keep customers' SMS messages from queueing behind other work.
+        self._threads = ThreadPoolExecutor(FEED_THREADS, "kibubu-feed")
 
     @property
     def followers(self) -> int:
-        """Of the role that has most."""
+        """The number of subscribers of the role that has the most."""
         return max(self._followers.values(), default=0)
 
     def close(self) -> None:
-        """End every stream: their readers go on at another node."""
+        """End every stream, so that the subscribers reconnect to another node."""
         self._is_closed = True
         self._signal.wake()
 
@@ -74,7 +77,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         both = request.payments == request.transfers
         payments, transfers = request.payments or both, request.transfers or both
         end = self._store.applied_position
-        sent_at, led_at = -math.inf, time.monotonic()  # a reader hears at once that it is in its place
+        sent_at, led_at = -math.inf, time.monotonic()  # so that a new subscriber gets a first page at once
         while not self._is_closed:
             last = end if request.only_stored else self._store.applied_position
             if position <= last:
@@ -97,8 +100,10 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         raise NotAppliedError("this node stops; follow another")
 
     async def _check_place(self, position: int, offset: int) -> None:
-        """A reader may have been further than the log goes since a backup was restored. It would wait in silence, and
-        then leave out what came meanwhile."""
+        """Raise AheadOfLogError if the subscriber's position was lost when a backup was restored.
+
+        Otherwise the subscriber would wait for that position and silently miss the events before it.
+        """
         restored = self._store.left_out_by(position)
         if restored is not None and (position, offset) != (restored.behind + 1, 0):
             raise AheadOfLogError(
@@ -107,14 +112,17 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 restored.behind + 1,
             )
         if self._store.applied_position + 1 < position < NO_POSITION:
-            last = await self._barrier()  # only a leader knows whether it is the reader or this node that is behind
+            last = await self._barrier()  # Only the leader can tell whether this node is merely lagging.
             if last + 1 < position:
                 raise AheadOfLogError(
                     f"from_position: the log ends at position {last}, you ask for {position}: was a backup restored?"
                 )
 
     def _check_leader(self, led_at: float) -> float:
-        """A node that was cut off would be silent for ever; its reader had better ask another."""
+        """Return when this node last had a leader. Raise NotAppliedError if that was too long ago.
+
+        A partitioned node would never send another event, so its subscribers should move to another node.
+        """
         now = time.monotonic()
         if self._consensus.status().leader_id:
             return now

@@ -1,4 +1,4 @@
-"""A share of the accounts, by which several readers divide the feed among themselves."""
+"""Divides the change feed into shards by account number, so that several subscribers can share the work."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.payments.kinds import KINDS
 from node.service.limits import OUTBOX_SHARDS_MAX
 from node.service.rpc.errors import InvalidRequestError
 
-# By kind. The rest are verdicts on a PIN that was to show a balance, or to change the account: nobody paid.
+# Indexed by kind. The other records are PIN checks for a balance enquiry or an account change, and move no money.
 _IS_A_PAYMENT = np.isin(np.arange(1 << 16), list(KINDS))
 _ENDS_ABROAD = np.isin(np.arange(1 << 16), [kind for kind, terms in KINDS.items() if terms.ends_abroad])
 
@@ -29,19 +29,22 @@ class Shard:
         return cls(*map(int, numbers)) if numbers else WHOLE
 
     def key(self, name: str) -> str:
-        """Of its document. The only shard of one has the name alone, as the documents from before shards have."""
+        """Return the key of this shard's record. A single shard uses the bare name, as releases without shards did."""
         return name if self == WHOLE else f"{name}/{self.index}/{self.count}"
 
     def message(self) -> feed_pb2.Shard:
         return feed_pb2.Shard(index=self.index, count=self.count)
 
     def may_concern(self, records: Records) -> Any:
-        """For one payment or for each. The record of money that goes abroad does not name who gets it."""
+        """Return whether a payment, or each of an array of payments, may involve an account of this shard.
+
+        International payments match every shard, because their records do not name the recipient.
+        """
         payers, payees = (records[name].astype(np.int64) % self.count for name in ("payer_account", "payee_account"))
         return (payers == self.index) | (payees == self.index) | _ENDS_ABROAD[records["kind"]]
 
     def payments_in(self, records: Records, first: int) -> list[int]:
-        """Their offsets, from `first` on."""
+        """Return the offsets of this shard's payments among the records, starting at `first`."""
         wanted = _IS_A_PAYMENT[records["kind"][first:]]
         if self.count > 1:
             wanted &= self.may_concern(records[first:])
@@ -53,7 +56,7 @@ WHOLE = Shard(0, 1)
 
 
 def shard_of(message: feed_pb2.Shard) -> Shard:
-    """Raises InvalidRequestError."""
+    """Convert a Shard message. Raise InvalidRequestError if its index or count is out of range."""
     shard = Shard(message.index, message.count or 1)
     if not shard.index < shard.count <= OUTBOX_SHARDS_MAX:
         raise InvalidRequestError(

@@ -1,5 +1,8 @@
-"""Payments that simply went through, with names and balances, made from whole columns: as events, or as the rows of
-PlainPayments. They say what events.py would say record by record, and a test compares them for every kind."""
+"""Builds full feed events, with names and balances, for ordinary successful payments, with vectorised code.
+
+The output is events or rows of PlainPayments. It must equal what events.py builds record by record, and a test compares
+the two for every payment kind.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,8 @@ from node.service.payments.view import LedgerView
 from node.storage.batch_codec import OpenBatch
 
 Row = tuple[Any, ...]  # the fields of PlainPayments, in their order
-_Leg = tuple[int, int, int, int, int, int, int, int]  # _LEG_FIELDS, then balance and available of debit and of credit
+# _LEG_FIELDS, then the balance and available amount of the debit account and of the credit account
+_Leg = tuple[int, int, int, int, int, int, int, int]
 _COLUMNS = [field.name for field in feed_pb2.PlainPayments.DESCRIPTOR.fields]
 _FIELDS = (
     "kind", "payer_account", "payee_account", "amount_minor", "ledger", "fee_minor", "excise_minor", "first_transfer",
@@ -37,7 +41,7 @@ _PIN_TRIES, _DONE = int(Column.PIN_TRIES), feed_pb2.PAYMENT_STATE_DONE
 
 
 def payments(view: LedgerView, opened: OpenBatch, offsets: list[int]) -> Iterator[feed_pb2.Event | None]:
-    """One for each of these payments, without what the payer can still send; None = it is not plain."""
+    """Yield each payment's event, without the payer's remaining daily limit, or None if it is not ordinary."""
     position, timestamp_ns, all_legs = opened.batch.position, opened.batch.timestamp_ns, _legs_of(opened)
     profile_of, columns, receipt_of = view.parties.profile_of, view.store.columns, view.store.receipts.of
     for row in payment_rows(view.store, opened, offsets, _FIELDS + _VERDICT_FIELDS):
@@ -76,7 +80,7 @@ def payments(view: LedgerView, opened: OpenBatch, offsets: list[int]) -> Iterato
 
 
 def rows(view: LedgerView, opened: OpenBatch, offsets: list[int]) -> Iterator[Row | None]:
-    """One for each of these payments; None = it is not plain."""
+    """Yield each payment's row of PlainPayments, or None if the payment is not ordinary."""
     position, timestamp_ns, all_legs = opened.batch.position, opened.batch.timestamp_ns, _legs_of(opened)
     profile_of, currency_of = view.parties.profile_of, cache(view.tariffs.currency_of)
     receipt_of = view.store.receipts.of
@@ -116,14 +120,14 @@ def _handle(profile: Profile, keys: tuple[str, ...]) -> str:
 
 
 def _payee(terms: KindTerms, profile: Profile, reference: str) -> tuple[str, str, str]:
-    """The payee's number and name, and the payment's reference."""
+    """Return the payee's number, the payee's name and the payment's reference."""
     if terms.reference_is_payee:
         return reference, reference, ""
     return _handle(profile, (terms.payee_key,)), profile.name, reference
 
 
 def _shares(kind: int, legs: list[_Leg], excise_minor: int) -> tuple[int, int]:
-    """An agent's commission, and the payee's part of the charge with its duty."""
+    """Return the agent's commission, and the payee's share of the fee including its excise duty."""
     if kind in _WITH_AN_AGENT:
         return _sum_minor(legs, TransferCode.COMMISSION), 0
     if kind in _PAYEE_MAY_PAY:
@@ -136,7 +140,7 @@ def _sum_minor(legs: list[_Leg], *codes: int) -> int:
 
 
 def _balances(legs: list[_Leg], payer: int, payee: int) -> tuple[tuple[int, int], tuple[int, int], int]:
-    """Balance and available of each, as the last leg left them that it is a party of; and what the payee got."""
+    """Return the payer's and payee's (balance, available) after their last legs, and the amount the payee received."""
     payers, payees, got_minor = (0, 0), (0, 0), 0
     for debit, credit, amount_minor, _, debit_balance, debit_available, credit_balance, credit_available in legs:
         if debit == payer:

@@ -1,7 +1,7 @@
-"""Purchases of airtime that wait for their provider: the leader asks, and posts or voids what each has reserved.
+"""Delivers pending airtime purchases: the leader calls the provider, then posts or voids each reservation.
 
-Nothing but the pending transfers says what waits, so a leader that takes over goes on where the last one was. The
-provider may then be asked once more for what it has done already, and answers the same, by the payment's id.
+The pending transfers are the only record of outstanding purchases, so a new leader resumes where the previous one
+stopped. The provider may then be called twice for a purchase, and deduplicates by payment ID.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2
 CALLS_AT_ONCE_MAX = 16
-ANSWER_S = 5.0  # then it is unknown
-PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 60.0  # between two times that the same purchase is asked for
+ANSWER_S = 5.0  # after this the provider's outcome counts as unknown
+PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 60.0  # the backoff between attempts for one purchase
 _END = {TopUp.DONE: TransferFlag.POST, TopUp.REFUSED: TransferFlag.VOID}
 
 
 class _Waiting(NamedTuple):
     due_at: float
-    reference: int  # of the first leg
+    reference: int  # the reference of the payment's first leg
     payment_id: int
     pause_s: float = PAUSE_S_MIN
 
@@ -59,7 +59,7 @@ class AirtimeRunner:
         self._admission = admission
         self._provider = provider
         self._monotonic = monotonic
-        self._log = LogFollower(  # not what an analyst decides, nor what somebody has reserved by hand
+        self._log = LogFollower(  # excludes fraud holds and manual reservations
             store,
             (TransferCode.AIRTIME,),
             lambda payments: payments["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
@@ -70,7 +70,7 @@ class AirtimeRunner:
         await repeat(self.look, POLL_S)
 
     async def look(self) -> int:
-        """Ask for what is due; how many ended."""
+        """Call the provider for the purchases that are due, and return how many of them ended."""
         if not self._consensus.status().ready:
             self._log.forget()
             self._waiting.clear()
@@ -85,7 +85,7 @@ class AirtimeRunner:
     async def _settle(self, one: _Waiting) -> int:
         stored = self._view.past.payment(one.payment_id)
         if stored is None or self._view.past.end(stored) != layout.ACTIVE:
-            return 0  # its time was up
+            return 0  # The reservation has already ended.
         answer = await self._ask(stored)
         end = _END.get(answer)
         if end is None:
@@ -102,7 +102,7 @@ class AirtimeRunner:
             return 0
         if int(applied.replies["status"][0]):
             if self._view.past.end(stored) == layout.ACTIVE:
-                heapq.heappush(self._waiting, one)  # the ledger refused it for another reason: again, under another id
+                heapq.heappush(self._waiting, one)  # The ledger refused for another reason, so retry with a new ID.
                 return 0
             _log.error("airtime: payment %032x was %s, and its reservation had ended", id_of(stored), answer.name)
         return 1

@@ -1,5 +1,8 @@
-"""Who sells airtime. `instant`: the operator itself, a purchase is done when its money has moved. Any other provider is
-asked afterwards, by the payment's id and as often as needed: the money is reserved meanwhile."""
+"""Defines the airtime providers.
+
+With `instant`, the operator sells airtime itself, and a purchase is complete once the money has moved. With any other
+provider, the money is reserved while the provider is called, as often as needed, with the payment's ID.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from typing import Protocol
 class TopUp(IntEnum):
     DONE = 1
     REFUSED = 2
-    UNKNOWN = 3  # no answer, or one that does not say: ask again with the same id
+    UNKNOWN = 3  # no clear response; retry with the same ID
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,13 +28,16 @@ class Purchase:
 
 class AirtimeProvider(Protocol):
     async def top_up(self, purchase: Purchase) -> TopUp:
-        """The same payment id is topped up once, however often it is asked for. Any exception counts as UNKNOWN."""
+        """Top up the phone. Repeated calls with one payment ID must top up once. An exception counts as UNKNOWN."""
         ...
 
 
 class SimulatedProvider:
-    """For development. Numbers that end in 8 are refused; those that end in 9 get no answer the first two times, though
-    they are topped up by then; all others are topped up at once."""
+    """A fake airtime provider for development.
+
+    It refuses numbers that end in 8. It tops up numbers that end in 9, but returns UNKNOWN for the first two attempts.
+    It tops up all other numbers at once.
+    """
 
     def __init__(self) -> None:
         self.topped_up: dict[bytes, int] = {}  # payment id -> minor units
@@ -47,4 +53,4 @@ class SimulatedProvider:
 
 
 PROVIDERS: dict[str, type[SimulatedProvider] | None] = {"instant": None, "simulated": SimulatedProvider}
-"""By the name that the configuration gives."""
+"""The providers, by their name in the setting `airtime.provider`."""

@@ -1,5 +1,8 @@
-"""Where bills are kept. A payment to a paybill whose reference is that of a bill is noted in its own log entry, whoever
-makes it and on whatever channel. Whether its money has moved, and stayed, the ledger says when the bill is read."""
+"""Defines the records of bills, and links payments to bills.
+
+A paybill payment whose reference matches a bill is linked to it in the payment's own log entry, whatever the payer or
+channel. Whether the money moved or was reversed is looked up in the ledger when the bill is read.
+"""
 
 from __future__ import annotations
 
@@ -34,11 +37,11 @@ def business_key(customer: int, business: str) -> str:
 class BillNotes:
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
-        self._has_bills: dict[int, bool] = {}  # by account, for as long as no bill is presented
+        self._has_bills: dict[int, bool] = {}  # by account; cleared whenever a bill is presented
         self._version = -1
 
     def of(self, order: Order) -> list[raft_pb2.Command]:
-        """To be logged with the legs of a payment to a paybill."""
+        """Return the command that links a paybill payment to its bill, if any. It is logged with the payment's legs."""
         if not self.concerns(order.payee_account):
             return []
         key = bill_key(order.payee_account, order.reference)
@@ -48,7 +51,7 @@ class BillNotes:
         return [PAYMENTS.put(key, order.payment_id.to_bytes(16, "big"), request_id=request_id)]
 
     def concerns(self, payee_account: int) -> bool:
-        """Most paybills do not, and their payments need no look at the disk."""
+        """Return whether the paybill has presented any bill. Most have not, and this cache saves them a disk read."""
         version = self._store.kind_version(BILLS.name)
         if version != self._version or len(self._has_bills) >= NAMES_REMEMBERED_MAX:
             self._version, self._has_bills = version, {}

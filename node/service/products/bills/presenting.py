@@ -1,4 +1,4 @@
-"""A biller presents a bill, or corrects one."""
+"""Carries out the API order with which a biller presents or corrects a bill."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Billers, bills and their payments. A bill is read by its biller, and by whoever may read its customer's account."""
+"""Lists billers, bills and their payments.
+
+A bill is visible to its biller and to anyone who may read its customer's account.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ _ACCOUNTS_AT_ONCE = 4_096
 class Bills:
     def __init__(self, view: LedgerView) -> None:
         self._view, self._store = view, view.store
-        self._paybills: set[int] = set()  # an account's kind never changes, so each is looked at once
+        self._paybills: set[int] = set()  # An account's kind never changes, so each account is checked once.
         self._accounts_seen = 0
 
     async def list_billers(self, key: Key, request: pb.ListBillersRequest) -> pb.ListBillersResponse:
@@ -61,7 +64,7 @@ class Bills:
         return (one for one in billers if sees_all or parties.own_account(key, one))
 
     def _biller(self, account: int, currencies: set[str]) -> pb.Account | None:
-        """None = the key's customers cannot pay it."""
+        """Describe a paybill. Return None if it is frozen or closed, has no number, or is in another currency."""
         view, number = self._view, self._view.parties.handle_of(account, "paybill")
         currency = view.tariffs.currency_of(int(self._store.columns[account, Column.LEDGER]))
         if not number or currency not in currencies or self._store.columns[account, Column.FLAGS] & SHUT:
@@ -91,7 +94,7 @@ class Bills:
         else:
             names = [str(one) if one in readable else business_key(one, key.business) for one in accounts]
         lists = (paging.appended(self._store, BILLS, name, window) for name in names)
-        seen = set[bytes]()  # one of the key's paybills may be the customer of another
+        seen = set[bytes]()  # One of the key's paybills may be a customer of another.
         for listed in heapq.merge(*lists, key=lambda one: -one.position):
             bill = BILL.read_or_empty(self._store, listed.value).bill
             is_shown = readable or any(
@@ -101,7 +104,10 @@ class Bills:
             seen.add(listed.body)
 
     def _payments(self, bill: pb.Bill, window: pb.Window) -> Iterator[StoredPayment]:
-        """A payment is noted by the first 20 bytes of its reference, so the whole reference is compared here."""
+        """Yield the bill's payments.
+
+        They are linked by the first 20 bytes of the reference, so the rest is checked here.
+        """
         biller = bill.biller.account_number
         key = bill_key(biller, bill.reference.encode())
         for noted in paging.appended(self._store, PAYMENTS, key, window):
@@ -110,7 +116,7 @@ class Bills:
                 yield payment
 
     async def list_payments(self, key: Key, request: pb.ListBillsRequest) -> pb.ListEntriesResponse:
-        """The biller sees all of them; who reads the customer's account sees the customer's."""
+        """List a bill's payments: all of them for the biller, and only the customer's for a reader of that account."""
         view, window = self._view, request.window
         parties.require(key, RIGHT_READ)
         if not request.reference:

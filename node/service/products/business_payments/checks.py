@@ -1,5 +1,7 @@
-"""An order to pay becomes a transaction: whose accounts these are, whether the key may, and which kind of payment it
-is. Balances and limits are left to the payment itself, so that asking tells nothing about a customer's money."""
+"""Validates a Pay order: resolves its accounts, checks the API key's rights, and determines the payment kind.
+
+Balances and limits are checked only by the payment itself, so that a request reveals nothing about a customer's money.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,10 @@ _PERSONAL = ("msisdn", "walletid")
 
 
 def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operation, *, has_consent: bool) -> bool:
-    """Returns whether the money is the business's own. A consent names its payer itself."""
+    """Resolve and check the payer and payee, and return whether the money comes from the business's own account.
+
+    An order with a consent may omit the payer, because the consent identifies the payer.
+    """
     transaction, currency = operation.transaction, pay.currency
     transaction.amount_minor, transaction.currency = pay.amount_minor, currency[:3]
     payer, payee = transaction.payer, transaction.payee
@@ -43,7 +48,7 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
         parties.own_account(key, payee.account_number),
     )
     if own_payer is not None and pay.purpose not in _FROM_OWN:
-        # A buyer names the payer at a checkout, and may know the shop's own numbers.
+        # At a checkout the buyer types the payer's number, and could enter one of the shop's own numbers.
         if payer.kind not in _PERSONAL:
             if pay.is_collection and own_payee is not None and not key.collects_from_own_accounts:
                 sentence = "a collection cannot debit one of this key's own accounts; use a transfer between them"
@@ -81,7 +86,10 @@ def _foreign(field: str) -> RefusedError:
 
 
 def _is_to_person(view: LedgerView, pay: pb.Pay, payee: common.Party) -> bool:
-    """A key may bring about a customer's transfer to a person, and never asks in another business's name."""
+    """Return whether the order is a transfer to a person.
+
+    A key may initiate a customer's transfer to a person, but may never collect on behalf of another business.
+    """
     if pay.purpose not in (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_INTERNATIONAL) or payee.kind not in _PERSONAL:
         return False
     return not payee.account_number or view.parties.kind_of(payee.account_number) == AccountKind.CUSTOMER
@@ -98,7 +106,7 @@ def _check_form(view: LedgerView, pay: pb.Pay) -> None:
 
 
 def checked_reference(text: str, length_max: int) -> str:
-    """Returns the reference as it is stored and shown. Raises RefusedError."""
+    """Return the reference as it is stored and shown. Raise RefusedError if it is too long or unprintable."""
     reference = with_plain_spaces(text)
     if len(reference) > length_max:
         raise RefusedError(common.REASON_INVALID, "reference", f"must have at most {length_max} characters")
@@ -110,7 +118,10 @@ def checked_reference(text: str, length_max: int) -> str:
 
 
 def require_right(key: Key, pay: pb.Pay) -> None:
-    """Comes before every check whose refusal is stored. `find_parties` requires the exact right later."""
+    """Refuse a key that has no right to make payments of this purpose.
+
+    This must run before any check whose refusal is stored. `find_parties` checks the exact right later.
+    """
     if pay.purpose in _FROM_OWN:
         parties.require(key, RIGHT_PAY_OUT)
     parties.require(key, RIGHT_COLLECT, RIGHT_PAY_OUT)

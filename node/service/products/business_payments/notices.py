@@ -1,4 +1,4 @@
-"""Orders that move nothing and end at once. They exist for the sake of their callback and their idempotency key."""
+"""Carries out API orders that move no money and end at once. They exist for their callback and idempotency key."""
 
 from __future__ import annotations
 
@@ -22,5 +22,5 @@ class RefusedKind(OrderKind):
         refusal = operation.order.refused
         error = RefusedError(refusal.reason, refusal.field, refusal.sentence)
         error.refusal.CopyFrom(refusal)
-        operation.order.refused.Clear()  # it is stored once, as the operation's refusal
+        operation.order.refused.Clear()  # The refusal is stored only once, in the operation.
         raise error

@@ -1,5 +1,8 @@
-"""An order to pay. The key authorises what leaves its own accounts; a customer's money moves with the customer's PIN,
-or under a consent that was given with it."""
+"""Carries out the API order Pay.
+
+The API key authorises payments from the business's own accounts. A payment from a customer's account needs the
+customer's PIN, or a consent that the customer gave with the PIN.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +59,7 @@ class PayKind(OrderKind):
             ask(draft, self._requests, operation)
             return self._await_phone(operation)
         if transaction.kind == PaymentKind.PAY_BILL and not pay.reference.strip():
-            transaction.reference = transaction.payer.number  # a biller needs something to book it by
+            transaction.reference = transaction.payer.number  # A biller needs a reference to identify the payer.
         spending = pb.Spending(amount_minor=pay.amount_minor, currency=pay.currency, is_of_customer=not is_own)
         operation.spending.CopyFrom(spending)
         return None
@@ -70,7 +73,11 @@ class PayKind(OrderKind):
             payer.CopyFrom(parties.party_of(self._view, account))
 
     def _name_requester(self, key: Key, operation: pb.Operation) -> None:
-        """A key that may only collect brings money to nobody but its own business."""
+        """Record the business as the requester of a transfer to a third party.
+
+        This requires the right to pay out, because a key that may only collect must direct money only to its own
+        business.
+        """
         parties.require(key, RIGHT_PAY_OUT)
         requester = account_lookup.own(self._view, key, common.Party(), operation.transaction.currency, "payee")
         if self._view.store.columns[requester.account_number, Column.FLAGS] & SHUT:
@@ -90,9 +97,9 @@ class PayKind(OrderKind):
             return self._answered(draft, operation)
         if operation.order.pay.consent_id:
             return self._paying.advance(operation, transaction.payer.account_number, self._consents.check)
-        if transaction.kind == PaymentKind.CASH_IN:  # its commission depends on those made on the agent's phone
+        if transaction.kind == PaymentKind.CASH_IN:  # Its commission depends on deposits from the agent's phone.
             return self._paying.advance(operation, transaction.payer.account_number)
-        # The payee's account takes the turn, so that a business's payments do not wait for each other.
+        # Lock the payee's account, so that a business's payouts do not wait for each other.
         return self._paying.advance(operation, transaction.payee.account_number)
 
     def _answered(self, draft: Draft, operation: pb.Operation) -> Next | None:
@@ -106,7 +113,11 @@ class PayKind(OrderKind):
         return self._await_phone(operation)
 
     def _await_phone(self, operation: pb.Operation) -> Next:
-        """What a stolen key has asked people to send to its thief ends with that key."""
+        """Wait for the customer's approval until the request expires.
+
+        A request to pay a third party also ends if its key is revoked, because a thief may have made it with a stolen
+        key.
+        """
         if not operation.transaction.HasField("requester"):
             return Next(operation.expire_time_ns)
         parties.require_still_allowed(self._keys, operation)

@@ -1,4 +1,4 @@
-"""Makes the payment of an operation without a PIN, and finds what became of an operation's payment."""
+"""Makes an operation's payment without a PIN, and copies the payment's outcome into the operation."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Check = Callable[[Operation], PaymentStatus]
 
 
 def valid_order(view: LedgerView, operation: Operation) -> Order:
-    """Raises RefusedError where the payment could not be made now, whatever the balances."""
+    """Return the operation's payment order. Raise RefusedError if it is invalid now; balances are not checked."""
     order = order_of(view, operation, stored.number_of(operation.operation_id))
     if isinstance(order, PaymentStatus):
         raise refused_by(order)
@@ -54,7 +54,10 @@ class Paying:
         self._validated: WeakValueDictionary[tuple[str, int], asyncio.Semaphore] = WeakValueDictionary()
 
     def advance(self, operation: Operation, turn_account: int, check: Check = lambda operation: OK) -> Next | None:
-        """Payments with the same `turn_account` are made one after the other."""
+        """Return the operation's next step: make its payment, or wait for the payment to end. None means complete.
+
+        Payments with the same `turn_account` are made one at a time.
+        """
         payment = self._view.past.payment(stored.number_of(operation.operation_id))
         if payment is None or not len(payment.legs):
             parties.require_still_allowed(self._keys, operation)
@@ -64,7 +67,11 @@ class Paying:
         return Next(work=partial(self._pay_validated if is_validated else self._pay, operation, turn_account, check))
 
     def settle(self, operation: Operation, payment: StoredPayment | None) -> Next | None:
-        """`payment`: what has the operation's id. Whoever makes a payment chooses its id, so it may be another."""
+        """Copy the payment's outcome into the operation. Return what to wait for if the payment is still pending.
+
+        `payment` is the payment that has the operation's ID. Callers choose payment IDs, so it may be an unrelated
+        payment, in which case the operation is refused.
+        """
         if payment is None or int(payment.record["content_hash"]) != content_hash_of(operation):
             raise refused_by(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
         self._transactions.settle(operation, payment)
@@ -77,13 +84,19 @@ class Paying:
         return None
 
     async def _pay_validated(self, operation: Operation, turn_account: int, check: Check) -> None:
-        """Only so many payments may wait for one payee's answer, and phones must find room among them."""
+        """Make a payment that the payee must validate, limiting how many of one business's payments do so at once.
+
+        Each payee has a limited number of validation slots, and some must remain for payments from phones.
+        """
         sides = operation.business, operation.transaction.payee.account_number
         async with self._validated.setdefault(sides, asyncio.Semaphore(VALIDATED_AT_ONCE_MAX)):
             await self._pay(operation, turn_account, check)
 
     async def _pay(self, operation: Operation, turn_account: int, check: Check) -> None:
-        """The order is made when its turn has come, because a refund depends on those before it."""
+        """Lock the account and make the payment.
+
+        The order is built under the lock, as a refund depends on earlier ones.
+        """
         number = stored.number_of(operation.operation_id)
         with ExitStack() as turn:
             for lock in (self._turns.setdefault(turn_account, asyncio.Lock()), self._room):
@@ -97,7 +110,10 @@ class Paying:
                 await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "", origins)
 
     def _last_look(self, operation: Operation, check: Check) -> PaymentStatus:
-        """While the payment waited here, another leader may have ended it, or its key may have been withdrawn."""
+        """Check the operation again just before its payment is logged.
+
+        While the payment was queued, another leader may have ended the operation, or its key may have been revoked.
+        """
         now = stored.read(self._view.store, operation.operation_id)
         is_over = now is None or stored.is_final(now) or not parties.is_still_allowed(self._keys, operation)
         return PaymentStatus.REQUEST_EXPIRED if is_over else check(operation)

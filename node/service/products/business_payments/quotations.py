@@ -1,5 +1,8 @@
-"""What a payment would cost. Abroad the quotation also binds the operator to a rate, for one payment between these
-parties of this amount, as long as the rate's document says."""
+"""Quotes the cost of a payment.
+
+An international quotation also guarantees the exchange rate. The guarantee covers one payment of this amount between
+these parties, for the time that the exchange rate's setting specifies.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from node.service.products.business_payments.paying import valid_order
 from node.service.records.codecs import BYTES, BYTES_KEY
 from node.service.records.record_type import RecordType
 
-# By quotation ID: the ID of the operation that uses it, or nothing once that operation has failed.
+# By quotation ID: the ID of the operation that uses it, or empty once that operation has failed.
 USED = RecordType("quotation-used", BYTES_KEY, BYTES)
 
 
@@ -52,7 +55,7 @@ class QuotationKind(OrderKind):
 
 
 def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> None:
-    """The other currency of an international transfer, and the rate of its quotation if it names one."""
+    """Set an international transfer's payee currency, and the guaranteed rate if the order names a quotation."""
     currency = pay.payee_currency
     if pay.quotation_id:
         found = draft.operation(pay.quotation_id)
@@ -66,7 +69,7 @@ def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction)
 
 
 def use(draft: Draft, operation: pb.Operation) -> None:
-    """Reserves the order's quotation, if it names one, for this payment. Raises RefusedError."""
+    """Reserve the order's quotation, if it names one. Raise RefusedError if another payment has used it."""
     if quotation_id := operation.order.pay.quotation_id:
         if draft.read(USED, quotation_id):
             sentence = "another payment has used this quotation; ask for a new one"
@@ -75,7 +78,7 @@ def use(draft: Draft, operation: pb.Operation) -> None:
 
 
 def release(draft: Draft, operation: pb.Operation) -> None:
-    """Frees the quotation of a payment that has failed."""
+    """Release the quotation of a failed payment, so that it can be used again."""
     quotation_id = operation.order.pay.quotation_id
     if operation.transaction.quote and draft.read(USED, quotation_id) == operation.operation_id:
         draft.put(USED, quotation_id, b"")

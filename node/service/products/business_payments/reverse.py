@@ -1,5 +1,7 @@
-"""Refunds and reversals, by the rules that hold on the phone (payments/kinds/reversals.py). One whose original is still
-pending waits for the end of that."""
+"""Carries out API refunds and reversals, by the same rules as on the phone.
+
+If the original payment is still pending, the reversal waits until it has ended.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +71,7 @@ class ReverseKind(OrderKind):
         return original
 
     def _left_minor(self, payment_id: bytes, amount_minor: int = 0) -> int:
-        """`amount_minor` is the original's amount. It is needed only where the original may still be pending."""
+        """Return how much of a payment can still be reversed. `amount_minor` is needed only if it may be pending."""
         if (payment := self._view.past.named(payment_id)) is None:
             return amount_minor
         return (amount_minor or int(payment.record["amount_minor"])) - self._view.past.reversals(id_of(payment))[1]
@@ -81,11 +83,11 @@ class ReverseKind(OrderKind):
             if original is None or not stored.is_final(original):
                 return Next(until=partial(self._has_ended, transaction.original_operation_id))
             _link(transaction, original)
-        # The original's payer takes the turn: all reversals of one payment have the same, so each knows those before.
+        # Lock the original payer's account. All reversals of one payment share it, so each one sees the earlier ones.
         try:
             return self._paying.advance(operation, transaction.payee.account_number)
         except RefusedError as error:
-            if error.refusal.rule == PaymentStatus.REVERSALS_EXCEED_ORIGINAL.name.lower():  # another reversal was first
+            if error.refusal.rule == PaymentStatus.REVERSALS_EXCEED_ORIGINAL.name.lower():  # a concurrent reversal won
                 raise _exceeds(transaction.currency, self._left_minor(transaction.original_payment_id)) from None
             raise
 

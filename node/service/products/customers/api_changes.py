@@ -1,5 +1,8 @@
-"""What a business may change of an account that it looks after. It never undoes what the operator has decided: it thaws
-only what it froze itself, and moves a customer only between the two tiers that registering offers."""
+"""Decides the changes that a business requests to an account that it manages.
+
+A business can never override the operator. It can unfreeze only what it froze itself, and can move a customer only
+between the two KYC tiers that registration offers.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ _NOTHING = Decision(Answer(OK))
 
 
 class Change:
-    """One order, on the state of the ledger now. Raises RefusedError."""
+    """Decides one ChangeAccount order against the current ledger. `decided` raises RefusedError if it is refused."""
 
     def __init__(self, standings: Standings, key: Key, subject: Subject, order: pb.ChangeAccount) -> None:
         self._standings, self._key, self._subject, self._order = standings, key, subject, order
@@ -78,7 +81,7 @@ class Change:
         return replace(notes, id_check=order.id_check or notes.id_check, **texts)
 
     def _tier(self, customer: Customer, notes: Notes) -> int:
-        """0 = it stays."""
+        """Return the account's new KYC tier, or 0 to leave it unchanged."""
         order, settings = self._order, self._standings.settings(self._subject.currency)
         if not order.HasField("tier") and order.id_check in (pb.ID_CHECK_UNSPECIFIED, pb.ID_CHECK_REJECTED):
             return 0
@@ -123,7 +126,10 @@ class Change:
         return SUSPENSION.read_or_empty(self._standings.store, self._subject.account)
 
     def _freeze_again(self) -> Decision:
-        """Records the second key, or a leaked key could freeze the account first and so keep the power to unfreeze."""
+        """Record a second key that freezes the account.
+
+        Otherwise a leaked key could freeze the account first, and so keep the power to unfreeze it.
+        """
         suspension = self._suspension()
         if suspension.business != self._key.business:
             return _NOTHING

@@ -1,4 +1,4 @@
-"""An account as a business sees it, or a registration that is to become one."""
+"""Describes an account, or a pending registration, as a business may see it through the API."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from node.service.records.record_type import RecordType
 
 
 class Notes(JsonRecord, frozen=True):
-    """What the business that looks after an account has said of it. By Subject.notes_key."""
+    """What the business that manages an account has recorded about it, keyed by `Subject.notes_key`."""
 
-    operation_id: bytes = b""  # that registered it
+    operation_id: bytes = b""  # the operation that registered the customer
     status_note: str = ""
     id_check: int = 0
     checked_by: str = ""
     holder_note: str = ""
-    tier: int = 0  # that it has chosen last
+    tier: int = 0  # the KYC tier that the business last chose
 
 
 NOTES = RecordType("account_notes", TEXT_KEY, versioned_json(Notes))
@@ -35,7 +35,7 @@ class Subject(Struct, frozen=True):
     party: Party
     currency: str
     customer: Customer | None
-    waiting: Registration | None = None  # then there is no account yet
+    waiting: Registration | None = None  # set if the account has not been opened yet
 
     @property
     def account(self) -> int:
@@ -46,7 +46,7 @@ class Subject(Struct, frozen=True):
         return self.customer.registration_id.hex() if self.customer is not None else str(self.account)
 
     def is_looked_after_by(self, key: Key) -> bool:
-        """It is the key's own, or the key's agent has registered it."""
+        """Return whether the account is one of the key's own, or was registered by the key's agent."""
         agent = self.customer.agent_account if self.customer is not None else 0
         return any(own.account_number in (self.account, agent) for own in key.accounts)
 
@@ -78,7 +78,7 @@ class Holders:
         raise RefusedError(REASON_NOT_FOUND, "account", "there is no such account")
 
     def described(self, subject: Subject) -> pb.Account:
-        """What every business may know."""
+        """Return the details of the account that any business may see."""
         flags, status = self._standings.column(subject.account, Column.FLAGS), pb.ACCOUNT_STATUS_OPEN
         if subject.waiting is not None:
             status = pb.ACCOUNT_STATUS_REGISTERED
@@ -98,7 +98,7 @@ class Holders:
         holder.tier, holder.checked_by, holder.note = self.tier(subject), notes.checked_by, notes.holder_note
         if customer is not None:
             holder.id_kind, account.create_time_ns = customer.identity.id_kind, customer.register_time_ns
-            holder.id_check = pb.IdCheck.ValueType(notes.id_check) or pb.ID_CHECK_VERIFIED  # its agent saw the ID
+            holder.id_check = pb.IdCheck.ValueType(notes.id_check) or pb.ID_CHECK_VERIFIED  # The agent saw the ID.
 
     def tier(self, subject: Subject) -> int:
         if subject.waiting is not None:

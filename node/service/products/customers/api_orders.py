@@ -1,6 +1,7 @@
-"""Registering a customer and changing an account. Both are decisions of node/service/products/customers, which logs
-them under
-the operation's id before the operation itself: a repeat finds that first answer."""
+"""Carries out the API orders that register a customer or change an account.
+
+The decision is logged under the operation's ID before the operation itself, so a retry finds the original result.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +47,7 @@ _REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
 class _AccountKind(OrderKind):
     def __init__(self, standings: Standings, log: DecisionLog) -> None:
         self._standings, self._log, self._holders = standings, log, Holders(standings)
-        self._turn = asyncio.Lock()  # the log turns away a second decision about one agent's tally
+        self._turn = asyncio.Lock()  # `DecisionLog` rejects concurrent updates of one agent's daily count.
         self.prepare = self._log_decision
 
     @abstractmethod
@@ -65,7 +66,7 @@ class _AccountKind(OrderKind):
         operation.state = STATE_COMPLETED
         try:
             subject = self._holders.find(key, party)
-        except RefusedError:  # it was a registration, and is cancelled
+        except RefusedError:  # The order cancelled a pending registration.
             operation.account.CopyFrom(Account(party=party, status=ACCOUNT_STATUS_CLOSED))
             return
         operation.account.CopyFrom(self._holders.described(subject))
@@ -94,7 +95,7 @@ class RegisterCustomerKind(_AccountKind):
 
     def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
         order = operation.order.register_customer
-        order.ClearField("identity")  # other keys read operations, and an ID number resets a PIN
+        order.ClearField("identity")  # Other keys can read operations, and an ID number can reset a PIN.
         self._complete(key, operation, common.Party(kind="msisdn", number=order.msisdn))
 
 

@@ -1,4 +1,4 @@
-"""What operators see of a registration, and the ID that they record for an account."""
+"""Lets staff look up a customer's registration, and record an identity document for an account."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from node.service.rpc.errors import InvalidRequestError
 
 
 class BackOffice:
-    """Raises InvalidRequestError."""
+    """The staff's registration calls. Each method raises InvalidRequestError for an invalid request."""
 
     def __init__(self, standings: Standings, proposals: Proposals) -> None:
         self._standings, self._store, self._proposals = standings, standings.store, proposals
@@ -67,17 +67,18 @@ class BackOffice:
         answer, commands = Answer(OK), [CUSTOMER.command(account, customer, person)]
         if customer.name != standings.view.parties.name_of(account):
             commands.append(raft_pb2.Command(set_name=raft_pb2.SetName(account_number=account, name=customer.name)))
-        if self._two_persons.of_later_pin(account):  # who chooses the ID chooses what resets the PIN
+        if self._two_persons.of_later_pin(account):  # Whoever sets the ID number can use it to reset the PIN.
             proposal_id, command = self._proposals.proposing(person, commands)
             commands = [command]
             answer = Answer(CustomerStatus.WAITS_FOR_ANOTHER_PERSON, proposal_id=proposal_id)
-        # Older releases did not mark their blocks, so what is locked when it gets its first ID may have been stolen.
+        # Older releases did not mark blocks. An account that is locked when it gets its first ID may have been blocked
+        # as stolen, so it is marked now.
         is_doubtful = blocks.is_locked(self._store, account) and standings.customer(account) is None
         marks = [blocks.mark_of(self._store, account)] if is_doubtful else []
         return Decision(answer, [standings.with_claim(phone.currency, customer, account)], [*commands, *marks])
 
     def _unmarked_name(self, phone: Phone) -> str:
-        """Returns the account's name without the mark that it got because nobody had seen its ID."""
+        """Return the account's name without the mark that shows that its ID was unverified."""
         name, before = self._standings.view.parties.name_of(phone.account), self._standings.customer(phone.account)
         mark = self._standings.settings(phone.currency).unverified_mark
         return before.name if before is not None and name == marked(before.name, mark) else name

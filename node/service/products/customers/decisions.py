@@ -1,8 +1,8 @@
-"""How a decision about a customer gets into the log: its records, its commands and its answer are one entry.
+"""Logs a decision about a customer: its records, commands and response go into one log entry.
 
-A decision is made on what is applied, and submitted with no waiting in between. It is turned away, surely not applied,
-while anything about the same record or account is on its way. So of many guesses at once only one is judged, and a new
-PIN never overtakes a block.
+A decision is made on the applied state and submitted without awaiting in between. It is rejected, and certainly not
+applied, while another change to the same record or account is in flight. Of many concurrent guesses only one is
+therefore evaluated, and a new PIN can never overtake a block.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
 class Decision(Struct, frozen=True):
     answer: Answer
     records: Sequence[raft_pb2.Command] = ()  # from RecordType.command; logged after the other commands
-    commands: Sequence[raft_pb2.Command] = ()  # those without a request id get one
+    commands: Sequence[raft_pb2.Command] = ()  # Commands without a request ID are given one.
 
 
 class Fingerprint(Struct, frozen=True):
-    """A request: keyed hashes, so that nobody can use up the ids that follow from it, or read an ID out of them."""
+    """Identifies a request by keyed hashes, so that nobody can pre-empt the derived IDs or recover an ID number."""
 
-    key: bytes  # of its call and its id
-    content: bytes  # of all that a retry must repeat
-    request: tuple[bytes, ...]  # call, id and content, to make it under another PIN key; never stored
+    key: bytes  # hash of the method and the request ID
+    content: bytes  # hash of everything that a retry must repeat
+    request: tuple[bytes, ...]  # Method, ID and content, for hashing under another PIN key. This is never stored.
 
 
 def fingerprint_under(request: tuple[bytes, ...], pin_key: bytes) -> Fingerprint:
@@ -56,7 +56,7 @@ class DecisionLog:
         self._view, self._admission, self._guard = view, admission, guard
 
     def fingerprint(self, call: str, request_id: bytes, *content: str) -> Fingerprint:
-        """Raises InvalidRequestError."""
+        """Return the request's fingerprint. Raise InvalidRequestError if the request ID is malformed or zero."""
         if not id_from_bytes(request_id, "request_id"):
             raise InvalidRequestError("request_id: must not be zero")
         request = (call.encode(), request_id, *(part.encode() for part in content))
@@ -67,7 +67,10 @@ class DecisionLog:
         return first if first is None or first.content == fingerprint.content else ID_USED
 
     async def answer(self, fingerprint: Fingerprint, decision: Decision) -> Answer:
-        """Once the log has it; what changes nothing is not logged. Raises a ServiceError."""
+        """Log the decision and return its response. A decision that changes nothing is not logged.
+
+        Raises a ServiceError if the decision cannot be logged.
+        """
         if decision.records or decision.commands:
             kept = replace(decision.answer, content=fingerprint.content, answer_time_ns=self._view.time_ns())
             records = [*decision.records, ANSWER.command(fingerprint.key, kept)]
@@ -75,7 +78,7 @@ class DecisionLog:
         return decision.answer
 
     async def write(self, seed: bytes, decision: Decision) -> None:
-        """`seed`: what the commands' ids follow from."""
+        """Log the decision's commands and records in one entry. Missing request IDs are derived from `seed`."""
         commands = [*decision.commands, *decision.records]
         for number, command in enumerate(commands):
             command.request_id = command.request_id or keyed_hash(self._view.pin_key, seed, b"command %d" % number)

@@ -1,6 +1,9 @@
-"""From a registration to an account. The phone must give the ID number, which the holder of a mistyped number does not
-know. A PIN's verifier is bound to the account's number, so it takes two entries: one opens the account, the next gives
-it the PIN. Between them the registration still waits, and a retry or the next dial finishes it."""
+"""Turns a pending registration into an account with a PIN.
+
+The phone's user must enter the ID number, which the holder of a mistyped phone number would not know. A PIN verifier is
+bound to the account number, so two log entries are needed: one opens the account, and the next sets the PIN. The
+registration stays pending between them, and a retry or the next session completes it.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +59,7 @@ def open_account(standings: Standings, phone: Phone, permit: Permit) -> Decision
         handles=[raft_pb2.AccountHandle(key="msisdn", value=phone.msisdn)],
     )
     command = raft_pb2.Command(request_id=customer.registration_id, create_account=new)
-    # The registration is written as it is, so that none replaces or cancels it meanwhile.
+    # Rewrite the registration unchanged, so that no concurrent request can replace or cancel it.
     return Decision(
         Answer(OK),
         [standings.with_claim(phone.currency, customer), REGISTRATION.command(phone.key, waiting)],

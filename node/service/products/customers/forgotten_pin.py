@@ -1,5 +1,9 @@
-"""A forgotten or locked PIN: the ID number starts a wait, and after it gives a permit. An ID number is a weak secret,
-which lies in the stolen handbag with the phone; what protects is the wait, in which the holder cancels or blocks."""
+"""Resets a forgotten or locked PIN by phone.
+
+Entering the ID number starts a waiting period, and entering it again afterwards grants a permit to set a PIN. An ID
+number is a weak secret that is often stolen with the phone. The real protection is the waiting period, in which the
+owner can cancel the reset or block the account.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +69,10 @@ def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
 
 
 def _who_may_reset(standings: Standings, phone: Phone) -> Customer | None:
-    """None wherever the phone may be in other hands, or the holder would not get the warning."""
+    """Return the customer if a reset by phone is allowed.
+
+    Returns None if the phone may be in other hands, or if the owner would not receive the warning SMS.
+    """
     account = phone.account
     customer, reset = standings.customer(account), standings.reset(account)
     is_barred = (

@@ -1,6 +1,6 @@
-"""Keeps customers from registering under the name of the operator or of a business.
+"""Prevents customers from registering under the name of the operator or of a business.
 
-Other people read an account's name in the operator's own SMS, so such a name would lend a swindler its authority.
+Account names appear in the operator's own SMS messages, so such a name would make a fraudster look official.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from node.service.accounts.identity import skeleton
 from node.storage.books.ledger_store import LedgerStore
 
 RELOAD_S = 3_600  # a business that was renamed is found within this time
-NEW_ACCOUNTS_MAX = 10_000  # that are read one by one; beyond that, loading all businesses again is cheaper
+# Up to this many new accounts are read one by one; beyond that, reloading all businesses is cheaper.
+NEW_ACCOUNTS_MAX = 10_000
 SHOWN_CHARACTERS_MAX = 24  # screens and SMS cut longer names
 _LEGAL_FORMS = frozenset({"ltd", "limited", "plc", "inc", "co", "sa", "sarl", "lda"})
 
@@ -27,14 +28,17 @@ def is_reserved(name: str, reserved_names: Iterable[str]) -> bool:
 
 
 def contains_business(name: str, businesses: Container[str]) -> bool:
-    """Compares each run of two words or more, because one word is often a person's name as well."""
+    """Return whether a run of two or more words in the name matches a business.
+
+    Single words are often personal names.
+    """
     words = name.replace("-", " ").split()
     runs = (words[start:end] for start, end in combinations(range(len(words) + 1), 2) if end - start > 1)
     return any(skeleton("".join(run)) in businesses for run in runs)
 
 
 def marked(name: str, mark: str) -> str:
-    """Appends the mark, and shortens the name so that screens and SMS do not cut the mark off."""
+    """Append the mark to the name, shortening the name so that screens and SMS messages do not cut the mark off."""
     if not mark:
         return name
     room, words = SHOWN_CHARACTERS_MAX - len(mark) - 1, name.split()
@@ -44,7 +48,7 @@ def marked(name: str, mark: str) -> str:
 
 
 class BusinessNames:
-    """The skeletons of the names of tills, paybills and agents."""
+    """A cache of the names of all tills, paybills and agents, in the comparison form that `skeleton` returns."""
 
     def __init__(self, store: LedgerStore, time_ns: Callable[[], int]) -> None:
         self._store, self._time_ns = store, time_ns
@@ -53,7 +57,10 @@ class BusinessNames:
         self._reading = threading.Lock()
 
     def current(self, ledger: int) -> Container[str]:
-        """Call it in a thread: it may read the profile of every business."""
+        """Return the business names of one ledger.
+
+        Call this in a thread, because it may read every business's profile.
+        """
         with self._reading:
             total = self._store.accounts_total
             if self._time_ns() >= self._reload_ns or total - self._accounts_read > NEW_ACCOUNTS_MAX:

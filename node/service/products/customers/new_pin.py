@@ -1,4 +1,4 @@
-"""What every way to a new PIN shares: which PINs are refused, the command that sets one, tries of an ID number."""
+"""The steps that all ways of setting a PIN share: validating the new PIN, storing it, and checking an ID number."""
 
 from __future__ import annotations
 
@@ -21,18 +21,24 @@ from node.service.rpc.customer_statuses import CustomerStatus
 
 
 def is_too_easy(pin: str, customer: Customer | None) -> bool:
-    """Say it only to somebody who has proved to be the customer: it tells the year of birth."""
+    """Return whether the PIN is easy to guess or is the customer's birth year.
+
+    The result can reveal the birth year, so show it only to a caller who has proved to be the customer.
+    """
     return bool(pin_rules.problem_with(pin)) or (customer is not None and pin == customer.identity.birth_year)
 
 
 def refusal_of(standings: Standings, phone: Phone, permit: Permit, pin: str) -> PaymentStatus:
-    """The same before and after the permit is used. Who has forgotten the old PIN is not told that this is it."""
+    """Return why the new PIN is unacceptable, or OK. The result is the same before and after the permit is used.
+
+    A caller who is resetting a forgotten PIN does not learn whether the new PIN equals the old one.
+    """
     if not pin_rules.is_well_formed(pin):
         return PaymentStatus.PIN_MALFORMED
     ring, waiting = standings.view.key_ring, standings.registration(phone)
     customer = waiting.customer if waiting is not None else standings.customer(phone.account)
     if customer is not None and permit.purpose is Purpose.FIRST and not permit.rests_on(ring, customer.registration_id):
-        customer = None  # somebody else was registered on this number since
+        customer = None  # Somebody else has since registered with this number.
     if is_too_easy(pin, customer):
         return PaymentStatus.NEW_PIN_TOO_EASY
     is_old = any(permit.rests_on(ring, pin_rules.verifier(key, phone.account, pin)) for key in ring.all)
@@ -40,7 +46,10 @@ def refusal_of(standings: Standings, phone: Phone, permit: Permit, pin: str) -> 
 
 
 def change(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
-    """By a permit that the old PIN gave. A new PIN unlocks, so a block since then ends the permit."""
+    """Change the PIN with a permit that was granted for the old PIN.
+
+    Setting a PIN unlocks the account, so the permit is invalid if the account has been blocked since.
+    """
     row = standings.store.columns[phone.account].tolist()
     if (
         not permit.rests_on(standings.view.key_ring, pin_rules.stored_verifier(row))
@@ -59,12 +68,15 @@ def setting(standings: Standings, phone: Phone, pin: str) -> raft_pb2.Command:
 
 
 def with_notice(phone: Phone, what: feed_pb2.AccountChange.ValueType) -> Answer:
-    """It is done, and the phone is texted."""
+    """Return a successful response that also sends an SMS notification to the phone."""
     return Answer(OK, notice=Notice(what, phone.currency, phone.msisdn, phone.account))
 
 
 def wrong_id_number(customer: Customer, id_number: str, wrong_before: int) -> Answer | None:
-    """None = it is right. Log that as well as a wrong one, or a log that takes nothing would tell them apart."""
+    """Return the refusal for a wrong ID number, or None if the number is correct.
+
+    The caller must log correct attempts too. Otherwise a log that rejects writes would reveal which guess is correct.
+    """
     if hmac.compare_digest(customer.identity.id_number, id_number):
         return None
     left = ID_TRIES_MAX - wrong_before - 1

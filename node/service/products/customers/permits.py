@@ -1,5 +1,8 @@
-"""A permit: the ledger's word that a phone has proved itself a moment ago and may set one PIN. It is signed with the
-PIN key, so any leader honours it. It names its basis (the old PIN, a registration, a reset) and ends with that."""
+"""Issues and verifies permits: short-lived tokens that allow an authenticated phone to set one PIN.
+
+A permit is signed with the PIN key, so any leader accepts it. It is bound to its basis (the old PIN, a registration or
+a reset), and becomes invalid when that basis changes.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from node.ledger.tiers import NS
 from node.service.limits import PERMIT_S
 from node.service.settings.key_ring import KeyRing, keyed_hash
 
-_TAG_BYTES, _SIGNATURE_BYTES = 6, 10  # short, since a session carries it; it can be guessed only by calls
+_TAG_BYTES, _SIGNATURE_BYTES = 6, 10  # Short, because a USSD session carries them. They can only be guessed online.
 _GRANT = struct.Struct(f"<Bq{_TAG_BYTES}s")
 
 
@@ -41,7 +44,7 @@ def signed(key: bytes, grant: bytes, phone: str) -> str:
 
 
 def permit_in(ring: KeyRing, text: str, phone: str, now_ns: int) -> Permit | None:
-    """None = it was not given to this phone, or has expired."""
+    """Verify and parse a permit. Return None if it was not issued to this phone or has expired."""
     try:
         grant = bytes.fromhex(text[: 2 * _GRANT.size])
     except ValueError:

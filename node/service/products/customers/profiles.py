@@ -1,4 +1,4 @@
-"""What a first screen needs of a phone. It is asked at every dial, so it reads the account's row and no history."""
+"""Builds the profile that the first USSD screen needs. Every session requests it, so it reads no account history."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""Registering somebody, at an agent's counter or alone. It opens no account: first_pin.py does, once the phone has
-shown that it is in the hands of the person who was meant."""
+"""Registers a customer, through an agent or by self-registration.
+
+This opens no account. first_pin.py does that, once the phone's user has proved to be the registered person.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +39,7 @@ _LANGUAGE = re.compile(r"(?:[a-z]{2,3})?")
 
 
 class Application:
-    """One request, on the state of the ledger now: it is made anew after any waiting."""
+    """Decides one registration request against the current ledger. Create a new instance after every `await`."""
 
     def __init__(
         self,
@@ -47,8 +49,11 @@ class Application:
         *,
         businesses: Container[str] = (),
     ) -> None:
-        """`agent`: the account of one who has shown a key instead of a phone and its PIN. `businesses`: the names, as
-        BusinessNames has them, that this registration must not use."""
+        """Prepare a registration request.
+
+        `agent` is the account of an agent who authenticated with an API key instead of a PIN. `businesses` are the
+        names, from `BusinessNames`, that the customer must not use.
+        """
         self._businesses = businesses
         self._standings, self._request = standings, request
         self._settings = standings.settings(request.currency)
@@ -57,7 +62,7 @@ class Application:
         self._id_kind = request.identity.id_kind or self._settings.usual_id_kind
 
     def validated(self) -> Answer:
-        """The first rule that it breaks, of those that anybody may hear."""
+        """Return the first rule that the request violates, checking only rules that reveal nothing confidential."""
         status = self._of_registrar() or self._of_number() or self._of_person()
         return Answer(status, age_years_min=self._settings.age_years_min if status == CustomerStatus.TOO_YOUNG else 0)
 
@@ -69,7 +74,7 @@ class Application:
             return Decision(Answer(CustomerStatus.TOO_MANY_REGISTRATIONS))
         counted, customer = [TALLY.command(key, tally) for key, tally, _ in tallies], self._customer(registration_id)
         if self._standings.id_is_used(self._phone.currency, customer):
-            # It counts, or this would be the way to ask of every ID whether it is a customer's.
+            # This counts towards the daily limit. Otherwise anyone could test which ID numbers belong to customers.
             return Decision(Answer(CustomerStatus.ID_USED_BEFORE), counted)
         waiting = Registration(customer, customer.register_time_ns + REGISTRATION_DAYS * DAY_NS)
         return Decision(self._accepted(waiting), [*counted, REGISTRATION.command(self._phone.key, waiting)])
@@ -86,7 +91,7 @@ class Application:
         phone = self._phone
         if self._is_judged(self._request.msisdn) and country_of(phone.msisdn) != region_of(phone.currency):
             return CustomerStatus.NUMBER_MALFORMED
-        # A menu validates its session's fields again when the last step is repeated, and by then the account is there.
+        # The menu validates its fields again when the last step is retried, and the account exists by then.
         if not phone.account or (self._request.validate_only and not self._agent):
             return OK
         if self._standings.is_dormant(phone.account):
@@ -118,7 +123,7 @@ class Application:
         return bool(field) or not self._request.validate_only
 
     def _day_maxima(self) -> dict[str, int]:
-        """By the key of their tally."""
+        """Return the daily registration limits that apply, keyed by the key of their `Tally`."""
         if self._agent:
             return {f"agent/{self._agent}": self._settings.agent_registrations_day_max}
         return {
@@ -145,7 +150,10 @@ class Application:
         )
 
     def _accepted(self, waiting: Registration) -> Answer:
-        """An agent gets no permit: only the customer's own phone chooses the PIN."""
+        """Return the response to an accepted registration.
+
+        An agent gets no permit, since only the customer sets the PIN.
+        """
         customer, answer = waiting.customer, Answer(OK, expire_time_ns=waiting.expire_time_ns)
         if not self._agent:
             key = self._standings.view.pin_key

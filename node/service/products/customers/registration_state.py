@@ -1,5 +1,4 @@
-"""Where a phone stands: its account, a registration or a reset that waits, and what the operator offers it. It only
-reads."""
+"""Reads a phone's state: its account, any pending registration or PIN reset, and the options offered to it."""
 
 from __future__ import annotations
 
@@ -40,8 +39,8 @@ _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY
 
 class Phone(Struct, frozen=True, gc=False):
     currency: str
-    msisdn: str  # empty = no mobile number, or no such currency
-    account: int  # 0 = none
+    msisdn: str  # empty if the number or the currency is invalid
+    account: int  # 0 if the number has no account
 
     @property
     def key(self) -> str:
@@ -51,7 +50,7 @@ class Phone(Struct, frozen=True, gc=False):
 class Standings:
     def __init__(self, view: LedgerView) -> None:
         self.view, self.store = view, view.store
-        self.rows_at_hand: dict[int, list[int]] = {}  # by account; whoever has read many rows at once puts them here
+        self.rows_at_hand: dict[int, list[int]] = {}  # rows that a caller has prefetched, by account
         self._settings = view.customer_settings
 
     def settings(self, currency: str) -> CustomerSettings:
@@ -67,7 +66,10 @@ class Standings:
         return self.of_phone(self.phone(currency, msisdn))
 
     def of_phone(self, phone: Phone) -> customers_pb2.Standing:
-        """Asked at every dial."""
+        """Return the phone's PIN state and its registration and reset options.
+
+        This runs at the start of every session.
+        """
         settings = self.settings(phone.currency)
         standing = customers_pb2.Standing(pin_state=self._pin_state(phone))
         kind = self.column(phone.account, Column.KIND)
@@ -85,9 +87,9 @@ class Standings:
         return standing
 
     def is_reset_barred(self, account: int, reset: PinReset | None) -> bool:
-        """Returns whether a freeze, a recent SIM swap or a recently cancelled reset rules out a reset by phone.
+        """Return whether a freeze, a recent SIM swap or a recently cancelled reset rules out a reset by phone.
 
-        Without the last rule a thief could ask again and again, until the holder misses one warning.
+        Without the last rule, a thief could request resets repeatedly until the owner misses one warning.
         """
         lately_ns = self.view.time_ns() - RESET_BARRED_DAYS * DAY_NS
         return bool(
@@ -108,7 +110,10 @@ class Standings:
         return customers_pb2.PIN_STATE_NOT_SET if phone.account else customers_pb2.PIN_STATE_UNSPECIFIED
 
     def registration(self, phone: Phone) -> Registration | None:
-        """That waits for this phone's first PIN: also one whose account was opened just before a leader was lost."""
+        """Return the registration that awaits this phone's first PIN, or None.
+
+        This includes a registration whose account was opened, but whose PIN was not set because the leader failed.
+        """
         waiting = REGISTRATION.read(self.store, phone.key)
         if waiting is None:
             return None
@@ -117,12 +122,15 @@ class Standings:
             is_its_own = opened is not None and opened.outcome.account_number == phone.account
             is_shut = self.column(phone.account, Column.FLAGS) & (SHUT | _LOCKED)
             return waiting if is_its_own and not is_shut and not self.column(phone.account, Column.PIN_SET_NS) else None
-        # Freezing an agent also stops what that agent has begun.
+        # Freezing an agent also stops that agent's pending registrations.
         is_stopped = self.column(waiting.customer.agent_account, Column.FLAGS) & SHUT
         return waiting if opened is None and not is_stopped and self.view.time_ns() <= waiting.expire_time_ns else None
 
     def reset(self, account: int) -> PinReset | None:
-        """Of the present PIN and ID. One that nobody finished lapses, or the next thief would not have to wait."""
+        """Return the reset state for the account's current PIN and ID, or None.
+
+        An unfinished reset lapses. Otherwise a later thief could skip the waiting period.
+        """
         reset = PIN_RESET.read(self.store, account)
         if reset is None or reset.pin_set_ns != self.column(account, Column.PIN_SET_NS):
             return None
@@ -136,7 +144,9 @@ class Standings:
         return CUSTOMER.read(self.store, account)
 
     def id_is_used(self, currency: str, customer: Customer, *, but_by: int = 0) -> bool:
-        """An ID that was only typed does not keep out the person who shows it."""
+        """Return whether another account uses this ID. An unverified use does not block a customer with a verified
+        ID.
+        """
         claims = self._claims(currency, customer.identity)
         holders = {self._holder(one) for one in claims if one.id_was_seen or not customer.id_was_seen}
         return bool(holders - {0, but_by})
@@ -151,7 +161,7 @@ class Standings:
         return ID_CLAIMS.read_or_empty(self.store, identity.key(currency)).claims
 
     def _holder(self, claim: Claim) -> int:
-        """0 = the account is closed, was never opened, or has another record by now."""
+        """Return the claim's account, or 0 if it is closed, was never opened, or now has another KYC record."""
         opened = self.store.remembered(claim.registration_id)
         account = claim.account or (opened.outcome.account_number if opened is not None else 0)
         customer = self.customer(account)
@@ -159,7 +169,7 @@ class Standings:
         return account if counts and not self.column(account, Column.FLAGS) & AccountFlag.CLOSED else 0
 
     def column(self, account: int, column: Column) -> int:
-        """0 where there is no account."""
+        """Return one column of the account's row, or 0 if `account` is 0."""
         if row := self.rows_at_hand.get(account):
             return row[column]
         return int(self.store.columns.item(account, column)) if account else 0

@@ -1,5 +1,7 @@
-"""CustomersService: registering, and the ways to a new PIN. The rules are in the files beside this one; here is the
-waiting."""
+"""Implements CustomersService: registration, and setting, changing and resetting PINs.
+
+The other modules of this package make the decisions. This one awaits the read barrier and the log.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +69,8 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
     async def Register(self, request: customers_pb2.RegisterRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("Register", context, leader_only=True):
             businesses: Container[str] = ()
-            if not request.agent_msisdn and request.currency in CURRENCIES:  # an agent reads the name from an ID
+            # An agent reads the name from an ID document.
+            if not request.agent_msisdn and request.currency in CURRENCIES:
                 businesses = await asyncio.to_thread(self._business_names.current, CURRENCIES[request.currency].number)
             phone = await self._phone(request.currency, request.msisdn)
             validated = Application(self._standings, request, businesses=businesses).validated()
@@ -93,7 +96,10 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             return self._response(await self._judge_pin(fingerprint, phone, request.pin, OF_OWN_ACCOUNT), phone)
 
     async def _judge_pin(self, fingerprint: Fingerprint, phone: Phone, pin: str, terms: KindTerms) -> Answer:
-        """Compared, counted and logged like a payment's. The same PIN again is the same try, another one a new try."""
+        """Check a PIN in the same way as a payment's: the attempt is counted and logged.
+
+        A retry with the same PIN is the same attempt, and one with another PIN is a new attempt.
+        """
         account, ring = phone.account, self._view.key_ring
         if not account:
             return Answer(PaymentStatus.PAYER_NOT_FOUND)
@@ -102,7 +108,8 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         outcome = await self._pipeline.decide(order, pin)
         if outcome.status:
             return Answer(outcome.status, outcome.pin_tries_left if outcome.status == PaymentStatus.PIN_WRONG else 0)
-        if blocks.is_locked(self._view.store, account):  # guesses cost nothing now, so no retry may confirm one
+        # Guesses are not counted while locked, so a retry must not confirm one.
+        if blocks.is_locked(self._view.store, account):
             return Answer(PaymentStatus.PIN_LOCKED)
         stored = pin_rules.stored_verifier(self._view.store.columns[account].tolist())
         verifier = ring.as_before(lambda key: pin_rules.verifier(key, account, pin), lambda one: one == stored)
@@ -114,7 +121,8 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             fingerprint = self._log.fingerprint("CheckIdNumber", request.request_id, phone.key, id_number)
             first = self._log.first_answer(fingerprint)
             if first is not None and self._view.time_ns() > first.answer_time_ns + PERMIT_S * NS:
-                return self._response(ID_USED)  # or an old request's id would let ID numbers be tried without a count
+                # Otherwise an old request ID would allow uncounted guesses of the ID number.
+                return self._response(ID_USED)
             return await self._once(fingerprint, lambda: self._of_id_number(phone, id_number), phone)
 
     def _of_id_number(self, phone: Phone, id_number: str) -> Decision:
@@ -171,7 +179,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             return await self._once(fingerprint, lambda: self._office.record_id(request, fingerprint.key, person))
 
     async def _phone(self, currency: str, msisdn: str) -> Phone:
-        """Only a proven leader may refuse without the log."""
+        """Look up the phone after a read barrier, because only a confirmed leader may refuse without logging."""
         await self._barrier()
         return self._standings.phone(currency, msisdn)
 
@@ -184,7 +192,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         return response
 
     def _response(self, answer: Answer, phone: Phone | None = None) -> CustomerResponse:
-        """`phone`: who gets the permit, if the answer grants one."""
+        """Convert a stored result to a response. If it grants a permit, the permit is signed for `phone`."""
         return CustomerResponse(
             status=answer.status,
             status_name=name_of(answer.status),

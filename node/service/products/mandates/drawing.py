@@ -1,5 +1,8 @@
-"""Payments under a consent. One counts from the round in which it is accepted, in the same log entry, and is given back
-only when it has failed for good. So neither many at once nor a new leader can draw more than was allowed."""
+"""Authorises payments under a consent, and counts them against its terms.
+
+A payment is counted in the log entry that accepts its operation, and is uncounted only once it has finally failed.
+Neither concurrent requests nor a change of leader can therefore exceed what the customer allowed.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ class _WrongCodeError(RefusedError):
 
 
 class Drawing:
-    """Implements seam.Consents."""
+    """Implements the `Consents` interface, through which a Pay order uses a mandate, a link or a one-time code."""
 
     def __init__(self, view: LedgerView) -> None:
         self._view = view
@@ -83,7 +86,7 @@ class Drawing:
         if (stored := book.find(operation.order.pay.consent_id)) is None:
             return
         if book.state(stored) == pb.CONSENT_STATE_USED_UP and not stored.is_own:
-            book.list_on_phone(stored)  # it is in force again, and may have been dropped there
+            book.list_on_phone(stored)  # The consent is active again, but may have been removed from the phone's list.
         stored.consent.payments -= 1
         if stored.last_draw_operation_id == operation.operation_id:
             stored.last_draw_time_ns = 0
@@ -98,8 +101,11 @@ def _mandate_or_link(book: ConsentBook, key: Key, consent_id: str, field: str) -
 
 
 def _by_code(book: ConsentBook, key: Key, code: str, payer: int) -> StoredConsent:
-    """Wrong ones count by business and payer, so a guesser shuts out neither a shop's other customers nor a customer's
-    other shops. All that name no payer count together."""
+    """Find a consent by its one-time code, limiting wrong guesses per hour.
+
+    Guesses are counted per business and payer, so an attacker locks out neither a shop's other customers nor a
+    customer's other shops. All guesses that name no payer share one count.
+    """
     hour, second = divmod(book.draft.now_ns // NS, _HOUR_S)
     tally_key = f"{key.business}/{payer}/{hour}"
     if book.draft.version(_WRONG_CODES, tally_key) >= WRONG_CODES_HOUR_MAX:
@@ -120,7 +126,7 @@ def _not_covered(key: Key, stored: StoredConsent, transaction: Transaction) -> s
     consent, terms = stored.consent, stored.consent.terms
     if not terms.may_pull:
         return "it does not allow to take money"
-    # No PIN stands behind it, so it must not be a way round the right to pay out or the second person.
+    # No PIN backs this consent, so it must not bypass the right to pay out or maker-checker approval.
     if stored.is_own and parties.own_account(key, transaction.payer.account_number) is None:
         return "it is of a business's own account, which its key must name as the payer"
     if transaction.currency != consent.currency:

@@ -26,7 +26,7 @@ def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency
 def named_consent(
     view: LedgerView, book: ConsentBook, key: Key, account: Party, consent_id: str, code: str
 ) -> StoredConsent:
-    """One of the key's, and of that account if one is named."""
+    """Return the key's consent with this ID or code. Raise RefusedError if it is missing or for another account."""
     stored = book.of_key(key, consent_id, code)
     names_itself = account.kind == BY_CONSENT and book.find(account.number) == stored
     if account.number and not names_itself:
@@ -37,5 +37,5 @@ def named_consent(
 
 
 def link_allows_reading(view: LedgerView, key: Key, account: int) -> bool:
-    """Returns whether the account's owner has linked it to this key's business, with the right to read it."""
+    """Return whether the account's owner has linked it to this key's business, with the right to read it."""
     return ConsentBook(view).lets_read(key, account)

@@ -21,12 +21,15 @@ from node.service.products.mandates.store import OF_BUSINESS, OPEN, ConsentBook,
 from node.service.records.record_type import RecordVersion
 from node.storage.books.ledger_store import LedgerStore
 
-PAGE_CONSENTS_MAX = 500  # how many one page examines
+PAGE_CONSENTS_MAX = 500  # the number of consents that one page examines
 _PAGE_TOKEN = re.compile(r"([0-9]{1,20}/[0-9])/([1-9][0-9]{0,8})")  # account and kind, then a version of that list
 
 
 class BusinessConsents:
-    """Each method takes the caller's key, or None for an operator, who names the business in the request."""
+    """Lists and cancels a business's consents.
+
+    Each method takes the caller's API key, or None for an operator, who names the business in the request.
+    """
 
     def __init__(self, view: LedgerView, operations: Operations) -> None:
         self._view, self._operations = view, operations
@@ -67,7 +70,7 @@ class BusinessConsents:
 
 
 def _entries(store: LedgerStore, business: str, page_token: str) -> Iterator[RecordVersion[str]]:
-    """Walks the business's lists after the token. There is one list for each customer and kind, newest first."""
+    """Yield the business's index entries after the page token: one list per customer and kind, each newest first."""
     prefix = after_key = f"{business}/"
     if page_token:
         if (place := _PAGE_TOKEN.fullmatch(page_token)) is None:

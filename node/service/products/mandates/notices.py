@@ -1,4 +1,4 @@
-"""What the feed tells a phone of its consents."""
+"""Builds the feed events that notify a customer about a consent."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ def consent_notice(stored: StoredConsent, view: LedgerView) -> ConsentEvent | No
     if not stored.HasField("notice"):
         return None
     account, parties = stored.consent.account.account_number, view.parties
-    msisdn = parties.handle_of(account, "msisdn")  # as of now: a number that has left its account is somebody else's
+    # Use the current number, because an earlier one may now belong to somebody else.
+    msisdn = parties.handle_of(account, "msisdn")
     language = parties.language_of(account)
     return ConsentEvent(consent=stored.notice, msisdn=msisdn, language=language, account_number=account)

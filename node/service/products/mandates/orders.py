@@ -1,4 +1,4 @@
-"""A business asks for a consent, or changes one. Whatever allows it more than before waits for the PIN."""
+"""Carries out the API orders that request or change a consent. Any wider permission needs the customer's PIN."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from node.service.products.mandates.store import IN_FORCE, OPEN, ConsentBook
 
 
 class _ConsentKind(OrderKind):
-    """The wait for the phone, which both orders share."""
+    """The base of both consent orders, which implements waiting for the customer's approval."""
 
     def __init__(self, view: LedgerView, wake: Callable[[bytes], None]) -> None:
         self._view, self._wake = view, wake
@@ -93,7 +93,7 @@ class AskConsentKind(_ConsentKind):
         book, order = ConsentBook(self._view, draft), operation.order.ask_consent
         consent = self._new(book, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
-        # A phone is always asked: a person who signs up may give the business's own phone number or wallet ID.
+        # A phone always needs approval, because a person signing up could enter the business's own number or wallet ID.
         is_own = consent.account.kind in BUSINESS_KEYS and bool(
             parties.own_account(key, consent.account.account_number)
         )
@@ -135,7 +135,7 @@ class AskConsentKind(_ConsentKind):
 class ChangeConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
         book, order = ConsentBook(self._view, draft), operation.order.change_consent
-        code, order.code = order.code, ""  # the order is stored even if it fails
+        code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
         stored = named_consent(self._view, book, key, order.account, order.consent_id, code)
         consent = stored.consent
         require_rights(key, consent.kind, consent.terms)
@@ -155,7 +155,7 @@ class ChangeConsentKind(_ConsentKind):
 
 
 def _change(book: ConsentBook, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
-    """Makes the change, or returns the terms that need the PIN first."""
+    """Apply the change and return None, or return the new terms if the customer must approve them first."""
     consent = stored.consent
     if order.state and order.state not in IN_FORCE:
         raise RefusedError(common.REASON_INVALID, "state", "it must be active, paused or cancelled")
@@ -176,7 +176,7 @@ def _change(book: ConsentBook, stored: StoredConsent, order: ChangeConsent) -> p
 
 
 def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
-    """Of the most that it allows; each use needs its own right again."""
+    """Require the key's right for the strongest action that the consent allows. Each use is checked again."""
     may_pull = terms.may_pull or kind != pb.CONSENT_KIND_LINK
     parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)
 

@@ -1,4 +1,4 @@
-"""What a business reads of its own consents."""
+"""Lets a business read and list its own consents."""
 
 from __future__ import annotations
 

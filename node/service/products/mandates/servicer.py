@@ -1,4 +1,4 @@
-"""ConsentsService: the phone's side of mandates, links and codes."""
+"""Implements ConsentsService, through which customers list, approve and end mandates, links and one-time codes."""
 
 from __future__ import annotations
 
@@ -56,7 +56,9 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
             return await self._operations.write(partial(self._approve, account, request.number))
 
     def _pin_try(self, account: int, request: pb.ApproveConsentRequest) -> Order:
-        """The same PIN again is the same try, another one a new try."""
+        """Return the order that checks the PIN. A retry with the same PIN is the same attempt; another PIN is a new
+        one.
+        """
         parts = (b"consent %d" % request.number, request.request_id)
         try_id = self._view.key_ring.try_id(
             lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, account, request.pin)), "big")
@@ -64,7 +66,8 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
         return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, account, account)
 
     def _approve(self, account: int, number: int, draft: Draft) -> PhoneConsentResponse:
-        if is_locked(self._view.store, account):  # guesses cost nothing now, so no retry may confirm one
+        # Guesses are not counted while locked, so a retry must not confirm one.
+        if is_locked(self._view.store, account):
             return _response(PaymentStatus.PIN_LOCKED)
         book = ConsentBook(self._view, draft)
         stored = book.by_number(account, number)
@@ -80,7 +83,11 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
             return await self._operations.write(partial(self._end, request))
 
     def _end(self, request: pb.EndConsentRequest, draft: Draft) -> PhoneConsentResponse:
-        """Declining new terms leaves the old ones. The number of any terms that were ever in force cancels it all."""
+        """Decline pending terms, or cancel the consent, depending on the number that the customer chose.
+
+        Declining new terms leaves the old ones in force. The number of any terms that were ever in force cancels the
+        whole consent.
+        """
         book = ConsentBook(self._view, draft)
         stored = book.by_number(self._view.parties.customer(request.currency, request.msisdn), request.number)
         if stored is None:

@@ -1,7 +1,8 @@
-"""Where consents are kept, and what state one is in. Everything goes by the account's number and nothing by its phone,
-so whoever gets that phone number next inherits nothing. Only rounds write here, so counts are exact.
+"""Stores consents and determines their state.
 
-A code follows from the consent's id and the PIN key, and is found by a keyed hash: the log does not hold it.
+Consents are keyed by account number, so the next owner of a phone number inherits none. Only the operations writer
+changes them, so the payment counts are exact. A one-time code is derived from the consent's ID and the PIN key, and is
+indexed by a keyed hash, so the log never contains the code.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ OF_BUSINESS = RecordType("consents-of-business", TEXT_KEY, TEXT)  # by business_
 _BY_CODE = RecordType("consent-by-code", TEXT_KEY, TEXT)
 _BY_NUMBER = RecordType("consent-by-number", TEXT_KEY, TEXT)
 CODE_DIGITS = 12
-_NUMBER_BEFORE_FIRST = 100  # above every key that turns a phone's page
+_NUMBER_BEFORE_FIRST = 100  # above every key that the USSD menu uses for paging
 IN_FORCE = (pb.CONSENT_STATE_ACTIVE, pb.CONSENT_STATE_PAUSED)
 OPEN = (pb.CONSENT_STATE_WAITING, *IN_FORCE)
 
@@ -48,7 +49,7 @@ def is_held_by(key: Key, stored: StoredConsent) -> bool:
 
 
 def expire_time_ns(stored: StoredConsent) -> int:
-    """0 = never."""
+    """Return when the consent expires, or 0 if it never does."""
     consent, terms, ends_ns = stored.consent, stored.consent.terms, []
     if terms.end_date:
         ends_ns.append(clock_of(consent.currency).end_ns(date.fromisoformat(terms.end_date)))
@@ -60,7 +61,7 @@ def expire_time_ns(stored: StoredConsent) -> int:
 
 
 class ConsentBook:
-    """As of one moment: that of a round's draft, or else now."""
+    """Reads and writes consents within a transaction. Without a transaction, it reads the current state."""
 
     def __init__(self, view: LedgerView, draft: Draft | None = None) -> None:
         self._view = view
@@ -78,14 +79,17 @@ class ConsentBook:
         return self.find(self.draft.read_or_empty(_BY_NUMBER, f"{account}/{number}"))
 
     def of_key(self, key: Key, consent_id: str, code: str = "") -> StoredConsent:
-        """Raises RefusedError, for another business's as for none."""
+        """Return the key's consent.
+
+        Raise the same RefusedError whether it is missing or belongs to another business.
+        """
         stored = self.by_code(code) if code else self.find(consent_id)
         if stored is None or not is_held_by(key, stored):
             raise RefusedError(REASON_NOT_FOUND, "code" if code else "consent_id", "this key has no such consent")
         return stored
 
     def open_of(self, account: int) -> list[StoredConsent]:
-        """Oldest first."""
+        """Return the account's pending, active and paused consents, oldest first."""
         listed = map(self.find, self.draft.read_or_empty(_OF_PHONE, account).consent_ids)
         return [stored for stored in listed if stored is not None and self.state(stored) in OPEN]
 
@@ -98,7 +102,7 @@ class ConsentBook:
         if 0 < expire_time_ns(stored) <= self.draft.now_ns:
             return pb.CONSENT_STATE_EXPIRED
         if consent.kind == pb.CONSENT_KIND_CODE and stored.number and self._has_newer_pin(stored):
-            return pb.CONSENT_STATE_CANCELLED  # a thief who had the phone and its PIN may have noted it
+            return pb.CONSENT_STATE_CANCELLED  # A thief who had the phone and the old PIN may know the code.
         return pb.CONSENT_STATE_PAUSED if stored.is_paused and consent.state in IN_FORCE else consent.state
 
     def _has_newer_pin(self, stored: StoredConsent) -> bool:
@@ -108,11 +112,11 @@ class ConsentBook:
         return int(self._view.store.columns[stored.consent.account.account_number, Column.PIN_SET_NS])
 
     def waits(self, stored: StoredConsent) -> bool:
-        """For the PIN: the consent itself, or new terms of it."""
+        """Return whether the consent, or new terms for it, await the customer's approval."""
         return self.draft.now_ns < stored.request.expire_time_ns and self.state(stored) in OPEN
 
     def obstacle(self, stored: StoredConsent) -> str:
-        """Why it cannot be used now; empty = it can."""
+        """Return why the consent cannot be used now, or "" if it can."""
         consent, state = stored.consent, self.state(stored)
         if state != pb.CONSENT_STATE_ACTIVE:
             return "it is " + pb.ConsentState.Name(state).removeprefix("CONSENT_STATE_").lower().replace("_", " ")
@@ -130,14 +134,17 @@ class ConsentBook:
         return any(not self.obstacle(link) for link in links)
 
     def described(self, stored: StoredConsent) -> Consent:
-        """Without its code, so it may be stored."""
+        """Return the consent with its current state and without its one-time code, so that it is safe to store."""
         consent = Consent()
         consent.CopyFrom(stored.consent)
         consent.state, consent.expire_time_ns = self.state(stored), expire_time_ns(stored)
         return consent
 
     def reveal(self, stored: StoredConsent, consent: Consent) -> Consent:
-        """Adds what only its business gets, and nothing stores with it."""
+        """Add the one-time code, dialect and context to a consent.
+
+        Only its business may see them; do not store them.
+        """
         consent.code = self.code_of(stored)
         if (asking := self.draft.operation(id_in(consent.consent_id))) is not None:
             consent.dialect, consent.context = asking.dialect, asking.context
@@ -158,7 +165,10 @@ class ConsentBook:
         )
 
     def code_of(self, stored: StoredConsent) -> str:
-        """Empty for a mandate or link. It never begins with a zero, which a program might drop."""
+        """Return the one-time code, or "" for a mandate or link.
+
+        A code has no leading zero, which clients might drop.
+        """
         if stored.consent.kind != pb.CONSENT_KIND_CODE:
             return ""
         code: str = self._view.key_ring.as_before(partial(_code, stored), partial(self._is_code_of, stored))
@@ -168,7 +178,7 @@ class ConsentBook:
         owner = self.by_code(code)
         return owner is not None and owner.consent.consent_id == stored.consent.consent_id
 
-    # --- in a round -------------------------------------------------------------------------------------------------
+    # The methods below write, and need the operations writer's transaction.
 
     def index(self, new: StoredConsent) -> None:
         consent, consent_id = new.consent, new.consent.consent_id
@@ -180,7 +190,7 @@ class ConsentBook:
             self.draft.put(_BY_CODE, _code_key(self.code_of(new), self._view.pin_key), consent_id)
 
     def list_on_phone(self, stored: StoredConsent) -> None:
-        """Gives a new request its number, and drops from the list what has ended."""
+        """Add the consent to the customer's list, number any new request, and drop ended consents from the list."""
         account, consent_id = stored.consent.account.account_number, stored.consent.consent_id
         listed = self.draft.read_or_empty(_OF_PHONE, account)
         listed.consent_ids[:] = dict.fromkeys([*(one.consent.consent_id for one in self.open_of(account)), consent_id])
@@ -200,7 +210,7 @@ class ConsentBook:
         self.save(stored, self.for_phone(stored))
 
     def drop_request(self, stored: StoredConsent, state: pb.ConsentState.ValueType) -> None:
-        """`state`: of a consent that was never approved."""
+        """Remove the pending request. If the consent was never approved, it ends in `state`."""
         if stored.consent.state == pb.CONSENT_STATE_WAITING:
             stored.consent.state = state
         stored.ClearField("request")

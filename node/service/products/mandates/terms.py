@@ -1,4 +1,4 @@
-"""The rules of a consent's terms: which are well formed, which allow more than others, and when a payment is due."""
+"""Validates and compares the terms of consents, and calculates when a mandate's payment is due."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _FRIDAY = 5
 
 
 def completed(kind: int, given: Terms, today: date) -> Terms:
-    """With what the kind implies. Raises RefusedError."""
+    """Return the terms with the defaults that the kind of consent implies. Raise RefusedError if they are invalid."""
     terms = Terms()
     terms.CopyFrom(given)
     if not terms.frequency.ByteSize():
@@ -58,7 +58,10 @@ def _check(terms: Terms, today: date) -> None:
 
 
 def allows_more(new: Terms, old: Terms) -> bool:
-    """Any other start or frequency counts as more: it may bring the next due day forward."""
+    """Return whether the new terms allow anything that the old ones do not.
+
+    Any change of start date or frequency counts, because it may bring the next due date forward.
+    """
     bounds = (
         (new.amount_max_minor, old.amount_max_minor),
         (new.payments_max, old.payments_max),
@@ -76,7 +79,7 @@ def allows_more(new: Terms, old: Terms) -> bool:
 
 
 def last_due_day(terms: Terms, today: date) -> date | None:
-    """Of terms with a frequency. None = the first is still to come."""
+    """Return the latest due date up to today of terms that have a frequency, or None before the first due date."""
     start, every = date.fromisoformat(terms.start_date), terms.frequency
     if every.days:
         due = today - timedelta((today - start).days % every.days)
@@ -90,7 +93,7 @@ def last_due_day(terms: Terms, today: date) -> date | None:
 
 
 def first_due_date(terms: Terms) -> str:
-    """Returns the first due day of terms that name one, such as the last Friday. Otherwise it returns ""."""
+    """Return the first due date of terms that name a due day, such as the last Friday. Otherwise return ""."""
     if not terms.frequency.due_day:
         return ""
     start, every = date.fromisoformat(terms.start_date), terms.frequency

@@ -1,4 +1,4 @@
-"""Puts an operation among the requests that wait on a customer's phone."""
+"""Adds an API operation to the payment requests that await a customer's approval on the phone."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
 
 
 def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, operation: Operation) -> dict[bytes, str]:
-    """What stays on the list. The requests themselves are read only where the list does not show that there is room."""
+    """Return the requests that stay on the customer's list. Raise RefusedError if there is no space for another.
+
+    The requests themselves are read only if the list alone does not show that there is space.
+    """
     business = operation.business
     if (businesses := listed.businesses[:]) and all(businesses):
         pairs = zip(listed.pay_request_ids[:], businesses, strict=True)
@@ -49,7 +52,7 @@ def _has_room(askers: dict[bytes, str], business: str) -> bool:
 
 
 def _still_open(draft: Draft, requests: PayRequests, listed: OpenPayRequests) -> dict[bytes, str]:
-    """Each with the business that asks; a request that was made without the API has none."""
+    """Map each open request's ID to the requesting business, or to "" if it was not made through the API."""
     askers = {}
     for request_id in listed.pay_request_ids:
         if (operation := draft.operation(request_id)) is not None:

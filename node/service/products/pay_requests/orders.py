@@ -1,4 +1,4 @@
-"""A customer pays what a merchant has requested. The requests themselves are kept by `requests.py`."""
+"""Builds the order with which a customer pays a merchant's request. requests.py stores the requests."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _NO_TRY = frozenset({
     PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST, PaymentStatus.REQUEST_ALREADY_PAID, PaymentStatus.REQUEST_WAS_DECLINED,
     PaymentStatus.REQUEST_EXPIRED,
 })  # fmt: skip
-"""These do not end an operation: the phone asks its owner something more, or it had ended before."""
+"""The refusals that do not end an operation, because the customer is prompted again or it had already ended."""
 
 
 def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
@@ -46,7 +46,7 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
     if payer != pay_request.payer_msisdn or pay_request.payer_account not in (0, account):
-        return PaymentStatus.REQUEST_NOT_FOUND  # nobody learns of somebody else's
+        return PaymentStatus.REQUEST_NOT_FOUND  # Do not reveal another customer's request.
     if isinstance(found, Operation):
         return _of_operation(view, requests, request, found, pay_request)
     payee = requests.merchant_account(pay_request)
@@ -62,7 +62,8 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
         amount_minor=pay_request.amount_minor,
         reference=pay_request.reference.encode(),
         refusal=problem_of(requests.state(pay_request)) or OK,
-        signing=Signing(last_look=lambda: problem_of(requests.state(pay_request)) or OK),  # a validation takes time
+        # The request may end while the payee validates the payment.
+        signing=Signing(last_look=lambda: problem_of(requests.state(pay_request)) or OK),
         posting=Posting(first_id=requests.paid_id(pay_request)),
     )
     if payment.amount_minor not in (0, pay_request.amount_minor):
@@ -96,7 +97,7 @@ def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:
 
 
 def pin_of_merchant(view: LedgerView, request: payments_pb2.PayRequest) -> Order | PaymentStatus:
-    """Under a request to pay: compared, counted and logged once for each request's id."""
+    """Return the order that checks the merchant's PIN. The attempt is counted and logged once per request ID."""
     account = PayRequests(view).merchant_account(request)
     if not account:
         return PaymentStatus.PAYEE_NOT_FOUND

@@ -32,7 +32,7 @@ def _event(view: LedgerView, request: payments_pb2.PayRequest) -> feed_pb2.Event
 
 
 def _event_of_operation(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
-    """Returns an event only for the first version of an API operation that waits for the customer."""
+    """Return an event for the first version of an API operation that awaits the customer, otherwise None."""
     if put.replaces_version:
         return None
     operation = OPERATION.decode(put.body)

@@ -1,12 +1,11 @@
-"""Requests to pay: a merchant asks, the customer approves with the PIN, declines, or lets it expire.
+"""Stores requests to pay, which a customer approves with the PIN, declines, or lets expire.
 
-A request is a document of its own, and one more lists what is open for a customer (both in node/ledger/documents). What
-became of it is no document: the payment's first leg has an id that follows from the request's and from how often the
-ledger has refused it (past.py), so the ledger itself lets it be paid once; and that it was declined is a command
-under an id that follows from it as well.
+Each request is a record, and another record lists a customer's open requests. The outcome is not stored as a record.
+The ID of the payment's first leg is derived from the request's ID and the number of earlier refusals, so the ledger
+lets a request be paid only once. A decline is a command whose ID is also derived from the request's.
 
-A request through the API is kept in its operation instead (node/service/operations), and has one try: the first leg has
-the operation's own id, and a refusal leaves a document in the same log entry.
+A request made through the API is stored in its operation instead (node/service/operations) and allows one attempt. Its
+first leg has the operation's ID, and a refusal writes a record in the same log entry.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from node.storage.books.ledger_store import StoredPayment
 REQUEST = RecordType("pay-request", BYTES_KEY, plain_proto(payments_pb2.PayRequest), author="payments")
 OPEN = RecordType("pay-requests-open", NUMBER_KEY, plain_proto(payments_pb2.OpenPayRequests), author="payments")
 REFUSED = RecordType("pay-request-refused", ID_KEY, DECIMAL, author="payments")  # the payment's status
-OPEN_REQUESTS_MAX = 10  # of one customer
+OPEN_REQUESTS_MAX = 10  # per customer
 EXPIRE_S_MIN, EXPIRE_S_MAX, EXPIRE_S_DEFAULT = 60, 7 * 24 * 3_600, 24 * 3_600
 _State = payments_pb2.PayRequestState
 
@@ -49,8 +48,6 @@ class PayRequests:
         self._parties = view.parties
         self._tariffs = view.tariffs
         self._time_ns = view.time_ns
-
-    # --- asking -----------------------------------------------------------------------------------------------------
 
     def checked(self, request: payments_pb2.RequestPaymentRequest) -> payments_pb2.PayRequest | PaymentStatus:
         ledger = self._tariffs.ledger_of(request.currency)
@@ -86,7 +83,10 @@ class PayRequests:
         )
 
     def _has_price(self, ledger: int, payee: int, amount_minor: int, now_ns: int) -> bool:
-        """What could not be paid is not asked for: the customer would be told so, and not who asks."""
+        """Return whether the tariff covers the amount.
+
+        Otherwise the customer, not the merchant, would get the refusal.
+        """
         kind = self.terms_for(payee).priced_as
         tariff = self._tariffs.in_force(ledger, now_ns)
         return tariff is not None and kind is not None and tariff.fee(kind, amount_minor) is not None
@@ -103,13 +103,15 @@ class PayRequests:
         return self._parties.name_of(self.merchant_account(request))
 
     def _merchant_of(self, ledger: int, msisdn: str) -> str:
-        """The till or paybill number of a merchant's phone, "" = it is none's."""
+        """Return the till or paybill number of the account with this phone number, or "" if it has none."""
         account = self._parties.customer(self._tariffs.currency_of(ledger), msisdn)
         return self._parties.handle_of(account, *MERCHANT_KEYS)
 
     def numbered(self, account: int, number: int) -> bytes:
-        """The id of a customer's request by its number, "" = there is none: each list ends with the one that it is
-        for, and lists are kept for ever."""
+        """Return the ID of the customer's request with this number, or b"" if there is none.
+
+        Version N of the customer's list ends with request N, and all versions are kept.
+        """
         found = OPEN.versions(self._store, account, number + 1, 1) if number else []
         return found[0].value.pay_request_ids[-1] if found and found[0].version == number else b""
 
@@ -118,7 +120,7 @@ class PayRequests:
         return request_of(found) if isinstance(found, Operation) else found
 
     def find_stored(self, pay_request_id: bytes) -> payments_pb2.PayRequest | Operation | None:
-        """Returns the request as it is stored: by itself, or in the operation that made it."""
+        """Return the stored request, or the API operation that contains it, or None."""
         stored = REQUEST.read(self._store, pay_request_id) if len(pay_request_id) == 16 else None
         if stored is not None:
             return stored
@@ -130,13 +132,16 @@ class PayRequests:
         return request.payer_account or self._parties.account(ledger, "msisdn", request.payer_msisdn)
 
     def open_of(self, account: int) -> list[payments_pb2.PayRequest]:
-        """What waits for a customer, oldest first."""
+        """Return the customer's open requests, oldest first."""
         ids = OPEN.read_or_empty(self._store, account).pay_request_ids
         found = [request for one in ids if (request := self.find(one)) is not None]
         return [request for request in found if self.state(request) == _State.PAY_REQUEST_STATE_OPEN]
 
     def commands(self, new: payments_pb2.PayRequest, account: int) -> list[raft_pb2.Command]:
-        """The request, and the customer's list with it; the list is refused when another was written meanwhile."""
+        """Return the commands that store a request and add it to the customer's list.
+
+        The ledger refuses the list if another version was written in the meantime.
+        """
         request_id = new.pay_request_id
         version = OPEN.version(self._store, account)
         new.number = version + 1
@@ -148,8 +153,6 @@ class PayRequests:
             REQUEST.put(request_id, new, request_id=stored_as, replaces_version=0),
             OPEN.put(account, listing, request_id=listed_as, replaces_version=version),
         ]
-
-    # --- what became of it ------------------------------------------------------------------------------------------
 
     def state(self, request: payments_pb2.PayRequest) -> payments_pb2.PayRequestState.ValueType:
         paid = self._store.lookup_transfer(self.paid_id(request))
@@ -167,14 +170,14 @@ class PayRequests:
         return _State.PAY_REQUEST_STATE_EXPIRED if is_over else _State.PAY_REQUEST_STATE_OPEN
 
     def refusal(self, pay_request_id: bytes) -> int:
-        """The status with which the customer's answer has ended it unpaid; 0 = none has."""
+        """Return the status with which the customer's response ended the request unpaid, or 0 if it has not."""
         if (refused := REFUSED.read(self._store, _number(pay_request_id))) is not None:
             return refused
         declined = self._store.remembered(derived_id(_number(pay_request_id), "declined").to_bytes(16, "big"))
         return PaymentStatus.REQUEST_WAS_DECLINED if declined is not None else 0
 
     def paid_id(self, request: payments_pb2.PayRequest) -> int:
-        """Of the leg that pays it, or will if the next try does."""
+        """Return the ID of the leg that paid the request, or that the next attempt will use."""
         number = _number(request.pay_request_id)
         if request.kind:
             return number
@@ -187,8 +190,10 @@ class PayRequests:
         return raft_pb2.Command(request_id=request_id, note_declined=note)
 
     def paid_by(self, stored: StoredPayment) -> bytes:
-        """The id of the request that a payment was to pay, "" = none is found. The record has no place for it, but its
-        hash says which one was meant, and what was open then is listed."""
+        """Return the ID of the request that a payment was meant to pay, or b"" if none is found.
+
+        The payment's record has no field for it, so its content hash is compared with the requests that were open then.
+        """
         if (operation := operations.of_payment(self._store, stored)) is not None:
             return operation.operation_id
         account, wanted = int(stored.record["payer_account"]), int(stored.record["content_hash"])
@@ -202,7 +207,7 @@ class PayRequests:
         return b""
 
 
-_OF_HELD = {  # what an analyst's verdict made of it
+_OF_HELD = {  # the request's state, by how its held payment ended
     0: _State.PAY_REQUEST_STATE_HELD,
     layout.POSTED: _State.PAY_REQUEST_STATE_PAID,
     layout.VOIDED: _State.PAY_REQUEST_STATE_DECLINED,
@@ -217,12 +222,12 @@ _PROBLEMS = {
 
 
 def problem_of(state: payments_pb2.PayRequestState.ValueType) -> PaymentStatus | None:
-    """Why a request in this state can be neither paid nor declined."""
+    """Return why a request in this state can be neither paid nor declined, or None if it is open."""
     return _PROBLEMS.get(state)
 
 
 def request_of(operation: Operation) -> payments_pb2.PayRequest:
-    """An operation as the customer's phone gets it."""
+    """Convert an API operation to the payment request that the customer's phone shows."""
     made, kind = operation.transaction, operation.transaction.kind
     merchant = made.requester if made.HasField("requester") else made.payee
     if kind == PaymentKind.PAY_REQUEST:
@@ -238,12 +243,12 @@ def request_of(operation: Operation) -> payments_pb2.PayRequest:
 
 
 def list_claim(account: int) -> int:
-    """What is claimed while a customer's list is being written (claims.py). No id is negative."""
+    """Return the claim that locks a customer's request list. It is negative, so it cannot collide with a payment ID."""
     return -account
 
 
 def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
-    """The content hash of a payment of this request; it may name the amount, or leave it out."""
+    """Return the content hash of a payment of this request. `amount_minor` is 0 if the payment omits the amount."""
     return request_payment_hash(
         request.pay_request_id, request.payer_msisdn, amount_minor, request.currency, request.reference
     )

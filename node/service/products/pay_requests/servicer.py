@@ -1,4 +1,4 @@
-"""PayRequestsService: merchants ask customers to pay; what waits for a customer; a customer declines."""
+"""Implements PayRequestsService, through which merchants request payments and customers list or decline them."""
 
 from __future__ import annotations
 
@@ -66,7 +66,10 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         return refused or await self._put(request, new)
 
     async def _refused_by_pin(self, new: payments_pb2.PayRequest, pin: str) -> _Response | None:
-        """Whoever holds the phone of a business must not ask in its name: people pay whom they see asking."""
+        """Check the merchant's PIN, and return the refusal or None.
+
+        Customers trust the name on a request, so holding a business's phone must not be enough to send one.
+        """
         order = pin_of_merchant(self._view, new)
         if isinstance(order, PaymentStatus):
             return _response(order)
@@ -107,7 +110,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         finally:
             self._pipeline.claims.discard(list_claim(account))
         if stored.status not in _APPLIED or listed.status not in _APPLIED:
-            # Another leader's request came between; what of this one is there is found, and listed, by the next try.
+            # Another leader's request intervened. A retry finds whatever was stored of this one, and lists it.
             raise NotAppliedError("another request to this customer came between; ask again with the same id")
         return _response(PaymentStatus.OK, new, position=stored.position)
 
@@ -151,7 +154,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
     async def ListWaiting(
         self, request: payments_pb2.ListWaitingRequest, context: Any
     ) -> payments_pb2.ListWaitingResponse:
-        """What a customer has to decide; without the PIN, as a phone shows what has come by SMS."""
+        """List the payment requests and reversals that await the customer. It needs no PIN, as an SMS reports each."""
         async with self._guard.call("ListWaiting", context):
             await self._barrier()
             account = self._view.parties.customer(request.currency, request.msisdn)
@@ -163,7 +166,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             return payments_pb2.ListWaitingResponse(requests=requests, reversals=self._reversals(account))
 
     def _reversals(self, account: int) -> list[payments_pb2.WaitingReversal]:
-        """Those that have this customer's money reserved, oldest first."""
+        """Return the pending reversals that have reserved this customer's money, oldest first."""
         found: list[payments_pb2.WaitingReversal] = []
         for reference in self._store.waiting_references((TransferCode.REVERSAL,), debit_account=account):
             stored = self._view.past.payment(payment_id_of(self._store.transfer_at(reference)))

@@ -1,4 +1,4 @@
-"""The terms of paying a request: it is priced and scored like any other payment to that merchant."""
+"""Defines the terms for paying a request, which is priced and scored like any other payment to that merchant."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""Money to another country: a quote first, then linked transfers in both currencies through the operator's liquidity.
+"""Builds the orders of international transfers, which are quoted first and then paid at the quoted rate.
 
-In the payer's ledger: payer -> KES/liquidity, fee, duty. In the receiver's: UGX/liquidity -> receiver. One chain, all
-or none. The rate is a document (node/payments/rates); the fee is the payer's, by the tariff of the payer's currency. A
-payment takes the quote that it was shown, and none that is over its time, was for something else, or had another fee.
+For example, the payer pays KES/liquidity, the fee and the duty, and UGX/liquidity pays the receiver. The legs are
+linked, so all or none apply. The rate is a setting (node/payments/rates), and the payer's fee comes from the tariff of
+the payer's currency. A payment must present its quote, and is refused if the quote has expired, was for another
+payment, or had another fee.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ REMITTANCE = KindTerms(
     scored_as=int(PaymentKind.SEND_MONEY), ends_abroad=True, is_correctable=True,
 )  # fmt: skip
 
-RATES = "rates"  # the kind of document
+RATES = "rates"  # the kind of configuration document
 
 
 def send(view: LedgerView, request: Request) -> Order | PaymentStatus:
@@ -83,7 +84,7 @@ def _judged(view: LedgerView, order: Order, payment: payments_pb2.Payment, recei
 
 
 def _rate(view: LedgerView, payment: payments_pb2.Payment) -> tuple[Rate, int] | None:
-    """The rate in force, and the version of its document. None: there is none that is young enough."""
+    """Return the current rate and the version of its document, or None if the rate is missing or too old."""
     stored = view.store.document(RATES, f"{payment.currency}/{payment.payee_currency}")
     if stored is None:
         return None
@@ -121,7 +122,7 @@ def _promised(view: LedgerView, order: Order, payment: payments_pb2.Payment, rec
 
 
 def _converted(view: LedgerView, order: Order, payment: payments_pb2.Payment, quote: Quote, rate: str = "") -> Order:
-    """What goes on in the other currency."""
+    """Add the leg that pays the receiver in the other currency, or refuse the order if that leg is impossible."""
     liquidity, minor = _liquidity(view, payment.payee_currency), quote.payee_amount_minor
     if minor <= 0:
         order = order.refused(PaymentStatus.AMOUNT_TOO_SMALL_TO_CONVERT)

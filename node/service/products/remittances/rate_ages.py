@@ -1,4 +1,4 @@
-"""How old the rates between currencies are: whoever puts new ones may have stopped long ago."""
+"""Exports the age of each exchange rate as a metric, so that operators notice when the updates stop."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 
 class RateAges:
-    """Read when Prometheus asks."""
+    """A Prometheus collector that reads the exchange rates at each scrape."""
 
     def __init__(self, store: LedgerStore, time_ns: Callable[[], int]) -> None:
         self._store, self._time_ns = store, time_ns

@@ -1,14 +1,18 @@
-"""Taking a payment back, whole or in part, never more than all of it.
+"""Builds the orders that reverse a payment in whole or in part, but never by more than its amount.
 
-Who paid a wrong number asks within a day: what the receiver still has of it is reserved, and goes back when the
-receiver agrees with the own PIN or an operator decides; else it is free again after three days. Who was paid gives back
-at once. An operator proposes, which reserves, and another one decides. Whether the payer's fee goes back is the
-operator's setting (returned_fees.py); the payee's share of a charge stays in any case. What the operator paid an agent
-for it goes back with it, or a deposit and its return, in a circle, would earn money for ever.
+There are three ways to reverse a payment:
+- A payer who paid a wrong number asks within a day. As much of the payment as the receiver still has is reserved. It is
+  returned if the receiver agrees with their PIN or an operator approves, and is otherwise released after three days.
+- The payee returns the money at once.
+- An operator proposes the reversal, which reserves the money, and another operator decides.
+
+A setting determines whether the payer's fee is returned (returned_fees.py). The payee's share of a fee is never
+returned. An agent's commission is always taken back, because repeated deposits and reversals would otherwise earn
+unlimited commission.
 
 The payer cannot ask again after an operator has refused, nor for money that the receiver has sent back (sent_back.py).
-Only the payee or two operators can reverse a withdrawal or a remittance. A remittance is reversed at its own rate, and
-the amounts of its reversals are in the receiver's currency.
+Only the payee or two operators can reverse a withdrawal or a remittance. A remittance is reversed at its original rate,
+and the amounts of its reversals are in the receiver's currency.
 """
 
 from __future__ import annotations
@@ -34,17 +38,17 @@ from node.service.products.reversals.terms import REVERSAL_BY_OPERATOR, REVERSAL
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment
 
-WINDOW_S = 24 * 3_600  # in which the payer may ask without an operator
-RESERVED_S = 72 * 3_600  # in which somebody must decide
-# Of the numbers that a payment's reversals have. Nobody who gives back a cent at a time, or asks for one, uses up those
-# that an operator needs.
+WINDOW_S = 24 * 3_600  # the time in which the payer may request a reversal without an operator
+RESERVED_S = 72 * 3_600  # how long the money stays reserved while awaiting a decision
+# How many of a payment's limited reversals the payee and the payer may use. The rest are kept for operators, so that
+# nobody can exhaust them by returning or requesting one cent at a time.
 BY_PAYEE_MAX, BY_PAYER_MAX = REVERSALS_OF_A_PAYMENT_MAX // 2, REVERSALS_OF_A_PAYMENT_MAX * 3 // 4
 
 
 class Taken(NamedTuple):
-    """Of a payment, by the reversals before."""
+    """The number of a payment's earlier reversals, and the total amount that they have taken."""
 
-    number: int  # that the next one has
+    number: int  # also the number of the next reversal
     sum_minor: int
 
 
@@ -53,25 +57,25 @@ def _of_original(original: StoredPayment) -> KindTerms:
 
 
 def payer_may_ask(original: StoredPayment) -> bool:
-    """Who paid a wrong number; a merchant's customer asks the merchant, or an operator."""
+    """Return whether the payer may request a reversal. A merchant's customer must ask the merchant or an operator."""
     terms = _of_original(original)
     return terms.stays_as_money and terms.payee_key not in MERCHANT_KEYS
 
 
 def payee_may_be_offered(original: StoredPayment) -> bool:
-    """Returns whether the payee's phone lists it to give back. A merchant's sales have their own refund menu."""
+    """Return whether the payee's phone lists this payment as returnable. A merchant's sales have a refund menu."""
     terms = _of_original(original)
     return terms.is_reversible and terms.payee_key not in MERCHANT_KEYS
 
 
 def decide_by_ns(stored: StoredPayment) -> int:
-    """0 = it is no reversal that reserves money."""
+    """Return the deadline for deciding a reversal, or 0 if the payment is not a reversal that reserves money."""
     is_reserved = int(stored.record["status"]) == PaymentStatus.REVERSAL_IS_RESERVED
     return stored.timestamp_ns + RESERVED_S * 1_000_000_000 if is_reserved else 0
 
 
 def reverse(view: LedgerView, request: Request) -> Order | PaymentStatus:
-    """Of somebody with a PIN: the payer or the payee of the original, or a merchant."""
+    """Build the order for a reversal or refund that the original's payer or payee requests with a PIN."""
     payment_id, terms, payment = request.payment_id, request.terms, request.payment
     original = view.past.named(payment.original_payment_id)
     if original is None:
@@ -119,7 +123,7 @@ def _ask(view: LedgerView, payment_id: int, original: StoredPayment, amount_mino
 def _without_sent_back(
     view: LedgerView, order: Order, original: StoredPayment, taken: Taken, *, is_open: bool
 ) -> Order:
-    """Limits what the payer asks for to what has not been sent back. `is_open`: the payer named no amount."""
+    """Limit a payer's request to what has not been sent back. `is_open` means that the payer named no amount."""
     found = sent_back(view.past, original)
     if found is None:
         return order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
@@ -132,9 +136,9 @@ def _without_sent_back(
 
 
 def _is_soon_final(original: StoredPayment) -> bool:
-    """Returns whether the payee can give it back only within WINDOW_S.
+    """Return whether the payee can return the payment only within `WINDOW_S`.
 
-    Later a return corrects no mistake. It would be a withdrawal without its fee, or an exchange at an old rate.
+    A later return would not correct a mistake. It would be a withdrawal without a fee, or an exchange at an old rate.
     """
     terms = _of_original(original)
     return terms.agent is not Agent.NEITHER or terms.ends_abroad
@@ -157,7 +161,10 @@ def _back(
 def propose_reversal(
     view: LedgerView, payment_id: int, original_id: int, amount_minor: int, maker: bytes, *, return_fee: bool
 ) -> Order | PaymentStatus:
-    """An operator's. maker: at most 20 bytes. Raises InvalidRequestError."""
+    """Build the order for a reversal that an operator proposes. `maker` is the operator's name, of at most 20 bytes.
+
+    Raises InvalidRequestError if `return_fee` is set but the settings forbid returning the fee.
+    """
     original = view.past.payment(original_id)
     if original is None:
         return PaymentStatus.ORIGINAL_NOT_FOUND
@@ -182,7 +189,7 @@ def propose_reversal(
 def _legs(
     view: LedgerView, order: Order, original: StoredPayment, taken: Taken, narrative: bytes, reserved_s: int
 ) -> list[Leg]:
-    """The principal, and what the operator paid an agent for the original, out of the agent's float."""
+    """Return a reversal's legs: the principal, and any commission to take back from the agent's float."""
     principal = Leg(
         order.payer_account, order.payee_account, order.amount_minor, TransferCode.REVERSAL, order.ledger,
         reserved_s, transfer_id=derived_id(id_of(original), "reversal", taken.number), narrative=narrative,
@@ -193,7 +200,8 @@ def _legs(
     commissions = _commissions(original)
     if order.refusal or not len(commissions):
         return [principal]
-    # In proportion to all that is taken by then, rounded up: so many small parts cost no less than the whole.
+    # The commission is proportional to the total reversed so far and is rounded up, so that many small reversals return
+    # no less than one full reversal.
     (paid,) = commissions
     taken_minor, whole_minor = taken.sum_minor + order.amount_minor, int(original.record["amount_minor"])
     due_minor = -(-int(paid["amount_minor"]) * taken_minor // whole_minor)
@@ -212,7 +220,7 @@ def _commissions(original: StoredPayment) -> Records:
 
 
 def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment, taken: Taken) -> list[Leg]:
-    """Splits the principal of a remittance's reversal into one leg for each currency."""
+    """Split the principal of a remittance's reversal into one leg for each currency."""
     abroad = dataclasses.replace(principal, credit=int(original.transfers[-1]["debit_account"]), reference=0)
     at_home = dataclasses.replace(
         principal,
@@ -225,7 +233,10 @@ def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment
 
 
 def _converted_back_minor(view: LedgerView, original: StoredPayment, taken: Taken, amount_minor: int) -> int:
-    """Converts the sum of all parts and rounds down, so the parts add up to exactly what was sent."""
+    """Return a partial reversal's amount in the sender's currency.
+
+    The running total is converted and rounded down, so the parts add up to exactly what was sent.
+    """
     sent_minor, received_minor = int(original.record["amount_minor"]), view.past.received(original).amount_minor
     due_minor = sent_minor * (taken.sum_minor + amount_minor) // received_minor
     return due_minor - view.past.converted_back_minor(id_of(original), taken.number)
@@ -235,8 +246,11 @@ def _order(
     view: LedgerView, payment_id: int, terms: KindTerms, original: StoredPayment, amount_minor: int, content: int,
     numbers_max: int,
 ) -> tuple[Order, Taken]:  # fmt: skip
-    """Amount 0 = what is left of the original; where that is only reserved, as much of it as the receiver has. When
-    more comes in, another reversal may reserve the rest."""
+    """Build and validate a reversal's order, and return it with the totals of the earlier reversals.
+
+    An amount of 0 means the whole remainder. A reversal that reserves money then takes only as much as the receiver
+    has, and another reversal can reserve the rest later.
+    """
     taken, received = Taken(*view.past.reversals(id_of(original))), view.past.received(original)
     left_minor = possible_minor = received.amount_minor - taken.sum_minor
     payer, payee = received.account, _payer_of(view, original)
@@ -276,7 +290,7 @@ def _order(
 def _cancel(
     view: LedgerView, payment_id: int, terms: KindTerms, voucher: StoredPayment, amount_minor: int, content: int
 ) -> Order:
-    """A voucher that nobody has redeemed goes back to its sender as a whole, the fee as well."""
+    """Build the order that cancels an unredeemed voucher, which returns its whole amount and fee to the sender."""
     order = _whole(payment_id, terms, voucher, content, payee_name=reference_text(voucher))
     order = replace(order, shown_as=PaymentKind.SEND_TO_UNREGISTERED)
     if amount_minor not in (0, order.amount_minor):
@@ -290,7 +304,7 @@ def _cancel(
 def _consent(
     view: LedgerView, payment_id: int, terms: KindTerms, reserved: StoredPayment, amount_minor: int, content: int
 ) -> Order:
-    """The receiver agrees to what the payer, or an operator, has had reserved: the whole of it."""
+    """Build the order by which the receiver accepts a pending reversal, which returns the whole reserved amount."""
     payee_name = view.parties.name_of(int(reserved.record["payee_account"]))
     order = _whole(payment_id, terms, reserved, content, payee_name=payee_name)
     if amount_minor not in (0, order.amount_minor):
@@ -302,7 +316,7 @@ def _consent(
 
 
 def _whole(payment_id: int, terms: KindTerms, reserved: StoredPayment, content: int, *, payee_name: str = "") -> Order:
-    """Of what is to end as a whole, between the same two, signed by who paid."""
+    """Return an order that ends a whole reservation. It has the same two parties, and the debited one signs it."""
     record = reserved.record
     return Order(
         payment_id=payment_id,
@@ -319,7 +333,10 @@ def _whole(payment_id: int, terms: KindTerms, reserved: StoredPayment, content: 
 
 
 def _reserved(view: LedgerView, order: Order, legs: list[Leg]) -> Order:
-    """Nothing arrives in an agent's float yet, so the commission must be there already."""
+    """Return the order with its legs as reservations.
+
+    The principal does not reach an agent's float yet, so the float must already cover the commission.
+    """
     for leg in legs:
         if leg.code is TransferCode.COMMISSION and view.past.available_minor(leg.debit) < leg.amount_minor:
             order = order.refused(PaymentStatus.AGENT_HAS_NOT_ENOUGH_FLOAT)

@@ -1,4 +1,4 @@
-"""The fee that goes back with a reversal, by the operator's setting for the original's kind."""
+"""Builds the legs that return the payer's fee with a reversal, according to the `reversal_fees` setting."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
 
 
 def legs(view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int) -> list[Leg]:
-    """Back to the payer, out of revenue and tax. `number`: the reversal's."""
+    """Return the legs that refund the fee and the excise duty to the payer. `number` is the reversal's number."""
     record = view.past.paid_by(original).record
     excise_minor, ledger = int(record["excise_minor"]), int(record["ledger"])
     fees, excise = view.parties.operators(ledger)
@@ -35,8 +35,11 @@ def legs(view: LedgerView, order: Order, original: StoredPayment, number: int, r
 
 
 def legs_unasked(view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int) -> list[Leg]:
-    """Only with the last of the whole amount, or a cent given back would make any payment free. And only where the
-    operator's accounts have it: that they were emptied must not keep anybody from the amount itself."""
+    """Return the fee refund legs that apply automatically, if the setting is `always`.
+
+    Only the reversal that completes the whole amount refunds the fee, or returning one cent would make any payment
+    free. The refund is skipped if the operator's accounts cannot cover it, so that it never blocks the reversal itself.
+    """
     if order.refusal or order.terms.kind is not PaymentKind.REVERSAL or setting(view, original) is not FeeReturn.ALWAYS:
         return []
     whole_minor = view.past.received(original).amount_minor

@@ -1,5 +1,7 @@
-"""What a phone may give back or ask back, each by a number of three digits: the ten letters and digits of a receipt are
-hard to type with a keypad, and who sent to a wrong number is in a hurry."""
+"""Lists the payments that a customer can return or ask to have returned, each with a three-digit number.
+
+A ten-character receipt code is hard to type on a keypad, and a customer who paid a wrong number is in a hurry.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,8 @@ from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 _CODES = (TransferCode.PRINCIPAL, TransferCode.VOUCHER, TransferCode.REVERSAL)
 _RECEIVED_CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
-_OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)  # beside what was paid to a wrong number
+# listed in addition to payments that may have gone to a wrong number
+_OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)
 
 
 class PaymentReturns:
@@ -35,7 +38,7 @@ class PaymentReturns:
     def of_customer(
         self, currency: str, msisdn: str, as_of_ns: int = 0, *, with_received: bool = False
     ) -> list[payments_pb2.Returnable]:
-        """Lists what the phone has paid or is asked for, newest first, and then what it has received."""
+        """List the customer's reversible payments and pending reversals, newest first, then the payments received."""
         account = self._parties.customer(currency, msisdn)
         transfers = list(self._transfers(account)) if account else []
         undecided = (one for one in self._paid(account, transfers) if not self._past.was_left_with_receiver(one))
@@ -43,7 +46,7 @@ class PaymentReturns:
         if not with_received:
             return own
         received = self._listed(self._received(account, transfers), transfers, as_of_ns, self._described_as_received)
-        if received:  # a number means a payment of the phone's own if there is one
+        if received:  # If two numbers collide, the customer's outgoing payment wins.
             numbers = {number_of(id_of(one)) for one in self._paid(account, transfers)}
             received = [one for one in received if one.number not in numbers]
         own = own[: RETURNABLE_SHOWN_MAX - min(len(received), RECEIVED_SHOWN_MIN)]
@@ -58,13 +61,15 @@ class PaymentReturns:
             left_minor = self._left_minor(stored, transfers)
             if left_minor > 0 and not 0 < as_of_ns < stored.timestamp_ns:
                 shown = describe(stored, left_minor)
-                found.setdefault(shown.number, shown)  # of two with the same number the newer one is meant
+                found.setdefault(shown.number, shown)  # If two numbers collide, the newer payment wins.
             if len(found) == RETURNABLE_SHOWN_MAX:
                 break
         return list(found.values())
 
     def numbered(self, currency: str, msisdn: str, number: int) -> bytes:
-        """The id of the payment, "" = there is none. Also of one that has been returned: a retry must find it."""
+        """Return the ID of the payment with this number, or b"". Reversed payments are included, so a retry finds its
+        own.
+        """
         account = self._parties.customer(currency, msisdn)
         if not account:
             return b""
@@ -72,7 +77,7 @@ class PaymentReturns:
         return next((_public_id(one) for one in found if number_of(id_of(one)) == number), b"")
 
     def _paid(self, account: int, transfers: Iterable[StoredTransfer]) -> Iterator[StoredPayment]:
-        """What this account has paid, and what of it others have had reserved, newest first."""
+        """Yield the account's reversible outgoing payments, and the reversals that debit it, newest first."""
         for transfer in transfers:
             record = transfer.record
             if int(record["debit_account"]) != account or int(record["code"]) not in _CODES:
@@ -90,7 +95,10 @@ class PaymentReturns:
                     yield stored
 
     def _transfers(self, account: int) -> Iterator[StoredTransfer]:
-        """The last RECENT_WALK_MAX, then older reversals that still wait: a shop has that many sales in a day."""
+        """Yield the account's last `RECENT_WALK_MAX` transfers, then any older pending reversals.
+
+        A shop can have that many sales in a day, which would otherwise hide a pending reversal.
+        """
         oldest = 0
         for transfer in islice(self._past.transfers(account), RECENT_WALK_MAX):
             oldest = reference_of(transfer.position, transfer.offset)
@@ -99,7 +107,7 @@ class PaymentReturns:
         yield from (self._store.transfer_at(reference) for reference in reversed(waiting) if reference < oldest)
 
     def _left_minor(self, stored: StoredPayment, transfers: Sequence[StoredTransfer]) -> int:
-        """What can still go back of it."""
+        """Return how much of the payment can still be returned."""
         record = stored.record
         amount_minor = int(record["amount_minor"])
         if int(record["kind"]) == PaymentKind.REVERSAL or int(record["status"]) == PaymentStatus.VOUCHER_WAITS:

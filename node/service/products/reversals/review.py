@@ -1,4 +1,4 @@
-"""Lists the reversals that wait for approval, and applies the decisions."""
+"""Lists the reversals that await approval, and applies the decisions."""
 
 from __future__ import annotations
 
@@ -78,9 +78,11 @@ class ReversalDecisions:
         self._rules = MakerChecker(view.store, admission, view.time_ns)
 
     def find(self, payment_id: int) -> StoredPayment:
-        """Return the reversal that has this ID or reverses this payment. Raises InvalidRequestError.
+        """Return the reversal that has this ID or reverses this payment. Raise InvalidRequestError if none or several
+        do.
 
-        Of a payment's reversals it is the pending one, or else the last, so that a retry gets the original result.
+        Given a payment, this returns its pending reversal, or else its last one, so that a retry gets the original
+        result.
         """
         if (stored := _reversal(self._store, payment_id)) is not None:
             return stored
@@ -98,9 +100,10 @@ class ReversalDecisions:
         return (pending or reserved)[-1]
 
     async def decide(self, stored: StoredPayment, decision: Decision) -> Records | None:
-        """Return the ledger's reply, or None if another approver is needed. Raises a ServiceError.
+        """Approve or reject a reversal. Return the ledger's reply, or None if another approver is needed.
 
-        The ledger itself answers for a reversal that has expired or was already decided.
+        The ledger itself refuses a reversal that has expired or was already decided. Raises a ServiceError if the
+        decision is not allowed or cannot be logged.
         """
         request = _request_of(self._store, stored)
         if decision.role not in STAFF:  # one operator is enough for a payer's request
@@ -133,7 +136,7 @@ def pending_reversals(store: LedgerStore, limit: int, only_id: int = 0) -> tuple
 
 
 def _pending_references(store: LedgerStore) -> list[int]:
-    """The reversal of a remittance reserves two adjacent legs, of which only the first is returned."""
+    """Return the first leg of each pending reversal. The reversal of a remittance reserves two adjacent legs."""
 
     def is_first_leg(reference: int) -> bool:
         leg = store.transfer_at(reference)

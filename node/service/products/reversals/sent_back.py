@@ -1,8 +1,9 @@
-"""Finds what the receiver of a payment has returned by ordinary payments instead of a reversal.
+"""Finds how much the receiver of a payment has returned through ordinary payments instead of a reversal.
 
-A swindler sends money, persuades the receiver to send it back, and then asks for a reversal as well. So whatever the
-receiver has paid the payer since counts as returned. Each shilling counts once, against the newest earlier payment
-that has arrived. One that is only reserved does not count, because the swindler could stop it afterwards.
+A fraudster sends money, persuades the receiver to send it back, and then requests a reversal as well. Everything that
+the receiver has since paid the payer therefore counts as returned. Each amount counts once, against the newest earlier
+payment that has arrived. A payment that is only reserved does not absorb a return, because the fraudster could cancel
+it later.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class SentBack(NamedTuple):
 
 
 def sent_back(past: PaymentHistory, original: StoredPayment) -> SentBack | None:
-    """Returns None if both parties have had too many transfers since the payment to tell."""
+    """Return what the receiver has sent back, or None if both parties have too many later transfers to scan."""
     payer, receiver = _parties(past, original)
     if int(past.row_of(receiver)[LAST_OUT]) < original.timestamp_ns:
         return SentBack()
@@ -37,7 +38,7 @@ def sent_back(past: PaymentHistory, original: StoredPayment) -> SentBack | None:
 
 
 def sent_back_in(past: PaymentHistory, original: StoredPayment, transfers: Iterable[StoredTransfer]) -> SentBack | None:
-    """Does the same with the history of either party, newest first."""
+    """Compute `sent_back` from one party's transfers, given newest first. Return None if there are too many."""
     payer, receiver = _parties(past, original)
     between, ledger = ((payer, receiver), (receiver, payer)), past.received(original).ledger
     is_abroad = ledger != int(original.record["ledger"])
@@ -62,7 +63,7 @@ def sent_back_in(past: PaymentHistory, original: StoredPayment, transfers: Itera
 
 
 def _left_minor(past: PaymentHistory, stored: StoredPayment, ledger: int) -> int:
-    """Returns what has not been reversed of a payment. `ledger` is the currency of one of its two parties."""
+    """Return how much of a payment has not been reversed, in `ledger`, the currency of one of its two parties."""
     received = past.received(stored)
     left_minor = received.amount_minor - past.reversals(id_of(stored))[1]
     if received.ledger == ledger:
@@ -75,7 +76,7 @@ def _parties(past: PaymentHistory, original: StoredPayment) -> tuple[int, int]:
 
 
 def _payment(past: PaymentHistory, transfer: StoredTransfer) -> StoredPayment | None:
-    """Returns the transfer's payment if its money has moved or is reserved, and no cash was given in exchange."""
+    """Return the transfer's payment if its money has moved or is reserved and no cash was exchanged, else None."""
     stored = past.payment_of(transfer) if int(transfer.record["code"]) in _CODES else None
     if stored is None or terms_of(int(stored.record["kind"]), int(stored.record["signer"])).agent is not Agent.NEITHER:
         return None

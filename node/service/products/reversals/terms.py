@@ -1,4 +1,4 @@
-"""The terms of reversals and refunds, which move money from the original payee back to the original payer."""
+"""Defines the terms of reversals and refunds, which move money from the original payee to the original payer."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
-"""Interest on the trust account, shared among the holders. The list of shares is too long for a document, so two
-persons agree on its sum and on a digest of each page. The key is currency and first day, as KES/2026-10-01:
+"""Validates the documents that distribute trust account interest to e-money holders, and builds the transfers.
 
-    last_day = 2026-12-31
-    earned_minor = 100000       what the banks have paid
-    holders_percent = 90
-    holders = 2
-    pages = [["9f2c...", 90000]]   the first 16 digits of the page's SHA-256, and its sum
+The list of shares is too long for a document, so the maker and the checker approve the sum and a digest of each page.
+The document's key is the currency and the first day, such as KES/2026-10-01. Its fields are:
+- `last_day`, such as 2026-12-31.
+- `earned_minor`, the interest that the banks have paid.
+- `holders_percent`, the share that goes to the holders, such as 90.
+- `holders`, the number of holders.
+- `pages`, such as [["9f2c...", 90000]]: the first 16 hex digits of each page's SHA-256, and the page's sum.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Interest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def interest_from(body: bytes) -> Interest:
-    """Raises ValueError with field and rule."""
+    """Parse an `interest` document. Raise ValueError, naming the field and the rule, if it is invalid."""
     try:
         return msgspec.convert(tomllib.loads(body.decode()), Interest)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
@@ -62,11 +63,14 @@ def check_document(key: str, body: bytes) -> str:
 
 
 def paying_key(store: LedgerStore, key: str, interest: Interest) -> str:
-    """Of a document that pays for one of these days, "" = none. Two that overlap may have waited at the same time and
-    both have been approved: the later one pays nothing, and so keeps nobody from paying for its other days."""
+    """Return the key of a document that pays interest for any day of this period, or "" if there is none.
+
+    Two overlapping documents may have been pending together, and both been approved. The later one then pays nothing,
+    and does not block another document for its remaining days.
+    """
     letters = key.partition("/")[0]
     documents = [one for page in _INTEREST.pages(store) for one in page if one.key.startswith(f"{letters}/")]
-    paying: dict[str, str] = {}  # first and last day, written as keys are, which sort as the days do
+    paying: dict[str, str] = {}  # first day to last day, both in the form of keys, which sort by date
     for one in sorted(documents, key=lambda one: (one.position, one.key)):
         last = f"{letters}/{interest_from(one.body).last_day}"
         if not _overlapped(paying, one.key, last):
@@ -83,7 +87,7 @@ def digest_of(shares: bytes) -> str:
 
 
 def transfers_of(key: str, interest: Interest, shares: Records, issuance: int, attempt: int) -> Records:
-    """Ids follow from the period, the account and the attempt alone."""
+    """Return the transfers that pay one page of shares. Their IDs depend only on the period, account and attempt."""
     period = hashlib.blake2b(f"interest {key} {attempt}".encode(), digest_size=8).digest()
     transfers = np.zeros(len(shares), TRANSFER)
     transfers["id_hi"], transfers["id_lo"] = int.from_bytes(period, "big"), shares["account"]

@@ -1,10 +1,11 @@
-"""Money for somebody without an account: it waits with the operator, reserved and with its fee, for a week.
+"""Builds the orders that send money to a person without an account, and that redeem it.
 
-The receipt of the payment names the voucher; its secret, six digits that the sender passes on by another way, follows
-from the payment's id under the PIN key, so it is stored nowhere. An agent pays it out in cash against both; or the
-number's holder opens an account and collects it there, also against both; or the sender takes it back; or the week
-ends, and everything goes back, the fee as well. Wrong secrets are counted in the replicated state, and while one is
-being decided no other is compared.
+The amount and the fee stay reserved for a week. The payment's receipt code identifies the voucher. Its six-digit
+secret, which the sender passes on separately, is derived from the payment's ID and the PIN key, and is never stored.
+
+With both codes, the recipient can collect cash from an agent, or open an account and redeem the voucher into it. If the
+sender cancels or the week ends, the amount and the fee are returned. Wrong secrets are counted in the replicated state,
+and only one secret per voucher is checked at a time.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from node.storage.books.ledger_store import StoredPayment
 VOUCHER_S = 7 * 24 * 3_600
 SECRET_DIGITS = 6
 SECRET_TRIES_MAX = 5
-_NOTICES = {  # that the sender gets, by the number of wrong secrets
+_NOTICES = {  # the notification to the sender, by the number of wrong secrets
     wrong_secrets.FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
     SECRET_TRIES_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED,
 }
@@ -54,7 +55,11 @@ def secret_of(key: bytes, voucher_id: int) -> str:
 
 
 def _secrets(view: LedgerView, voucher_id: int) -> list[str]:
-    """Under the key of its time, and under the one before if it may have been on its way when that was replaced."""
+    """Return the voucher's valid secrets.
+
+    The first is derived from the PIN key in force when it was logged. The second covers a key rotation while the
+    payment was in flight.
+    """
     ring = view.key_ring
     stored = view.store.lookup_payment(voucher_id) if len(ring.all) > 1 else None
     if stored is None:
@@ -77,7 +82,7 @@ def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:
 
 
 def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
-    """Newest first, with their secrets: only for who has just shown the PIN."""
+    """Return the sender's unredeemed vouchers with their secrets, newest first. Call this only after a PIN check."""
     references = view.store.waiting_references((TransferCode.VOUCHER,), debit_account=sender)[-VOUCHERS_SHOWN_MAX:]
     payments = (view.past.payment_of(view.store.transfer_at(one)) for one in reversed(references))
     return [
@@ -95,7 +100,7 @@ def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
 
 
 def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
-    """By an agent, who enters the PIN and hands out the cash; or by the voucher's number, into its own account."""
+    """Build the order that redeems a voucher, as cash at an agent or into the recipient's own account."""
     payment_id, terms, payment = request.payment_id, request.terms, request.payment
     named, account = view.parties.caller(view.tariffs.ledger_of(payment.currency), ("agent",), payment)
     is_agent = view.parties.kind_of(account) in terms.payer_kinds
@@ -119,7 +124,7 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
         order = order.refused(terms.not_of_payer_kind)
     if payment.amount_minor not in (0, order.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
-    # The secret and the phone stand for the PIN where the money can only go to that phone's account.
+    # The secret and the phone replace the PIN if the money can only go to that phone's account.
     order = replace(order, signing=replace(order.signing, is_authorised=is_own))
     return _with_secret(view, order, voucher, request.secret)
 
@@ -149,13 +154,16 @@ def _order(
     ends = view.past.ending_legs(voucher, b"redeemed", TransferFlag.POST, TransferCode.VOUCHER_END)
     order = replace(order, posting=Posting([*ends, out], is_covered=True), signing=Signing(alone_on=id_of(voucher)))
     if int(view.store.columns[int(record["payer_account"]), Column.FLAGS]) & AccountFlag.FROZEN:
-        # What somebody has put into vouchers before the account was frozen stays there, too, or goes back.
+        # A frozen sender's vouchers cannot be redeemed. Their money stays reserved or returns to the sender.
         order = order.refused(PaymentStatus.PAYER_FROZEN)
     return order.refused(_ENDED.get(view.past.end(voucher), OK))
 
 
 def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret: str) -> Order:
-    """At an agent, a wrong secret counts, and is revealed, only when the agent's PIN is right."""
+    """Add the check of the voucher's secret to the order.
+
+    At an agent, a wrong secret is counted and reported only if the agent's PIN is correct.
+    """
     voucher_id, tries = id_of(voucher), _tries(view, id_of(voucher))
 
     def lock() -> PaymentStatus:
@@ -164,7 +172,8 @@ def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret:
 
     if order.refusal:
         return order.refused(lock())
-    signing = replace(order.signing, last_look=lock)  # the account's other tries may be counted while this one waits
+    # The account's other attempts may be counted while this one is queued.
+    signing = replace(order.signing, last_look=lock)
     if not any(hmac.compare_digest(one.encode(), secret.encode()) for one in _secrets(view, voucher_id)):
         counting = partial(_counting, view, voucher, order.signer_account, tries)
         signing = replace(signing, refusal=PaymentStatus.VOUCHER_SECRET_WRONG, with_refusal=counting)
@@ -186,7 +195,7 @@ def _counting(view: LedgerView, voucher: StoredPayment, account: int, tries: int
 
 
 def _tries(view: LedgerView, voucher_id: int) -> int:
-    """Wrong secrets so far: each is a command whose id has its number."""
+    """Return the number of wrong secrets so far. Each is logged as a command whose ID is derived from its number."""
     for number in range(SECRET_TRIES_MAX):
         if view.store.remembered(_try_id(voucher_id, number)) is None:
             return number

@@ -1,4 +1,4 @@
-"""The terms of sending a voucher and of redeeming it."""
+"""Defines the terms of sending a voucher and of redeeming it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from node.payments.kinds import AGENTS, NOT_AGENTS, Agent, KindTerms, Signer
 
 
 def _redemption(signer: Signer) -> KindTerms:
-    """Returns terms that pay out of the operator's voucher account. The sender has already paid the fee."""
+    """Return terms that pay out of the operator's voucher account. The sender has already paid the fee."""
     at_agent = signer is Signer.PAYEE
     return KindTerms(
         PaymentKind.REDEEM_VOUCHER, "agent", payer_kinds=AGENTS, not_of_payer_kind=PaymentStatus.PAYER_IS_NO_AGENT,

@@ -1,7 +1,7 @@
 """Counts wrong voucher secrets for each account that enters them.
 
-A voucher locks after five wrong secrets (kinds/vouchers.py). One account may use only three of them, so that no single
-agent can lock a voucher, and only ten a day for all vouchers together.
+A voucher locks after five wrong secrets (orders.py). One account may use only three of those attempts, so that no
+single agent can lock a voucher, and only ten a day across all vouchers.
 """
 
 from __future__ import annotations
@@ -29,15 +29,17 @@ _WRONG_SECRETS = RecordType("wrong_secrets", NUMBER_KEY, plain_json(list[WrongSe
 
 
 def is_barred(store: LedgerStore, account: int, voucher_id: int, now_ns: int) -> bool:
-    """Whether this account may try no secret for this voucher now."""
+    """Return whether the account has used up its attempts, either for this voucher or for the last 24 hours."""
     tries = _recent(store, account, now_ns)
     for_voucher = sum(int(one.voucher, 16) == voucher_id for one in tries)
     return for_voucher >= FOR_A_VOUCHER_MAX or sum(one.time_ns > now_ns - _DAY_NS for one in tries) >= IN_A_DAY_MAX
 
 
 def command(store: LedgerStore, account: int, voucher_id: int, number: int, now_ns: int) -> raft_pb2.Command:
-    """Return the command that counts the voucher's wrong secret of this `number`. The caller must hold the account's
-    turn until it is applied."""
+    """Return the command that counts a wrong secret for the account. `number` is the voucher's attempt number.
+
+    The caller must hold the account's lock until the command is applied.
+    """
     tries = [*_recent(store, account, now_ns), WrongSecret(f"{voucher_id:032x}", now_ns)]
     return _WRONG_SECRETS.put(account, tries, request_id=derived_id(voucher_id, _WRONG_SECRETS.name, number))
 

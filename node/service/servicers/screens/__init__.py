@@ -1,1 +1,1 @@
-"""Answers the reads that prepare a USSD screen. Followers serve them, so that the leader only has to pay."""
+"""Serves the reads that prepare a USSD screen. Followers serve them, which leaves the leader free for payments."""

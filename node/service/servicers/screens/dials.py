@@ -1,4 +1,4 @@
-"""Reads what a session needs when a phone dials: its profile and its recent payees."""
+"""Reads what a new USSD session needs: the phone's profile and its recent payees."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ _UNDONE = (layout.VOIDED, layout.EXPIRED)
 
 
 class Dials:
-    """Lists recent payees only in the plain case: a short history, and no payment that was stopped or asked back.
-    Otherwise the edge asks for the list when it needs it, and habits/payees.py decides."""
+    """Reads the profiles and recent payees for a batch of new USSD sessions.
+
+    Payees are included only in the simple case: a short history without stopped or reversed payments. Otherwise the
+    edge requests the list when it needs it, and node/service/payments/recent_payees.py builds it.
+    """
 
     def __init__(self, view: LedgerView) -> None:
         self._view, self._standings = view, Standings(view)
@@ -58,7 +61,10 @@ class Dials:
         return {payment_ids[at] for at in np.flatnonzero(self._view.store.references(words)).tolist()}
 
     def _add(self, dial: screens_pb2.Dial, send: PaymentMade, ledger: int, asked_back: set[int]) -> bool:
-        """Add the send's payee to the list, or return False if the send or the payee's number is not plain."""
+        """Add the send's payee to the list.
+
+        Return False if the send was undone or the payee's number has changed hands.
+        """
         store, parties = self._view.store, self._view.parties
         if send.payment_id in asked_back or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):
             return False
@@ -71,7 +77,7 @@ class Dials:
 
 
 def _last_sends(history: tuple[list[PaymentMade], bool]) -> list[PaymentMade] | None:
-    """Return the newest send to each of the last payees, or None if more of the history would be needed."""
+    """Return the newest send to each recent payee, or None if the scanned history is too short to tell."""
     payments, is_whole = history
     seen, sends = set(), []
     for one in payments:

@@ -1,7 +1,8 @@
-"""Finds out which quotes were followed by a payment.
+"""Detects which quotes were followed by a payment.
 
-An edge's certificate may read about more phones for each customer who enters a correct PIN (calls/edge_watch.py). A
-follower sees no PINs, but it sees in its ledger that a quoted payer has paid, which a thief cannot arrange.
+An edge certificate may look up more phones for each customer who enters a correct PIN
+(node/service/rpc/edge_limits.py). A follower sees no PINs. It can, however, see in its ledger that a quoted payer has
+paid, which a certificate thief cannot arrange.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from node.storage.books.ledger_store import LedgerStore
 class PaidQuotes:
     def __init__(self, store: LedgerStore, monotonic: Callable[[], float]) -> None:
         self._store, self._monotonic = store, monotonic
-        # When to look, the edge, the payers, and the time of each one's last payment before the quote.
+        # Each item holds the time to check, the edge, the payers, and when each of them last paid before the quote.
         self._watched: deque[tuple[float, bytes, Sequence[int], Int64s]] = deque(maxlen=WATCHED_QUOTE_BATCHES_MAX)
 
     def watch(self, edge: bytes, payers: Sequence[int]) -> None:

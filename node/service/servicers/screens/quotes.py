@@ -1,7 +1,7 @@
-"""Gives the quotes that a node may give without a quorum: those that accept the payment and warn of nothing.
+"""Produces the quotes that a node may return without a quorum: those that accept the payment without a warning.
 
-Everyday payments are priced and validated together by the vectorised code that also pays them. The others go through
-the stages one by one. Every other quote is left empty, and the edge asks the leader for it.
+Everyday payments are priced and validated together by the vectorised fast path. Other kinds go through the stages one
+by one. Any other quote is left empty, and the edge requests it from the leader.
 """
 
 from __future__ import annotations
@@ -71,7 +71,8 @@ class Quotes:
         store, count = self._view.store, len(rows)
         rows[:, c.FEE_MAX], rows[:, c.REFUSES_REPEAT] = c.NO_FEE_MAX, 1
         accounts = store.columns[rows[:, c.PAYER : c.PAYEE + 1].T.flatten()]
-        # No answer before the PIN may depend on a balance, so these copies hide the payer's funds and the payee's cap.
+        # No response before the PIN may depend on a balance, so these copies hide the payer's funds and the payee's
+        # cap.
         accounts[:count, Column.CREDITS_POSTED], accounts[count:, usage.TIER] = _ENOUGH_MINOR, 0
         return tables.validate(rows, tables.words(), accounts).tolist(), accounts[:count, usage.LAST_OUT].tolist()
 

@@ -1,7 +1,7 @@
-"""Serves ScreenReadsService: batches of reads from USSD edges, answered from this node's own ledger.
+"""Implements ScreenReadsService, which serves batches of reads for USSD edges from this node's own ledger.
 
-The answers need no quorum. They are safe because their age is bounded, because they never refuse a payment or report
-one, and because the leader validates a payment again before it moves money.
+These reads need no quorum. That is safe because their staleness is bounded, because they never refuse or confirm a
+payment, and because the leader validates each payment again before money moves.
 """
 
 from __future__ import annotations
