@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 import grpc
+from google.protobuf.message_factory import GetMessageClass
 
 from kibubu_admin.access.certificates import TlsPaths, tls_paths
 from kibubu_admin.layout import OPERATOR, Layout, LayoutError
@@ -134,6 +135,19 @@ class Caller:
                 if ending is not None:
                     raise _as_call_error(error, address, request) from error
             time.sleep(attempts.move_on(address, failure))
+
+
+def method_for(request: Any) -> Method[Any]:
+    """Return the unary RPC that the request is named after. Unlike a stub's method, it returns an untyped response."""
+    name = request.DESCRIPTOR.name.removesuffix("Request")
+    (service,) = (one for one in request.DESCRIPTOR.file.services_by_name.values() if name in one.methods_by_name)
+    response = GetMessageClass(service.methods_by_name[name].output_type)
+    path = f"/{service.full_name}/{name}"
+    return lambda channel: channel.unary_unary(path, type(request).SerializeToString, response.FromString)
+
+
+def ask_leader(caller: Caller, request: Any) -> Any:
+    return caller.leader(method_for(request), request)
 
 
 def _only_reads(request: Any) -> bool:

@@ -150,14 +150,13 @@ def secret(business: str, overlap_hours: int | None, currency: str, person: str,
 
 @contextmanager
 def _calls(person: str, business: str) -> Iterator[_Call]:
-    from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
-
     from cluster.operations.api_keys import all_keys
+    from kibubu_admin.calls import ask_leader
     from kibubu_client.errors import KibubuError
 
     def call(request: Any) -> Any:
-        request.business, method = business, request.DESCRIPTOR.name.removesuffix("Request")
-        response: Any = caller.leader(lambda channel: getattr(CallbacksServiceStub(channel), method), request)
+        request.business = business
+        response = ask_leader(caller, request)
         if response.HasField("refusal"):
             raise KibubuError(f"{response.refusal.field}: {response.refusal.sentence}")
         return response

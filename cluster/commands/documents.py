@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -36,11 +35,10 @@ ACCEPT_UNUSUAL = click.option(
 )  # fmt: skip
 
 
-def _ask(caller: Caller, method: str, request: Any) -> Any:
-    from kibubu.config.v1 import config_pb2_grpc
+def _ask(caller: Caller, request: Any) -> Any:
+    from kibubu_admin.calls import ask_leader
 
-    of: Callable[[Any], Any] = lambda channel: getattr(config_pb2_grpc.ConfigServiceStub(channel), method)  # noqa: E731
-    return caller.leader(of, request)
+    return ask_leader(caller, request)
 
 
 def _put(
@@ -63,7 +61,7 @@ def _put(
         try:
             if yes or document_preview.somebody_is_there():
                 document_preview.confirm(caller, request, yes=yes)
-            answer = _ask(caller, "PutDocument", request)
+            answer = _ask(caller, request)
         except KibubuError as error:
             raise click.ClickException(brought.with_lines(str(error))) from error
     if author and answer.author not in ("", author):
@@ -105,7 +103,7 @@ def show_tariff(currency: str, at: datetime | None) -> None:
     from kibubu.config.v1 import config_pb2
 
     with caller_as(OPERATOR) as caller:
-        found = _ask(caller, "GetTariff", config_pb2.GetTariffRequest(currency=currency, time_ns=_time_ns(at)))
+        found = _ask(caller, config_pb2.GetTariffRequest(currency=currency, time_ns=_time_ns(at)))
     if not found.found:
         raise click.ClickException(f"no tariff in {currency} is in force then")
     output.result(
@@ -153,7 +151,7 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
         kind=kind, currency=currency, amount_minor=amount_minor, time_ns=_time_ns(at)
     )
     with caller_as(OPERATOR) as caller:
-        found = _ask(caller, "QuoteTariff", request)
+        found = _ask(caller, request)
     if not found.found:
         raise click.ClickException(f"{kind} of {currency} {amount}: the tariff has no price for it then")
     payer, payee = money.plain(found.payer_fee_minor), money.plain(found.payee_fee_minor)
@@ -204,7 +202,7 @@ def show_document(kind: str, key: str, version: int | None) -> None:
 
     request = config_pb2.GetDocumentRequest(kind=kind, key=key, version=version or 0)
     with caller_as(OPERATOR) as caller:
-        found = _ask(caller, "GetDocument", request)
+        found = _ask(caller, request)
     if not found.found:
         raise click.ClickException(f"there is no {kind} {key}" + (f" version {version}" if version else ""))
     body = found.document.body.decode(errors="replace")
@@ -230,7 +228,7 @@ def list_documents(kind: str, key: str) -> None:
     with caller_as(OPERATOR) as caller:
         while first or token:
             request = config_pb2.ListDocumentsRequest(kind=kind, key=key, page_token=token)
-            page = _ask(caller, "ListDocuments", request)
+            page = _ask(caller, request)
             for one in page.documents:
                 documents.append(fields_of(one, "body"))
                 since = datetime.fromtimestamp(one.timestamp_ns // 1_000_000_000, UTC)

@@ -6,17 +6,16 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-import grpc
 import numpy as np
 import numpy.typing as npt
-from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
+from kibubu.fraud.v1 import fraud_pb2
 
 from cluster.host.models import offer
 from cluster.host.plan_state import CARRY, require_plan_folder
 from cluster.json_fields import fields_of
 from cluster.output import Report
 from cluster.setup.config_files import write_fraud_config
-from kibubu_admin.calls import DEADLINE_S, Caller
+from kibubu_admin.calls import DEADLINE_S, Caller, method_for
 from kibubu_admin.layout import Layout
 from kibubu_client.channels import COMMAND_TO_SIDECAR
 from kibubu_client.errors import KibubuError
@@ -25,11 +24,8 @@ TRIAL_ROWS = 512  # in a call, so that no payment waits long behind it
 LOAD_TIMEOUT_S = 60.0  # a model is read, checked and measured first
 
 
-def _ask(caller: Caller, address: str, method: str, request: Any, timeout_s: float = DEADLINE_S) -> Any:
-    def of(channel: grpc.Channel) -> Any:
-        return getattr(fraud_pb2_grpc.FraudServiceStub(channel), method)
-
-    return caller.one(address, of, request, timeout_s=timeout_s, callee=COMMAND_TO_SIDECAR)
+def _ask(caller: Caller, address: str, request: Any, timeout_s: float = DEADLINE_S) -> Any:
+    return caller.one(address, method_for(request), request, timeout_s=timeout_s, callee=COMMAND_TO_SIDECAR)
 
 
 def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -> None:
@@ -39,7 +35,7 @@ def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -
     request = fraud_pb2.LoadModelRequest(model_dir=str(place), as_challenger=as_challenger)
     for done, address in enumerate(layout.fraud_addresses):
         try:
-            _ask(caller, address, "LoadModel", request, LOAD_TIMEOUT_S)
+            _ask(caller, address, request, LOAD_TIMEOUT_S)
         except KibubuError as error:
             if layout.is_local:
                 raise
@@ -53,29 +49,29 @@ def roll_back(caller: Caller, layout: Layout) -> None:
     """Raises KibubuError when there is no model to go back to."""
     require_plan_folder(layout)
     for address in layout.fraud_addresses:
-        _ask(caller, address, "RollBackModel", fraud_pb2.RollBackModelRequest())
+        _ask(caller, address, fraud_pb2.RollBackModelRequest())
 
 
 def champion(caller: Caller, address: str) -> str:
-    return str(_ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()).model_sha256)
+    return str(_ask(caller, address, fraud_pb2.GetModelRequest()).model_sha256)
 
 
 def card_costs(caller: Caller, address: str) -> dict[str, float]:
     """Of the model in use; a sidecar of release 0.1.0 names none. Raises KibubuError."""
-    model = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest())
+    model = _ask(caller, address, fraud_pb2.GetModelRequest())
     names = model.costs.DESCRIPTOR.fields_by_name if model.HasField("costs") else ()
     return {name: getattr(model.costs, name) for name in names}
 
 
 def probabilities(caller: Caller, address: str, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
     """By the sidecar itself: the folder of its model may have been overwritten since."""
-    model, packed = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()), bytearray()
+    model, packed = _ask(caller, address, fraud_pb2.GetModelRequest()), bytearray()
     for first in range(0, len(rows), TRIAL_ROWS):
         part = rows[first : first + TRIAL_ROWS, : len(model.feature_names)]
         request = fraud_pb2.ScoreRequest(
             feature_schema=model.feature_schema, rows=len(part), features=part.tobytes(), is_trial=True
         )
-        packed += _ask(caller, address, "Score", request).probabilities
+        packed += _ask(caller, address, request).probabilities
     return np.frombuffer(packed, "<f4")
 
 
@@ -100,7 +96,7 @@ def start_with_champion(caller: Caller, layout: Layout) -> None:
 
 def describe(caller: Caller, address: str) -> Report:
     """One line a model."""
-    answer = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest())
+    answer = _ask(caller, address, fraud_pb2.GetModelRequest())
     lines = [
         f"champion {answer.model_sha256[:8]}, {len(answer.feature_names)} features; a payment of 1,000 is held from a "
         f"probability of {answer.hold_threshold:.3f}"

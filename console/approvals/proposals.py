@@ -7,9 +7,7 @@ from itertools import islice
 
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.config.v1 import config_pb2
-from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
 from kibubu.review.v1 import review_pb2
-from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
 from starlette.responses import Response
 
 from console.errors import RefusedError, not_found
@@ -41,12 +39,12 @@ _AS_IT_IS = "{what}"
 @pages.get("/approvals", _ROLES)
 def _approvals(ctx: RequestContext) -> Response:
     def listed(*, decided: bool) -> list[config_pb2.Proposal]:
-        found = ctx.ask(ConfigServiceStub, "ListProposals", config_pb2.ListProposalsRequest(decided=decided)).proposals
+        found = ctx.ask(config_pb2.ListProposalsRequest(decided=decided)).proposals
         own = (one for one in found if ctx.role != CARE or one.maker == ctx.login.name)
         return sorted(own, key=lambda one: one.propose_time_ns)
 
     decided = [one for one in listed(decided=True) if one.state != config_pb2.PROPOSAL_STATE_WAITS]
-    reversals = ctx.ask(ReviewServiceStub, "ListReversals", review_pb2.ListReversalsRequest(page_size=LONG_LIST_MAX))
+    reversals = ctx.ask(review_pb2.ListReversalsRequest(page_size=LONG_LIST_MAX))
     batches = bulk.all_batches(ctx.caller) if ctx.role != CARE else iter(())
     return ctx.page(
         "approvals/list.html", waiting=listed(decided=False), decided=decided[::-1][:10], reversals=reversals,
@@ -56,7 +54,7 @@ def _approvals(ctx: RequestContext) -> Response:
 
 
 def _found(ctx: RequestContext) -> config_pb2.Proposal:
-    answer = ctx.ask(ConfigServiceStub, "GetProposal", config_pb2.GetProposalRequest(proposal_id=ctx.in_path("key")))
+    answer = ctx.ask(config_pb2.GetProposalRequest(proposal_id=ctx.in_path("key")))
     if not answer.found or (ctx.role == CARE and answer.proposal.maker != ctx.login.name):
         raise not_found()
     proposal: config_pb2.Proposal = answer.proposal
@@ -103,7 +101,7 @@ def _effects(ctx: RequestContext, proposal: config_pb2.Proposal) -> config_pb2.P
         return None
     request = config_pb2.PreviewDocumentRequest(kind=kind, key=key, body=proposal.asked.encode())
     try:
-        preview: config_pb2.PreviewDocumentResponse = ctx.ask(ConfigServiceStub, "PreviewDocument", request)
+        preview: config_pb2.PreviewDocumentResponse = ctx.ask(request)
     except KibubuError as error:
         return config_pb2.PreviewDocumentResponse(changes=[str(error)], unusual=[str(error)])
     return preview
@@ -122,7 +120,7 @@ def _decide(ctx: RequestContext) -> Response:
     request = config_pb2.DecideProposalRequest(
         proposal_id=proposal.proposal_id, digest=ctx.text("digest"), approve=approve
     )
-    decided = ctx.ask(ConfigServiceStub, "DecideProposal", request).proposal
+    decided = ctx.ask(request).proposal
     if decided.checker != ctx.login.name or (decided.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
     here = f"/proposals/{proposal.proposal_id}"

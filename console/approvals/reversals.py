@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from kibubu.payments.v1 import payments_pb2
-from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from kibubu.review.v1 import review_pb2
-from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
 from starlette.responses import Response
 
 from console.errors import RefusedError
@@ -25,14 +23,14 @@ _DECIDING = (CARE, FINANCE)
 def _reversal(ctx: RequestContext) -> Response:
     payment_id = ctx.id_in_path()
     request = review_pb2.ListReversalsRequest(payment_id=payment_id)
-    waiting = ctx.ask(ReviewServiceStub, "ListReversals", request).reversals
+    waiting = ctx.ask(request).reversals
     if not waiting:
         if ctx.problem:
             raise RefusedError(N_("This has already been decided. Nothing was changed."))
         return ctx.done(f"/stories/{payment_id.hex()}")
     reversal, here = waiting[0], f"/reversals/{payment_id.hex()}"
     wanted = payments_pb2.LookupPaymentRequest(payment_id=reversal.original_payment_id)
-    original = ctx.ask(PaymentsServiceStub, "LookupPayment", wanted)
+    original = ctx.ask(wanted)
     reasons = ctx.parts.audit_log.newest(subject=here, action="proposed", count=1)
     is_own = reversal.maker == ctx.login.name
     alone_minor = allowances_minor(ctx, currency_of(reversal.currency))["reversal"] if is_own else 0
@@ -53,7 +51,7 @@ def _decide(ctx: RequestContext) -> Response:
     payment_id, approve = ctx.id_in_path(), ctx.text("decision") == "approve"
     verdict = review_pb2.VERDICT_RELEASE if approve else review_pb2.VERDICT_REFUSE
     request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
-    status, here = ctx.ask(ReviewServiceStub, "DecideReversal", request).status, f"/reversals/{payment_id.hex()}"
+    status, here = ctx.ask(request).status, f"/reversals/{payment_id.hex()}"
     if status not in (Status.OK, Status.WAITS_FOR_ANOTHER_PERSON):
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
     ctx.record("approved" if approve else "refused", here)

@@ -11,7 +11,6 @@ from typing import Any
 from kibubu.business.v1 import keys_pb2
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
-from kibubu.business.v1.keys_pb2_grpc import CredentialsServiceStub
 
 from console.errors import RefusedError
 from console.languages import N_
@@ -28,7 +27,7 @@ def credential_of(ctx: RequestContext) -> Credential:
 
 def own_key(ctx: RequestContext) -> Key:
     request = keys_pb2.CheckCredentialRequest(credential=credential_of(ctx))
-    key: Key = ctx.ask(CredentialsServiceStub, "CheckCredential", request).key
+    key: Key = ctx.ask(request).key
     if not key.accounts or keys_pb2.RIGHT_READ not in key.rights:
         raise RefusedError(N_("Your access is pending approval or has been revoked. Contact the operator."), status=403)
     return key

@@ -6,7 +6,6 @@ from urllib.parse import urlsplit
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1 import keys_pb2
-from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
 from starlette.responses import Response
 
 from console.business.accounts import accepted, account_in_form, credential_of, own_key
@@ -25,7 +24,7 @@ _DIALECT = "daraja"  # this dialect also reports payments that were not made thr
 
 def _registration(ctx: RequestContext, account_number: int) -> pb.Registration:
     request = pb.GetAddressesRequest(credential=credential_of(ctx), account_number=account_number)
-    registration: pb.Registration = ctx.ask(CallbacksServiceStub, "GetAddresses", request).registration
+    registration: pb.Registration = ctx.ask(request).registration
     return registration
 
 
@@ -34,7 +33,7 @@ def _callbacks(ctx: RequestContext) -> Response:
     key = own_key(ctx)
     account = account_in_form(ctx, key)
     request = pb.ListDeliveriesRequest(credential=credential_of(ctx), newest_first=True, page_size=ROWS_SHOWN_MAX)
-    deliveries = accepted(ctx.ask(CallbacksServiceStub, "ListDeliveries", request)).deliveries
+    deliveries = accepted(ctx.ask(request)).deliveries
     return ctx.page(
         "business/callbacks.html", key=key, account=account, registration=_registration(ctx, account.account_number),
         deliveries=deliveries, may_change=keys_pb2.RIGHT_COLLECT in key.rights and account.kind != "agent",
@@ -54,7 +53,7 @@ def _register(ctx: RequestContext) -> Response:
     request = pb.RegisterAddressesRequest(
         credential=credential_of(ctx), request_id=ctx.request_id, account_number=number, registration=registration
     )
-    accepted(ctx.ask(CallbacksServiceStub, "RegisterAddresses", request))
+    accepted(ctx.ask(request))
     ctx.record("changed", f"/accounts/{number}", "callbacks")
     return ctx.done(f"/business/callbacks?account={number}", N_("The change has been applied."))
 
@@ -71,5 +70,5 @@ def _is_address(url: str) -> bool:
 @pages.post("/business/callbacks/again", _ROLES, back=_callbacks)
 def _resend(ctx: RequestContext) -> Response:
     request = pb.ResendDeliveriesRequest(credential=credential_of(ctx), number=ctx.number("delivery"))
-    accepted(ctx.ask(CallbacksServiceStub, "ResendDeliveries", request))
+    accepted(ctx.ask(request))
     return ctx.done("/business/callbacks", N_("The request was submitted. Its result appears in the list."))

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from kibubu.business.v1 import accounts_pb2, keys_pb2
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
 from kibubu.business.v1.common_pb2 import Party
-from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 from starlette.responses import Response
 
 from console.business.accounts import accepted, account_in_form, credential_of, own_key, rule_of, shortened
@@ -42,7 +40,7 @@ def _payouts(ctx: RequestContext) -> Response:
             count=ROWS_SHOWN_MAX,
         ),
     )
-    waiting, lately = (accepted(ctx.ask(OperationsServiceStub, "ListOperations", one)).operations for one in requests)
+    waiting, lately = (accepted(ctx.ask(one)).operations for one in requests)
     return ctx.page(
         "business/pay.html",
         key=key,
@@ -72,7 +70,7 @@ def _pay_out(ctx: RequestContext) -> Response:
         ctx.short("reference", _REFERENCE_BYTES_MAX),
     )
     wanted = accounts_pb2.GetAccountRequest(credential=credential_of(ctx), account=payee, currency=letters)
-    name = ctx.ask(AccountsServiceStub, "GetAccount", wanted).account.name
+    name = ctx.ask(wanted).account.name
     if not name:
         raise RefusedError(N_("There is no such account in {currency}."), field="phone", currency=letters)
     facts = [
@@ -93,7 +91,7 @@ def _original(ctx: RequestContext) -> pb.Transaction:
     request = pb.GetOperationsRequest(
         lookups=[pb.Lookup(credential=credential_of(ctx), receipt=ctx.needed("receipt", 20).upper())]
     )
-    (answer,) = ctx.ask(OperationsServiceStub, "GetOperations", request).answers
+    (answer,) = ctx.ask(request).answers
     if answer.HasField("refusal"):
         raise RefusedError(N_("None of your payments has this receipt."), field="receipt")
     transaction: pb.Transaction = answer.operation.transaction
@@ -119,9 +117,7 @@ def _submit(ctx: RequestContext, order: pb.Order, here: str) -> Response:
     submission = pb.Submission(
         credential=credential_of(ctx), dialect=_DIALECT, idempotency_key=ctx.request_id.hex(), order=order
     )
-    (answer,) = ctx.ask(
-        OperationsServiceStub, "SubmitOperations", pb.SubmitOperationsRequest(submissions=[submission])
-    ).answers
+    (answer,) = ctx.ask(pb.SubmitOperationsRequest(submissions=[submission])).answers
     operation = accepted(accepted(answer).operation)
     ctx.record(
         "paid",
@@ -142,7 +138,7 @@ def _decide(ctx: RequestContext) -> Response:
     decisions = {"approve": pb.DECISION_APPROVE, "cancel": pb.DECISION_CANCEL}
     decision = decisions.get(ctx.text("decision"), pb.DECISION_REJECT)
     request = pb.DecideOperationRequest(credential=credential_of(ctx), operation_id=ctx.id_in_path(), decision=decision)
-    operation = accepted(ctx.ask(OperationsServiceStub, "DecideOperation", request).answer).operation
+    operation = accepted(ctx.ask(request).answer).operation
     is_approved = decision == pb.DECISION_APPROVE
     ctx.record(
         "approved" if is_approved else "refused", f"/accounts/{operation.account_number}", operation.operation_id.hex()

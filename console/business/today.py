@@ -5,7 +5,6 @@ from __future__ import annotations
 import sqlite3
 
 from kibubu.business.v1 import accounts_pb2
-from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_REVERSE, KeyAccount
 from starlette.responses import Response
@@ -44,7 +43,7 @@ class Line:
 def balance_of(ctx: RequestContext, account: KeyAccount) -> accounts_pb2.Account:
     party = Party(kind=account.kind, number=account.number)
     request = accounts_pb2.GetAccountRequest(credential=credential_of(ctx), account=party, currency=account.currency)
-    found: accounts_pb2.Account = accepted(ctx.ask(AccountsServiceStub, "GetAccount", request)).account
+    found: accounts_pb2.Account = accepted(ctx.ask(request)).account
     return found
 
 

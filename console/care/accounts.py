@@ -7,11 +7,8 @@ from itertools import permutations
 from typing import Any
 
 from kibubu.config.v1 import config_pb2
-from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
 from kibubu.customers.v1 import customers_pb2
-from kibubu.customers.v1.customers_pb2_grpc import CustomersServiceStub
 from kibubu.ledger.v1 import ledger_pb2
-from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from starlette.responses import Response
 
 from console.errors import RefusedError, not_found, refused_by_ledger
@@ -34,7 +31,7 @@ _STATEMENT_LINES, _VISITS_SHOWN = 15, 10
 
 def account_numbered(ctx: RequestContext, number: int) -> ledger_pb2.Account:
     request = ledger_pb2.LookupAccountsRequest(account_numbers=[number])
-    account: ledger_pb2.Account = ctx.ask(LedgerServiceStub, "LookupAccounts", request).accounts[0]
+    account: ledger_pb2.Account = ctx.ask(request).accounts[0]
     if not account.account_number:
         raise not_found()
     return account
@@ -60,14 +57,14 @@ def _account(ctx: RequestContext) -> Response:
     )
     statement = ledger_pb2.GetCustomerStatementResponse()
     if is_holder:
-        statement = ctx.ask(LedgerServiceStub, "GetCustomerStatement", request)
+        statement = ctx.ask(request)
     with ctx.parts.index.reading() as db:
         not_made = queries.not_made_lately(db, number)
     is_care = ctx.role == CARE and is_holder
     registration = customers_pb2.GetRegistrationResponse()
     if is_care:
         wanted = customers_pb2.GetRegistrationRequest(account_number=number)
-        registration = ctx.ask(CustomersServiceStub, "GetRegistration", wanted)
+        registration = ctx.ask(wanted)
     visits = ctx.parts.audit_log.newest(subject=f"/accounts/{number}", count=_VISITS_SHOWN)
     ctx.record("looked", f"/accounts/{number}", f"{account.name} {handle_of(account)}")
     return ctx.page(
@@ -79,7 +76,7 @@ def _account(ctx: RequestContext) -> Response:
 
 
 def _tiers(ctx: RequestContext, letters: str) -> dict[int, str]:
-    found = ctx.ask(ConfigServiceStub, "GetDocument", config_pb2.GetDocumentRequest(kind="tiers", key="tiers"))
+    found = ctx.ask(config_pb2.GetDocumentRequest(kind="tiers", key="tiers"))
     tiers = tomllib.loads(found.document.body.decode()).get("tier", [])
     return {one["number"]: one.get("name", "") for one in tiers if one.get("currency") == letters}
 
@@ -87,7 +84,7 @@ def _tiers(ctx: RequestContext, letters: str) -> dict[int, str]:
 def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **change: Any) -> Response:
     number, reason = _in_path(ctx).account_number, ctx.needed(f"{action}_reason")
     update = ledger_pb2.AccountUpdate(request_id=ctx.request_id, account_number=number, **change)
-    (result,) = ctx.ask(LedgerServiceStub, "UpdateAccounts", ledger_pb2.UpdateAccountsRequest(updates=[update])).results
+    (result,) = ctx.ask(ledger_pb2.UpdateAccountsRequest(updates=[update])).results
     if result.status == COMMAND_WAITS:
         ctx.record("proposed", f"/proposals/{result.proposal_id}", reason)
         waits = (

@@ -10,15 +10,10 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 
 from kibubu.business.v1 import callbacks_pb2, keys_pb2
-from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
-from kibubu.business.v1.keys_pb2_grpc import KeysServiceStub
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
-from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from kibubu.review.v1 import review_pb2
-from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
 from kibubu.staff.v1 import staff_pb2
-from kibubu.staff.v1.staff_pb2_grpc import StaffServiceStub
 from starlette.responses import Response
 
 from console.care.timeline import Facts, SmsRecord, state_of, steps_of
@@ -67,7 +62,7 @@ def _story(ctx: RequestContext) -> Response:
 
 def _facts(ctx: RequestContext) -> Facts:
     payment_id = ctx.id_in_path()
-    found = ctx.ask(PaymentsServiceStub, "LookupPayment", payments_pb2.LookupPaymentRequest(payment_id=payment_id))
+    found = ctx.ask(payments_pb2.LookupPaymentRequest(payment_id=payment_id))
     if not found.found:
         raise not_found()
     with ctx.parts.index.reading() as db:
@@ -125,14 +120,14 @@ def _parties_to_text(facts: Facts) -> list[str]:
 
 def _deliveries(ctx: RequestContext, facts: Facts, accounts: set[int]) -> Iterator[callbacks_pb2.Delivery]:
     requests = (keys_pb2.GetBusinessAccountRequest(account_number=number) for number in accounts)
-    businesses = {ctx.ask(KeysServiceStub, "GetBusinessAccount", request).business for request in requests}
+    businesses = {ctx.ask(request).business for request in requests}
     last, payment_id = facts.events[-1], facts.found.payment.payment_id
     for business in filter(None, businesses):
         request = callbacks_pb2.ListDeliveriesRequest(
             business=business, since_time_ns=last["end_ns"] or last["time_ns"], page_size=100
         )
         for _ in range(DELIVERY_PAGES_MAX):
-            page = ctx.ask(CallbacksServiceStub, "ListDeliveries", request)
+            page = ctx.ask(request)
             own = [
                 one for one in page.deliveries
                 if payment_id in (one.event.confirmation.payment_id, one.event.operation.operation_id)
@@ -152,7 +147,7 @@ def _text_again(ctx: RequestContext) -> Response:
     request = staff_pb2.TextAgainRequest(
         request_id=ctx.request_id, position=position, offset=offset, party=ctx.text("party")
     )
-    ctx.ask(StaffServiceStub, "TextAgain", request)
+    ctx.ask(request)
     ctx.record("texted_again", here, ctx.text("party"))
     return ctx.done(here, N_("A copy of the SMS is being sent."))
 
@@ -181,7 +176,7 @@ def _propose_reversal(ctx: RequestContext) -> Response:
         payment_id=ctx.request_id, original_payment_id=payment.payment_id, amount_minor=amount_minor,
         return_fee=bool(ctx.text("fee")),
     )  # fmt: skip
-    outcome = ctx.ask(ReviewServiceStub, "ProposeReversal", request).outcome
+    outcome = ctx.ask(request).outcome
     if outcome.status != PaymentStatus.REVERSAL_IS_RESERVED:
         raise RefusedError(
             N_("The ledger rejected the request: {rule}."), rule=told(ctx, outcome, payment.currency).rstrip(".")

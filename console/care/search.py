@@ -12,9 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2
-from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from kibubu.payments.v1 import payments_pb2
-from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from starlette.responses import Response
 
 from console.care.query import Query, read_query
@@ -80,7 +78,7 @@ def _payment_named(ctx: RequestContext, query: Query) -> bytes:
     requests = [payments_pb2.LookupPaymentRequest(receipt=receipt) for receipt in query.receipts]
     for request in [payments_pb2.LookupPaymentRequest(payment_id=query.payment_id)] if query.payment_id else requests:
         try:
-            answer = ctx.ask(PaymentsServiceStub, "LookupPayment", request)
+            answer = ctx.ask(request)
         except KibubuError as error:
             if type(error) is not KibubuError:
                 raise
@@ -108,7 +106,7 @@ def _accounts_by_number(ctx: RequestContext, query: Query) -> list[dict[str, Any
     if not handles and not query.account_number:
         return []
     request = ledger_pb2.LookupAccountsRequest(account_numbers=filter(None, [query.account_number]), handles=handles)
-    accounts = [one for one in ctx.ask(LedgerServiceStub, "LookupAccounts", request).accounts if one.account_number]
+    accounts = [one for one in ctx.ask(request).accounts if one.account_number]
     if len(query.numbers) > 1 and accounts and not query.phones:
         accounts = [one for one in accounts if handle_of(one) == handle_of(accounts[0])]
         query.numbers = [one for one in query.numbers if one != handle_of(accounts[0])] or query.numbers[:1]

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from kibubu.ledger.v1 import ledger_pb2
-from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from kibubu.staff.v1 import staff_pb2
-from kibubu.staff.v1.staff_pb2_grpc import StaffServiceStub
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
@@ -43,7 +41,7 @@ def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
     request = ledger_pb2.LookupAccountsRequest(
         handles=[ledger_pb2.Handle(key=key, value=value, ledger=ctx.currency.number)]
     )
-    account: ledger_pb2.Account = ctx.ask(LedgerServiceStub, "LookupAccounts", request).accounts[0]
+    account: ledger_pb2.Account = ctx.ask(request).accounts[0]
     if not account.account_number:
         raise RefusedError(N_("There is no such account in {currency}."), field="number", currency=letters)
     return account
@@ -81,7 +79,7 @@ def _move(ctx: RequestContext) -> Response:
         transfer_id=ctx.request_id, account_number=account.account_number,
         amount_minor=-amount_minor if is_out else amount_minor, reference=reference,
     )  # fmt: skip
-    answer = ctx.ask(StaffServiceStub, "MoveFloat", request)
+    answer = ctx.ask(request)
     if answer.status_name == "waits_for_another_person":
         ctx.record("proposed", f"/proposals/{answer.proposal_id}", reference)
         return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))

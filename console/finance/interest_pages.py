@@ -12,9 +12,7 @@ from datetime import date
 from functools import partial
 
 from kibubu.config.v1 import config_pb2
-from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
 from kibubu.staff.v1 import staff_pb2
-from kibubu.staff.v1.staff_pb2_grpc import StaffServiceStub
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
@@ -26,11 +24,11 @@ from console.index.file import IndexFile
 from console.jobs import Job
 from console.languages import N_
 from console.limits import REPORT_DAYS_MAX, ROWS_SHOWN_MAX
-from console.web.context import RequestContext, ask
+from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.calls import Caller
+from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client.currencies import currency_of
 
 pages = Pages()
@@ -97,7 +95,7 @@ def require_checked(ctx: RequestContext, key: str, body: str) -> None:
 
 
 def _agreed(ctx: RequestContext, key: str) -> config_pb2.Document:
-    found = ctx.ask(ConfigServiceStub, "GetDocument", config_pb2.GetDocumentRequest(kind=KIND, key=key))
+    found = ctx.ask(config_pb2.GetDocumentRequest(kind=KIND, key=key))
     if not found.found:
         raise not_found()
     document: config_pb2.Document = found.document
@@ -106,7 +104,7 @@ def _agreed(ctx: RequestContext, key: str) -> config_pb2.Document:
 
 @pages.get("/interest", _ROLES)
 def _periods(ctx: RequestContext) -> Response:
-    listed = ctx.ask(ConfigServiceStub, "ListDocuments", config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000))
+    listed = ctx.ask(config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000))
     own = [one for one in listed.documents if one.key.startswith(ctx.currency.letters)][::-1][:ROWS_SHOWN_MAX]
     periods = [(_terms_in(one.key, _agreed(ctx, one.key).body.decode()), one.author) for one in own]
     return ctx.page(
@@ -179,12 +177,7 @@ def _pay(ctx: RequestContext) -> Response:
 def _pay_pages(shares: Shares, caller: Caller, job: Job) -> staff_pb2.PayInterestResponse:
     job.total, total = len(shares.rows), staff_pb2.PayInterestResponse()
     for page in shares.pages():
-        answer = ask(
-            caller,
-            StaffServiceStub,
-            "PayInterest",
-            staff_pb2.PayInterestRequest(key=shares.terms.key, shares=page.tobytes()),
-        )
+        answer = ask_leader(caller, staff_pb2.PayInterestRequest(key=shares.terms.key, shares=page.tobytes()))
         total.paid_minor += answer.paid_minor
         total.refused.update(answer.refused)
         job.done += len(page)

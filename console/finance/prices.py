@@ -5,7 +5,6 @@ from __future__ import annotations
 import tomllib
 
 from kibubu.config.v1 import config_pb2
-from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
 from starlette.responses import Response
 
 from console import labels
@@ -31,8 +30,8 @@ _ROLES = (FINANCE,)
 @pages.get("/prices", _ROLES)
 def _prices(ctx: RequestContext) -> Response:
     currency = ctx.currency
-    tariff = ctx.ask(ConfigServiceStub, "GetTariff", config_pb2.GetTariffRequest(currency=currency.letters))
-    tiers = ctx.ask(ConfigServiceStub, "GetDocument", config_pb2.GetDocumentRequest(kind="tiers", key="tiers"))
+    tariff = ctx.ask(config_pb2.GetTariffRequest(currency=currency.letters))
+    tiers = ctx.ask(config_pb2.GetDocumentRequest(kind="tiers", key="tiers"))
     own_tiers = [
         one
         for one in tomllib.loads(tiers.document.body.decode()).get("tier", [])
@@ -79,7 +78,7 @@ def propose_document(
     request = config_pb2.PutDocumentRequest(
         request_id=ctx.request_id, kind=kind, key=key, body=body, replaces_version=replaces_version
     )
-    answer = ctx.ask(ConfigServiceStub, "PutDocument", request)
+    answer = ctx.ask(request)
     if answer.status_name == "document_version_differs":
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
     if not answer.proposal_id:

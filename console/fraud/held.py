@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from kibubu.review.v1 import review_pb2
-from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
 from starlette.responses import Response
 
 from console.errors import RefusedError
@@ -34,14 +33,14 @@ def reason_of(name: str) -> str:
 
 @pages.get("/payments", ROLES)
 def queue(ctx: RequestContext) -> Response:
-    held = ctx.ask(ReviewServiceStub, "ListHeldPayments", review_pb2.ListHeldPaymentsRequest(page_size=LONG_LIST_MAX))
+    held = ctx.ask(review_pb2.ListHeldPaymentsRequest(page_size=LONG_LIST_MAX))
     return ctx.page("fraud/queue.html", payments=held.payments, total=held.waiting_total, reason_of=reason_of)
 
 
 @pages.get("/payments/{id}", ROLES)
 def _payment(ctx: RequestContext) -> Response:
     request = review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path())
-    details = ctx.ask(ReviewServiceStub, "GetHeldPayment", request)
+    details = ctx.ask(request)
     if not details.found:
         raise RefusedError(N_("No held payment has this ID."), status=404)
     held = details.payment
@@ -65,7 +64,7 @@ def _decide(ctx: RequestContext) -> Response:
     request = review_pb2.DecideHeldPaymentRequest(
         payment_id=ctx.id_in_path(), verdict=VERDICTS[name], comment=ctx.short("comment")
     )
-    response = ctx.ask(ReviewServiceStub, "DecideHeldPayment", request)
+    response = ctx.ask(request)
     if response.status:
         raise RefusedError(N_("This has already been decided. Nothing was changed."), status=200)
     ctx.parts.verdicts.labels(name).inc()

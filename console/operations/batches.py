@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from kibubu.bulk.v1 import bulk_pb2
-from kibubu.bulk.v1.bulk_pb2_grpc import BulkServiceStub
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
@@ -56,7 +55,7 @@ def listed(ctx: RequestContext) -> Response:
 
 
 def _batch(ctx: RequestContext) -> bulk_pb2.Batch:
-    answer = ctx.ask(BulkServiceStub, "GetBatch", bulk_pb2.GetBatchRequest(batch_id=ctx.in_path("batch")))
+    answer = ctx.ask(bulk_pb2.GetBatchRequest(batch_id=ctx.in_path("batch")))
     if answer.status != bulk_pb2.BULK_STATUS_OK:
         raise not_found()
     batch: bulk_pb2.Batch = answer.batch
@@ -123,7 +122,7 @@ def _decide(ctx: RequestContext) -> Response:
     request = bulk_pb2.DecideBatchRequest(
         batch_id=batch.batch_id, approve=approve, digest=ctx.text("digest"), refuse_repeats=not ctx.text("again")
     )
-    status = ctx.ask(BulkServiceStub, "DecideBatch", request).status
+    status = ctx.ask(request).status
     if status == bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH:
         raise RefusedError(
             N_("Some recipients would be paid twice. Reject this batch, or tick the box to pay them again."),

@@ -9,7 +9,6 @@ import uuid
 
 from kibubu.business.v1 import keys_pb2
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
-from kibubu.business.v1.keys_pb2_grpc import KeysServiceStub
 from starlette.responses import Response
 
 from console import labels
@@ -36,7 +35,7 @@ def _keys(ctx: RequestContext) -> list[Key]:
     else:
         request.business = ctx.text("of")
     while True:
-        page = ctx.ask(KeysServiceStub, "ListKeys", request)
+        page = ctx.ask(request)
         found += [key for key in page.keys if not key.withdrawn]
         if not page.next_page_token:
             return sorted(found, key=lambda key: (key.business, key.holder))
@@ -123,5 +122,5 @@ def _put_with_secret(ctx: RequestContext, key: Key, overlap_s: int) -> Response:
 def _put(ctx: RequestContext, request: keys_pb2.PutKeyRequest) -> keys_pb2.PutKeyResponse:
     if ctx.role == BUSINESS:
         request.credential.CopyFrom(credential_of(ctx))
-    answer: keys_pb2.PutKeyResponse = ctx.ask(KeysServiceStub, "PutKey", request)
+    answer: keys_pb2.PutKeyResponse = ctx.ask(request)
     return answer

@@ -6,7 +6,6 @@ The account opens after approval, and customer care issues its first PIN.
 from __future__ import annotations
 
 from kibubu.ledger.v1 import ledger_pb2
-from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
@@ -40,7 +39,7 @@ def _propose(ctx: RequestContext) -> Response:
     )
     if ctx.text("phone"):
         handles["phone"] = ledger_pb2.Handle(key="msisdn", value=ctx.phone(currency.letters), ledger=currency.number)
-    taken = ctx.ask(LedgerServiceStub, "LookupAccounts", ledger_pb2.LookupAccountsRequest(handles=handles.values()))
+    taken = ctx.ask(ledger_pb2.LookupAccountsRequest(handles=handles.values()))
     for field, account in zip(handles, taken.accounts, strict=True):
         if account.account_number:
             raise RefusedError(N_("This number already belongs to {name}."), field=field, name=account.name)
@@ -48,7 +47,7 @@ def _propose(ctx: RequestContext) -> Response:
         request_id=ctx.request_id, ledger=currency.number, kind=AccountKind[kind.upper()],
         flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name, handles=handles.values(),
     )  # fmt: skip
-    (result,) = ctx.ask(LedgerServiceStub, "CreateAccounts", ledger_pb2.CreateAccountsRequest(accounts=[new])).results
+    (result,) = ctx.ask(ledger_pb2.CreateAccountsRequest(accounts=[new])).results
     if not result.proposal_id:
         raise refused_by_ledger(result.status_name)
     ctx.record("proposed", f"/proposals/{result.proposal_id}")

@@ -10,9 +10,7 @@ from functools import partial
 
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.config.v1 import config_pb2
-from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
 from kibubu.ledger.v1 import ledger_pb2
-from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from starlette.responses import Response
 
 from console.errors import RefusedError
@@ -20,14 +18,14 @@ from console.finance.floats import outlet_in_form
 from console.jobs import Job
 from console.languages import N_
 from console.operations import batches
-from console.web.context import RequestContext, ask
+from console.web.context import RequestContext
 from console.web.downloads import attachment
 from console.web.guards import Upload
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE, OPERATIONS
 from kibubu_admin.bulk.submission import Submission
-from kibubu_admin.calls import Caller
+from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.tables.columns import PHONE
 from kibubu_admin.tables.salaries import AMOUNT, CORRECTS, read_salaries
 from kibubu_client.currencies import currency_of
@@ -91,7 +89,7 @@ def _read(
 
 
 def _bands(caller: Caller, letters: str) -> Sequence[config_pb2.TariffBand]:
-    tables = ask(caller, ConfigServiceStub, "GetTariff", config_pb2.GetTariffRequest(currency=letters)).tables
+    tables = ask_leader(caller, config_pb2.GetTariffRequest(currency=letters)).tables
     return next((one.bands for one in tables if one.kind == "bulk_payout" and not one.is_commission), [])
 
 
@@ -101,9 +99,7 @@ def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: J
         handles = [
             ledger_pb2.Handle(key="msisdn", value=row.payee, ledger=ledger) for row in rows[at : at + _LOOKUPS_MAX]
         ]
-        found += ask(
-            caller, LedgerServiceStub, "LookupAccounts", ledger_pb2.LookupAccountsRequest(handles=handles)
-        ).accounts
+        found += ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=handles)).accounts
         job.done = len(found)
     return found
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import tomllib
 
 from kibubu.config.v1 import config_pb2
-from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
 
 from console.languages import N_
 from console.web.context import RequestContext
@@ -19,6 +18,6 @@ NAMES = {"float": N_("Float"), "reversal": N_("Reversals"), "bulk": N_("Bulk pay
 
 
 def allowances_minor(ctx: RequestContext, currency: Currency) -> dict[str, int]:
-    found = ctx.ask(ConfigServiceStub, "GetDocument", config_pb2.GetDocumentRequest(kind=KIND, key=currency.letters))
+    found = ctx.ask(config_pb2.GetDocumentRequest(kind=KIND, key=currency.letters))
     table = tomllib.loads(found.document.body.decode())
     return {name: currency.minor(table.get(name, 0)) for name in NAMES}

@@ -7,11 +7,10 @@ from __future__ import annotations
 import hashlib
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import date
 from typing import Any
 
-import grpc
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
@@ -24,7 +23,7 @@ from console.limits import NOTE_BYTES_MAX
 from console.state import AppState
 from console.web import templates
 from console.web.guards import Upload
-from kibubu_admin.calls import Caller
+from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.ids import new_id
 from kibubu_client.currencies import CURRENCIES, Currency, currency_of
 from kibubu_client.phones import normalised
@@ -73,8 +72,9 @@ class RequestContext:
     def caller(self) -> Caller:
         return self.login.caller
 
-    def ask(self, stub: Callable[[grpc.Channel], object], method: str, request: Any) -> Any:
-        return ask(self.caller, stub, method, request)
+    def ask(self, request: Any) -> Any:
+        """Send the request to the leader, through the RPC that it is named after."""
+        return ask_leader(self.caller, request)
 
     def start_job(self, key: str, work: Work, *, fresh_s: float = 0.0) -> Job:
         return self.parts.jobs.start(key, self.login.connect, work, fresh_s=fresh_s)
@@ -216,10 +216,6 @@ class RequestContext:
                 asks_reason=asks_reason,
             )
             raise ConfirmationRequiredError(page)
-
-
-def ask(caller: Caller, stub: Callable[[grpc.Channel], object], method: str, request: Any) -> Any:
-    return caller.leader(lambda channel: getattr(stub(channel), method), request)
 
 
 def _from_hex(text: str) -> bytes:

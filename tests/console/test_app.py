@@ -172,8 +172,8 @@ def test_inside_bad_ids_and_verdicts_name_the_rule(inside):
 def test_a_verdict_in_the_form_of_that_release_is_given_and_counted(served, inside, monkeypatch):
     decided, comment = [], "x" * NOTE_BYTES_MAX
 
-    def ask(_visit, _stub, method, request):
-        if method == "GetHeldPayment":
+    def ask(_visit, request):
+        if isinstance(request, review_pb2.GetHeldPaymentRequest):
             payment = review_pb2.HeldPayment(currency="KES")
             return review_pb2.GetHeldPaymentResponse(found=request.payment_id == b"\1" * 16, payment=payment)
         decided.append((request.verdict, request.comment))

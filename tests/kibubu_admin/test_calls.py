@@ -12,7 +12,7 @@ import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, tls_paths
-from kibubu_admin.calls import Caller
+from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.reports import books
 from kibubu_client import pack_transfer
 from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
@@ -147,3 +147,10 @@ async def test_a_report_is_made_by_a_node_that_knows_it(nodes: list[ScriptedNode
         await asyncio.to_thread(balance, nodes, tls)
     nodes[0].script = deque([OK])
     assert await asyncio.to_thread(balance, nodes, tls) == 5
+
+
+async def test_request_finds_the_rpc_that_it_is_named_after(nodes: list[ScriptedNode], tls: TlsPaths) -> None:
+    with Caller([nodes[0].address], tls) as caller:
+        response = await asyncio.to_thread(ask_leader, caller, REQUEST)
+    assert isinstance(response, ledger_pb2.CreateTransfersPackedResponse)
+    assert response == await ask(nodes, tls)

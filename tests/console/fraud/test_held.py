@@ -35,9 +35,9 @@ def answer():
 def page(served, answer, monkeypatch):
     """The page of the ledger's `answer` as it is by then; with a form, the answer to that."""
 
-    def ask(_visit, _stub, method, _request):
+    def ask(_visit, request):
         queue = review_pb2.ListHeldPaymentsResponse(payments=[answer.payment], waiting_total=1)
-        return {"GetHeldPayment": answer, "ListHeldPayments": queue}[method]
+        return {review_pb2.GetHeldPaymentRequest: answer, review_pb2.ListHeldPaymentsRequest: queue}[type(request)]
 
     def shown(path=PAYMENT, **form):
         (client.post if form else client.get)(path, **form)

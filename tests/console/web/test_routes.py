@@ -21,10 +21,10 @@ OUTLET = {"id": "07" * 16, "kind": "till", "number": "123456", "name": 'Duka "la
 def test_the_same_form_is_sent_again_with_the_same_id(served, invite, monkeypatch, error, said):
     sent = []
 
-    def ask(_visit, _stub, method, request):
-        if method == "LookupAccounts":
+    def ask(_visit, request):
+        if isinstance(request, ledger_pb2.LookupAccountsRequest):
             return SimpleNamespace(accounts=[ledger_pb2.Account()])
-        if method == "CreateAccounts":
+        if isinstance(request, ledger_pb2.CreateAccountsRequest):
             sent.extend(request.accounts)
         raise error("no answer")
 
