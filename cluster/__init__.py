@@ -1,0 +1,1 @@
+"""Implements the `kibubu` command, which sets up, operates, benchmarks and tests clusters."""

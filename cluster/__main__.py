@@ -1,4 +1,4 @@
-"""`python -m cluster` is the `kibubu` command."""
+"""Runs the `kibubu` command as `python -m cluster`."""
 
 from cluster.cli import main
 

@@ -1,6 +1,7 @@
-"""The `kibubu` command: a cluster, its money, and the ways to measure and break it.
+"""Defines the `kibubu` command and lists its subcommands.
 
-Help and completion import the modules of cluster/commands, so these import what they work with only when they run.
+Help and tab completion import every module of cluster/commands. To keep them fast, those modules import their heavy
+dependencies inside the command functions.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ def _print_version(ctx: click.Context, _param: click.Parameter, is_wanted: bool)
 @click.group(cls=Root, places=COMMANDS, sections=SECTIONS, context_settings={"help_option_names": HELP_OPTIONS})
 @click.option("--version", is_flag=True, expose_value=False, callback=_print_version, help="Show the version and exit.")
 def main() -> None:
-    """Kibubu: mobile money on three nodes."""
+    """Run and manage Kibubu, a mobile-money platform on a replicated ledger."""
 
 
 if __name__ == "__main__":

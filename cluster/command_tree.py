@@ -1,5 +1,7 @@
-"""The root of the commands. It imports one when it is named, and gives each the common options, a progress bar and
-the same ending."""
+"""Provides the root command group, which imports each subcommand on first use.
+
+The root gives every subcommand the common options, a progress bar and uniform error handling.
+"""
 
 from __future__ import annotations
 
@@ -36,15 +38,18 @@ class Root(click.Group):
     def __init__(
         self, *arguments: Any, places: Mapping[str, str], sections: Mapping[str, Sequence[str]], **settings: Any
     ) -> None:
-        """`places` says where each command is, as module:function; a leading dot stands for cluster.commands.
-        `sections` lists the commands under each heading of the help."""
+        """Create the root group.
+
+        `places` maps each command's name to its module:function; a leading dot stands for cluster.commands. `sections`
+        lists the commands under each heading of the help.
+        """
         super().__init__(*arguments, **settings)
         self.commands = _LazyCommands(places)
         self.params += _common_options(self)
         self._sections = sections
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """A command that no section names is listed last, under "Other commands"."""
+        """List the commands by section. A command without a section is listed last, under "Other commands"."""
         visible = [name for name in self.list_commands(ctx) if not self.commands[name].hidden]
         others = sorted(set(visible).difference(*self._sections.values()))
         width = max(map(len, visible))
@@ -62,7 +67,7 @@ class Root(click.Group):
                     sys.exit(super().main(words, *more, **settings) or 0)
             except (click.ClickException, click.Abort) as error:
                 if isinstance(error, click.UsageError) and _names_json(words):
-                    output.use_json()  # the parser may have stopped before it came to the option
+                    output.use_json()  # The parser may have failed before it reached the option.
                 sys.exit(int(errors.report(error)))
             except Exception as error:
                 output.result(error={"kind": "crashed", "exit_code": 1, "message": repr(error)})
@@ -100,14 +105,14 @@ def _with_bar(callback: Callable[..., None]) -> Callable[..., None]:
 
 
 def _common_options(command: click.Command) -> list[click.Option]:
-    """A command's own option of the same name keeps its meaning."""
+    """Return the common options, except those whose names the command already uses for options of its own."""
     names = frozenset(name for param in command.params for name in param.opts)
     return _options_beside(
         names & {"--home", "--cluster", "--output", "-o", "--reason"}, is_root=isinstance(command, Root)
     )
 
 
-@functools.cache  # making them anew for each command would be a third of `kibubu --help`
+@functools.cache  # Creating them for each command would take a third of the time of `kibubu --help`.
 def _options_beside(taken: frozenset[str], *, is_root: bool) -> list[click.Option]:
     option = functools.partial(click.Option, expose_value=False, is_eager=True)
     place = functools.partial(option, callback=_set_place, hidden=not is_root)
@@ -144,11 +149,11 @@ def _set_reason(ctx: click.Context, _param: click.Parameter, value: str | None) 
 def _set_place(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
     if value is None or ctx.resilient_parsing:
         return
-    if not value:  # a script's variable was not set, and the default cluster is not the one it means
+    if not value:  # Probably an unset shell variable. Falling back to the default cluster would be dangerous.
         raise click.BadParameter("must not be empty")
     if ctx.meta.setdefault("kibubu.place", param.name) != param.name:
         raise click.UsageError("--home or --cluster, not both")
-    os.environ.pop(_VARIABLES["cluster"], None)  # what is typed comes before what is inherited
+    os.environ.pop(_VARIABLES["cluster"], None)  # An option overrides the environment.
     os.environ[_VARIABLES[str(param.name)]] = value
 
 

@@ -1,4 +1,4 @@
-"""A dangerous command says what it will do, and asks."""
+"""Lets a dangerous command describe what it will do and ask for confirmation."""
 
 from __future__ import annotations
 
@@ -22,24 +22,31 @@ def will_ask(*, yes: bool) -> bool:
 
 
 def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
-    """`plan` is whole sentences with names and amounts. `scripts_go_on` is for commands that once did not ask."""
+    """Show `plan` and ask for confirmation. Without a terminal, fail unless `yes` or `scripts_go_on` is set.
+
+    `plan` consists of complete sentences with names and amounts. `scripts_go_on` keeps scripts working with commands
+    that did not ask in earlier releases.
+    """
     if yes or (scripts_go_on and not somebody_is_there()):
         return
     if not somebody_is_there():
         raise CommandError(f"{plan}\nNothing was done: there is no terminal to ask at, so say --yes.", ExitCode.USAGE)
     with progress.paused():
-        # A name in the plan is somebody else's text, and must not steer the terminal.
+        # Names in the plan are untrusted text and must not control the terminal.
         click.echo("".join(one for one in plan if one.isprintable() or one == "\n"), err=True)
         click.confirm("Go on?", abort=True, err=True)
 
 
 def confirm_at_terminal(plan: str | Callable[[], str], *, yes: bool) -> None:
-    """Scripts go on, and are spared the calls that look up the plan's names."""
+    """Ask for confirmation only at a terminal.
+
+    A callable `plan` is evaluated only then, which saves scripts its calls.
+    """
     if will_ask(yes=yes):
         confirm(plan if isinstance(plan, str) else plan(), yes=False)
 
 
 def ask_to(action: str) -> None:
-    """After a command has shown its own preview. The answer may come from a pipe."""
+    """Ask to confirm an action whose preview the command has already shown. The answer may come from a pipe."""
     with progress.paused():
         click.confirm(action, abort=True)

@@ -23,7 +23,7 @@ from kibubu_admin.layout import (
 
 
 def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layout:
-    """Of the local cluster. Raises LayoutError where another one is named."""
+    """Return the local cluster's layout. Raises LayoutError if KIBUBU_CLUSTER names another cluster."""
     if environment.get(CLUSTER_VARIABLE):
         raise needs_local_processes()
     home = Path(environment.get(HOME_VARIABLE) or default_home(environment)).expanduser().absolute()
@@ -34,7 +34,10 @@ def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layo
 
 
 def existing_layout() -> Layout:
-    """Of the cluster that KIBUBU_CLUSTER names, else of the local one. Raises LayoutError when there is none."""
+    """Return the layout of the cluster in KIBUBU_CLUSTER, or else of the local one.
+
+    Raises LayoutError if it is missing.
+    """
     if file := os.environ.get(CLUSTER_VARIABLE):
         from kibubu_admin.remote_layout import read_cluster_file  # too slow to import for `kibubu --help`
 
@@ -46,12 +49,15 @@ def existing_layout() -> Layout:
 
 
 def home_currency() -> str:
-    """Of amounts and national phone numbers where a command is given no other. Raises LayoutError."""
+    """Return the default currency for amounts and national phone numbers. Raises LayoutError."""
     return existing_layout().currency if os.environ.get(CLUSTER_VARIABLE) else CURRENCY
 
 
 def default_home(environment: Mapping[str, str], program: Path = PROGRAM_FOLDER) -> Path:
-    """Brings along what release 0.1.0 has left in an installation. Raises HomeError."""
+    """Return the local cluster's default folder, after moving there any cluster that 0.1.0 left in the installation.
+
+    Raises HomeError.
+    """
     if is_checkout(program):
         return program / IN_PROGRAM
     usual = "Library/Application Support" if sys.platform == "darwin" else ".local/share"

@@ -1,4 +1,4 @@
-"""How a command ends when it fails. docs/integrate/scripting.md explains the exit codes."""
+"""Turns errors into messages and exit codes. docs/integrate/scripting.md explains the codes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class ExitCode(IntEnum):
 
 
 class CommandError(click.ClickException):
-    """Without a code, that of its cause applies. In JSON mode the fields stand beside the message."""
+    """A command's failure. Without `code`, the exit code comes from its cause. JSON output includes the `fields`."""
 
     def __init__(self, message: str, code: ExitCode | None = None, **fields: Any) -> None:
         super().__init__(message)
@@ -36,7 +36,7 @@ def refused(status: str, advice: str = "") -> CommandError:
 
 @contextlib.contextmanager
 def expected(*kinds: type[Exception]) -> Iterator[None]:
-    """An error of these kinds is one line, not a traceback."""
+    """Report errors of these kinds as a one-line message instead of a traceback."""
     try:
         yield
     except kinds as error:
@@ -45,8 +45,10 @@ def expected(*kinds: type[Exception]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") -> Iterator[None]:
-    """Around the call that moves money: however it breaks off, the caller learns the id to ask again with.
-    `has_begun`: an earlier step has changed something, so the command must not end as "not done"."""
+    """Wrap a call that moves money, so that any failure or interruption reports the ID to retry with.
+
+    Set `has_begun` if an earlier step has changed something. The command then never exits as "not done".
+    """
     advice = "\n  " + (how or f"to ask again: the same command with --id {request_id}")
     try:
         yield
@@ -61,7 +63,7 @@ def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") 
 
 @contextlib.contextmanager
 def of_installation() -> Iterator[None]:
-    """Any command may lack a library of an extra, or a place for the local cluster."""
+    """Report a missing optional dependency, or a problem with the home folder, as a one-line message."""
     try:
         with expected(HomeError):
             yield

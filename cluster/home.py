@@ -1,5 +1,7 @@
-"""Where the local cluster lives when nobody says: beside a checkout's sources, else in the platform's data folder.
-Never in an installation, which the next environment replaces."""
+"""Chooses the local cluster's default folder: inside a source checkout, or else in the user's data folder.
+
+It is never inside an installation, because a new virtual environment would replace it.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +10,11 @@ from pathlib import Path
 
 PROGRAM_FOLDER = Path(__file__).resolve().parent.parent
 IN_PROGRAM = ".kibubu"
-MOVED_FROM = "moved-from"  # in a home whose move is not finished
+MOVED_FROM = "moved-from"  # This file marks a home folder whose move is not finished.
 
 
 class HomeError(Exception):
-    """It is not clear where the local cluster is; the message says what to do."""
+    """The local cluster's folder cannot be determined. The message says what to do."""
 
 
 def is_checkout(program: Path = PROGRAM_FOLDER) -> bool:
@@ -20,14 +22,14 @@ def is_checkout(program: Path = PROGRAM_FOLDER) -> bool:
 
 
 def cache_folder(environment: Mapping[str, str]) -> Path:
-    """For what can be made again. Raises HomeError."""
+    """Return the folder for files that can be recreated. Raises HomeError."""
     chosen = environment.get("KIBUBU_CACHE")
     return Path(chosen).absolute() if chosen else users_folder(environment, "XDG_CACHE_HOME", ".cache")
 
 
 def users_folder(environment: Mapping[str, str], variable: str, usual: str) -> Path:
     chosen = Path(environment.get(variable, ""))
-    if chosen.is_absolute():  # the XDG specification says to ignore any other
+    if chosen.is_absolute():  # The XDG specification says to ignore relative paths.
         return chosen / "kibubu"
     try:
         return Path(environment.get("HOME") or Path.home()).absolute() / usual / "kibubu"

@@ -1,8 +1,8 @@
 """Moves the cluster that release 0.1.0 kept inside its installation to the user's data folder.
 
-The new home appears by one rename, whole, with the file MOVED_FROM in it. Until then the old one counts. From then on
-any command finishes the move. No older copy stays behind, for nodes that started from it would lack payments; a link
-takes its place, so that release 0.1.0 still finds the ledger.
+The new home appears in one atomic rename, with the file MOVED_FROM in it. Before the rename the old home is the valid
+one; after it, any command finishes the move. No old copy is left, because nodes started from it would lack payments. A
+symbolic link replaces it, so that release 0.1.0 still finds the ledger.
 """
 
 from __future__ import annotations
@@ -22,15 +22,18 @@ from cluster.home import MOVED_FROM, HomeError
 from kibubu_admin.command_name import command_name
 from kibubu_admin.nodes import processes
 
-SPARE_BYTES_MIN = 1 << 30  # nodes take no payments on a disk that is nearly full
+SPARE_BYTES_MIN = 1 << 30  # Nodes refuse payments when the disk is nearly full.
 
 
 class _StaysError(Exception):
-    """Why the cluster cannot move now. Nothing of it was changed."""
+    """The cluster cannot be moved now, and was not changed. The message gives the reason."""
 
 
 def settle(old: Path, new: Path, say: Callable[[str], None]) -> Path:
-    """The home to use: `new`, or `old` while it cannot move. Raises HomeError."""
+    """Move the cluster if needed and return the home to use: `new`, or `old` if it cannot move yet.
+
+    Raises HomeError.
+    """
     with ExitStack() as locks:
         try:
             _lock(old.parent, locks)
@@ -54,7 +57,7 @@ def _move(old: Path, new: Path, locks: ExitStack, say: Callable[[str], None]) ->
         _demand_movable(old, new)
         _demand_stopped(old, locks)
         new.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        _lock(new.parent, locks)  # against the command of another installation
+        _lock(new.parent, locks)  # Another installation's command may run at the same time.
         _write(old / MOVED_FROM, os.fsencode(old))
         try:
             old.rename(new.resolve())
@@ -81,7 +84,7 @@ def _demand_movable(old: Path, new: Path) -> None:
 
 
 def _demand_stopped(old: Path, locks: ExitStack) -> None:
-    """The locks of the nodes' folders are kept, so that no node starts during the move."""
+    """Raise unless the cluster is stopped. Hold the nodes' folder locks, so that no node starts during the move."""
     if any(processes.find_process(path) for path in old.glob("**/run/*.json")):
         raise _StaysError(f"its cluster runs; `{command_name()} down && {command_name()} up` moves it")
     for owner in old.glob("data/*/*/owner"):
@@ -113,10 +116,10 @@ def _copy(old: Path, new: Path, say: Callable[[str], None]) -> None:
 
 
 def _finish(new: Path, say: Callable[[str], None]) -> None:
-    """Each step may have been done by a command that was killed."""
+    """Finish a move. Every step is safe to repeat, because an earlier command may have been killed partway."""
     old = Path(os.fsdecode((new / MOVED_FROM).read_bytes()))
     if old.exists() and not old.is_symlink() and old.samefile(new):
-        # After a move that failed, somebody has linked or mounted the old home here. It is the only copy.
+        # After a failed move, somebody has linked or mounted the old home here. It is the only copy.
         (new / MOVED_FROM).unlink()
         return
     retired = old.with_name(f"{old.name}.moved")
@@ -149,7 +152,7 @@ def _correct_paths(old: Path, new: Path) -> None:
 
 
 def _as_configured(folder: Path) -> bytes:
-    """How a quoted path under this folder begins."""
+    """Return the bytes with which a quoted path under this folder begins in a configuration file."""
     return json.dumps(f"{folder}/", ensure_ascii=False).removesuffix('"').encode()
 
 

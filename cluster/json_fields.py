@@ -1,4 +1,4 @@
-"""The values of `--output json`: ids in hexadecimal, times in ISO 8601, enums by name, integers as numbers."""
+"""Converts values for `--output json`: IDs to hexadecimal, times to ISO 8601 and enums to names."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ def json_line(fields: Mapping[str, Any]) -> str:
 
 
 def iso_time(time_ns: int) -> str | None:
-    """The ledger writes 0 for never."""
+    """Return the time in ISO 8601, or None for 0, which the ledger uses for "never"."""
     return f"{_EPOCH + timedelta(microseconds=time_ns // 1_000):%Y-%m-%dT%H:%M:%S.%fZ}" if time_ns else None
 
 
 def fields_of(message: Any, *left_out: str) -> dict[str, Any]:
-    """Of a protobuf message, with the fields that are zero. A status is its name."""
+    """Return all fields of a protobuf message, including those that are zero. Statuses are given by name."""
     fields = {one.name: _field(message, one) for one in message.DESCRIPTOR.fields if one.name not in left_out}
     for name in [name for name in fields if name.endswith("status_name")]:
         fields[name.removesuffix("_name")] = fields.pop(name)
@@ -48,7 +48,7 @@ def _field(message: Any, field: Any) -> Any:
 
 
 def enum_name(enum: Any, number: int) -> str | None:
-    """PAYMENT_KIND_SEND_MONEY is send_money. A value that only a newer node knows keeps its number."""
+    """Return an enum value's short name, such as send_money. A value unknown to this release keeps its number."""
     value = enum.values_by_number.get(number)
     prefix = re.sub(r"(?<!^)(?=[A-Z])", "_", enum.name).upper()
     name = str(value.name.removeprefix(f"{prefix}_").lower() if value else number)

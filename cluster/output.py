@@ -1,6 +1,6 @@
-"""What a command prints: text for people or, with `--output json`, one document for programs.
+"""Prints a command's output: text for people or, with `--output json`, one JSON document for programs.
 
-A command gives both to `result`. In JSON mode whatever else it prints, as with `click.echo`, goes to standard error.
+A command passes both forms to `result`. In JSON mode, anything else that it prints goes to standard error.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PIPE_WIDTH = 120  # a pipe has no width of its own
 
 
 class Report:
-    """What an operation has found or done, in both forms."""
+    """An operation's result, both as text and as JSON fields."""
 
     def __init__(self, text: RenderableType, /, **fields: Any) -> None:
         self.text, self.fields = text, fields
@@ -45,7 +45,7 @@ def is_json() -> bool:
 
 
 def use_json() -> None:
-    """From now until the end of `of_one_command`."""
+    """Switch to JSON output until the `of_one_command` block ends."""
     global _document
     if _document is None:
         _document, sys.stdout = _Document(sys.stdout), sys.stderr
@@ -66,7 +66,7 @@ def of_one_command() -> Iterator[None]:
 
 
 def result(text: Report | RenderableType | None = None, /, **fields: Any) -> None:
-    """Prints the text or table; in JSON mode adds the fields to the document, which is printed after an error too."""
+    """Print the text or table. In JSON mode, add the fields to the document, which is printed even after an error."""
     if isinstance(text, Report):
         result(text.text, **text.fields | fields)
     elif _document is not None:
@@ -78,14 +78,14 @@ def result(text: Report | RenderableType | None = None, /, **fields: Any) -> Non
 
 
 def wide_result(report: Report, width: int | None = None, *, pipe_width: int | None = None, **style: Any) -> None:
-    """`result` for a table with a width of its own."""
+    """Print a report like `result`, but at the given width."""
     result(**report.fields)
     if _document is None:
         console(width, pipe_width=pipe_width).print(report.text, **style)
 
 
 def item(name: str, text: str, value: Any) -> None:
-    """Prints a line of a list; in JSON mode adds the value to the field `name`."""
+    """Print one line of a list. In JSON mode, append the value to the field `name` instead."""
     if _document is None:
         click.echo(text)
     else:
@@ -93,7 +93,7 @@ def item(name: str, text: str, value: Any) -> None:
 
 
 def begin_stream() -> None:
-    """The command prints a line for each `event`, and nothing if there is none."""
+    """Switch JSON output to one line per `event`, with no output at all if there are no events."""
     if _document is not None:
         _document.is_stream = True
 

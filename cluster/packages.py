@@ -1,6 +1,8 @@
-"""What Debian brings: Prometheus, and for tests Redis, Chromium and the tools that hurt a machine. Installed when they
-are missing and this is root on a machine with apt; otherwise a clear line says what is left out, and everything else
-runs."""
+"""Installs the Debian packages that Kibubu can use: Prometheus, and for tests Redis, Chromium and fault injectors.
+
+Missing packages are installed only when running as root with apt. Otherwise a message names what is missing, and
+everything else still runs.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +13,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-DEBIAN_PACKAGES = {"prometheus": "prometheus"}  # program: package
+DEBIAN_PACKAGES = {"prometheus": "prometheus"}  # Maps each program to its package.
 EDGE_TEST_PACKAGES = {"redis-server": "redis-server", "chromium": "chromium", "chromedriver": "chromium-driver"}
-TEST_PACKAGES = {  # above all what `kibubu chaos` uses, and leaves out with a reason where it is not there
+TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose tools are missing.
     "curl": "curl",
     "faketime": "faketime",
     "gcc": "build-essential",
@@ -21,7 +23,7 @@ TEST_PACKAGES = {  # above all what `kibubu chaos` uses, and leaves out with a r
     "kill": "procps",
     "mkfs.ext4": "e2fsprogs",
     "nft": "nftables",
-    "npm": "npm",  # brings axe-core, which checks the console's accessibility
+    "npm": "npm",  # Installs axe-core, which checks the console's accessibility.
     "nsenter": "util-linux",
     "restic": "restic",
     "scp": "openssh-client",
@@ -40,7 +42,7 @@ def missing_programs(wanted: Mapping[str, str]) -> list[str]:
 
 
 def ensure_packages(wanted: Mapping[str, str] = DEBIAN_PACKAGES) -> list[str]:
-    """Installs what is missing if it may; returns lines to show, none when all is there."""
+    """Install the missing packages if permitted, and return the lines to show (empty if nothing was missing)."""
     missing = missing_programs(wanted)
     if not missing:
         return []
@@ -54,12 +56,12 @@ def ensure_packages(wanted: Mapping[str, str] = DEBIAN_PACKAGES) -> list[str]:
 
 
 def is_offered(maker: str) -> bool:
-    """Whether apt has this maker's own source, and this user may install from it. Asking apt would take a second."""
+    """Return whether this user is root and apt has this vendor's repository. Asking apt itself would take a second."""
     return os.geteuid() == 0 and any(_APT_LISTS.glob(f"*{maker}*_Packages*"))
 
 
 def _install(packages: list[str]) -> str:
-    """The reason why it failed, or nothing."""
+    """Install the packages with apt. Return the error message, or "" on success."""
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     commands = (["apt-get", "update", "-qq"], ["apt-get", "install", "-qq", "-y", "--no-install-recommends", *packages])
     with _no_service_starts():
@@ -77,7 +79,7 @@ def _install(packages: list[str]) -> str:
 
 @contextmanager
 def _no_service_starts() -> Iterator[None]:
-    """Debian starts a service when its package comes; we run our own process, so none is wanted."""
+    """Stop Debian from starting a package's service on installation, because Kibubu starts its own process."""
     if _POLICY.exists():
         yield
         return

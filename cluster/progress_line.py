@@ -1,6 +1,7 @@
 """Draws the innermost progress bar on the terminal's last line, and erases it before anything else is printed.
 
-Rich's live display would send standard output to the bar's stream, and needs its import before a bar is due.
+Rich's live display is not used: it would redirect standard output to the bar's stream, and would have to be imported
+even by commands that finish before a bar is shown.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class _Line:
 
     def draw_until(self, ended: threading.Event) -> None:
         ended.wait(DELAY_S)
-        with contextlib.suppress(OSError):  # the work goes on if the terminal is gone
+        with contextlib.suppress(OSError):  # The work continues if the terminal is gone.
             while not ended.wait(_REDRAW_S):
                 with progress.drawing:
                     self._draw()

@@ -1,1 +1,1 @@
-"""The administration library: what the `kibubu` command and the web console both do with a cluster."""
+"""Provides the administration functions that the `kibubu` command and the web console share."""

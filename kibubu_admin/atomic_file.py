@@ -11,11 +11,11 @@ from pathlib import Path
 
 @contextmanager
 def whole_file(path: Path) -> Iterator[Path]:
-    """Where to write: beside `path`, whose place it takes at the end. After an error, or Ctrl-C, nothing is left."""
+    """Yield a temporary path that replaces `path` when the block ends. After an error or Ctrl-C it is deleted."""
     if path.exists() and not path.is_file():
-        yield path  # /dev/stdout, or another program's pipe
+        yield path  # Such as /dev/stdout or a named pipe.
         return
-    target = path.resolve()  # a link stays one
+    target = path.resolve()  # Replace a symbolic link's target, not the link.
     partial = target.with_name(f".{target.name[:200]}.{os.getpid()}.partial")
     try:
         yield partial

@@ -1,7 +1,7 @@
-"""Synchronous gRPC calls of the cluster commands: to the leader wherever it is, or to one node.
+"""Makes synchronous gRPC calls for the commands and the console, either to the leader or to one node.
 
-Every request carries its own id, so the same request is sent again whenever its outcome is unknown. Calls raise the
-errors of kibubu_client.errors. A call that only reads never raises UnknownOutcomeError.
+Every request carries its own ID, so it is safe to resend when its outcome is unknown. Calls raise the errors of
+kibubu_client.errors. A read-only call never raises UnknownOutcomeError.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedErr
 from kibubu_client.reasons import METADATA
 
 DEADLINE_S = 10.0
-REPORT_TIMEOUT_S = 60.0  # a node ends a page after half a second, but one of release 0.1.0 may take much longer
+REPORT_TIMEOUT_S = 60.0  # A node ends a page after half a second, but a node of release 0.1.0 may take much longer.
 _PAUSE_S, _REPORT_PAUSE_S = 0.05, 0.5
-_FAR = {"grpc.min_reconnect_backoff_ms": 2_000}  # bounds the handshake, which takes three round trips
+_FAR = {"grpc.min_reconnect_backoff_ms": 2_000}  # This also limits the handshake, which takes three round trips.
 _ASK_ANOTHER = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNIMPLEMENTED)
-_READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # prefixes of requests that only read
+_READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # Name prefixes of read-only requests.
 
 Response = TypeVar("Response")
 Method = Callable[[grpc.Channel], Callable[..., Response]]
@@ -43,7 +43,10 @@ class Caller:
         self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S, is_far: bool = False,
         key: bytes = b"",
     ) -> None:  # fmt: skip
-        """`is_far`: the servers are on other machines. `key`: the private key as PEM, where its file is sealed."""
+        """Create a caller.
+
+        Set `is_far` if the servers are on other machines. Pass `key` (PEM) if the key file is encrypted.
+        """
         self._options = _FAR if is_far else {}
         self._addresses = tuple(addresses)
         self._shown = Shown(tls, key)
@@ -64,9 +67,11 @@ class Caller:
         self._channels.clear()
 
     def follow_files(self) -> None:
-        """For a caller that lives long: later calls show a certificate that has been replaced."""
+        """Reload the certificate files if they have changed, so that later calls of a long-lived caller use the new
+        ones.
+        """
         if self._shown.renew():
-            self._channels = {}  # the former ones close when their last call has ended
+            self._channels = {}  # The old channels close when their last call ends.
 
     def channel(self, address: str, callee: Callee = COMMAND_TO_NODE) -> grpc.Channel:
         if address not in self._channels:
@@ -79,16 +84,18 @@ class Caller:
         self, address: str, method: Method[Response], request: Any, *,
         timeout_s: float = DEADLINE_S, callee: Callee = COMMAND_TO_NODE,
     ) -> Response:  # fmt: skip
-        """One attempt at one node, or at another `callee`."""
+        """Call one node, or another kind of server named by `callee`, once and without retries."""
         try:
             return method(self.channel(address, callee))(request, timeout=timeout_s, metadata=METADATA.get())
         except grpc.RpcError as error:
             raise _as_call_error(error, address, request) from error
 
     def report(self, method: Method[Response], request: Any) -> Response:
-        """Reads history, which is the same on every node. Followers are tried first, to spare the leader, and a next
-        page goes to the node that made the last. After a timeout no other node is tried, since the first may still be
-        working. A follower that lags refuses at once."""
+        """Read history from any node, trying followers first to spare the leader.
+
+        The next page is requested from the node that served the previous one. After a timeout no other node is tried,
+        because the first may still be working. A lagging follower refuses immediately.
+        """
         end_s = time.monotonic() + self._deadline_s
         while True:
             codes = set()
@@ -115,7 +122,7 @@ class Caller:
         return sorted([*others, self._route.address], key=lambda address: goes_on and address != self._reporter)
 
     def leader(self, method: Method[Response], request: Any) -> Response:
-        """To the leader, again and again with the same ids until the deadline."""
+        """Call the leader, resending the same request until it is answered or the deadline passes."""
         attempts = Attempts(self._route, time.monotonic() + self._deadline_s, (_PAUSE_S, _PAUSE_S))
         unknown = False
         while True:
@@ -130,7 +137,8 @@ class Caller:
                 if ending is Ending.DEADLINE:
                     kind = UnknownOutcomeError if unknown else NotAppliedError
                     raise kind(f"no answer within {self._deadline_s:g} s: {error.details()}") from error
-                if unknown and failure.code is grpc.StatusCode.UNIMPLEMENTED:  # a newer node may have applied it
+                # A newer node may already have applied it.
+                if unknown and failure.code is grpc.StatusCode.UNIMPLEMENTED:
                     raise UnknownOutcomeError(str(_as_call_error(error, address, request))) from error
                 if ending is not None:
                     raise _as_call_error(error, address, request) from error
@@ -166,7 +174,10 @@ def _as_call_error(error: Any, address: str, request: Any) -> KibubuError:
 
 
 def operator_tls(layout: Layout, person: str = OPERATOR) -> TlsPaths:
-    """OPERATOR stands for the layout's own person. Raises LayoutError for somebody who is none of the staff here."""
+    """Return a person's operator certificate paths; OPERATOR means the layout's default person.
+
+    Raises LayoutError if a remote cluster's folder has no certificate for that person.
+    """
     name = layout.person if person == OPERATOR else person
     paths = tls_paths(layout.certificates, OPERATOR, name)
     if not layout.is_local and not (paths.cert.exists() and paths.key.exists()):

@@ -1,7 +1,7 @@
-"""Which libraries a host needs only for one kind of work, and what to install when one is missing.
+"""Lists the optional dependencies (extras) of a host, and explains what to install when one is missing.
 
-The distribution kibubu-host is built from this table (packaging/host): it takes the versions from pyproject.toml, and a
-dependency that is named in no extra here is always installed.
+The kibubu-host distribution is built from this table (packaging/host), with the versions in pyproject.toml. A
+dependency that belongs to no extra is always installed.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ _CONSOLE = (
     *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
     "webauthn", "authlib", "httpx2",
 )  # fmt: skip
-_FRAUD = (*_MODEL, *_CONSOLE, "grpcio-reflection")  # with it came the analysts' page, so the console does
+_FRAUD = (*_MODEL, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
 LIBRARIES = {
     "node": _NODE,
     "edge": _EDGE,
     "fraud": _FRAUD,
     "console": _CONSOLE,
-    "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # the fonts are those of matplotlib
+    "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # matplotlib supplies the fonts.
     "training": (*_MODEL, "polars", "pyarrow", "lightgbm", "scikit-learn", "matplotlib"),
-    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "psycopg", "tigerbeetle"),  # it starts whole clusters
+    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "psycopg", "tigerbeetle"),  # Benchmarks start whole clusters.
 }
 OF_SERVICE = {
     "node": "node", "backup": "node", "fraud": "fraud", "review": "console",
     "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge",
 }  # fmt: skip
 OF_LOCAL_CLUSTER = ("node", "edge", "fraud")
-# Several extras have the same library, so the code that wants it decides which of them is advised.
+# A library can belong to several extras. The module that tried to import it decides which extra is suggested.
 _OF_CODE = {
     "cluster.bench": "bench", "cluster.chaos": "bench", "kibubu_admin.reports.statement_pdf": "pdf",
     "fraud": "training", "node": "node", "console": "console",
@@ -46,18 +46,18 @@ _LIBRARY_OF_MODULE = {"fpdf": "fpdf2", "sklearn": "scikit-learn", "grpc_reflecti
 
 
 def missing(extra: str) -> list[str]:
-    """The libraries of this extra that are not installed."""
+    """Return the libraries of this extra that are not installed."""
     return [name for name in LIBRARIES[extra] if not any(metadata.distributions(name=name))]
 
 
 def lacking(*extras: str) -> str | None:
-    """What to install so that all these extras are whole; None when they are."""
+    """Return installation instructions if any of these extras is incomplete, and otherwise None."""
     absent = [extra for extra in extras if missing(extra)]
     return _how_to_install(",".join(absent)) if absent else None
 
 
 def advice(error: ModuleNotFoundError) -> str | None:
-    """What to install against this error; None when no extra would help."""
+    """Return instructions to install the extra that has the missing module, or None if no extra has it."""
     module = error.name or ""
     library = _LIBRARY_OF_MODULE.get(module, module.replace("_", "-"))
     helping = [extra for extra in (*_extras_of_importers(error), *LIBRARIES) if library in LIBRARIES[extra]]
@@ -74,7 +74,10 @@ def _extras_of_importers(error: ModuleNotFoundError) -> list[str]:
 
 
 def _how_to_install(extras: str) -> str:
-    """Never by bare name: under that name an index may have a stranger's package."""
+    """Return the pip command for these extras.
+
+    It always names a source, since an index may have an unrelated package.
+    """
     source = _installed_from()
     wanted = f"{HOST_DISTRIBUTION}[{extras}] @ {source}" if source else f"./packaging/host[{extras}]"
     command = shlex.join([sys.executable, "-m", "pip", "install", wanted])
@@ -82,7 +85,7 @@ def _how_to_install(extras: str) -> str:
 
 
 def _installed_from() -> str:
-    """The address that the installer wrote down (PEP 610), or nothing."""
+    """Return the URL from which kibubu-host was installed (PEP 610), or "" if it is unknown."""
     try:
         origin = json.loads(metadata.distribution(HOST_DISTRIBUTION).read_text("direct_url.json") or "{}")
     except metadata.PackageNotFoundError:

@@ -1,5 +1,8 @@
-"""128-bit ids: time-ordered for traffic, so that the ledger's id index is nearly appended to; fixed for the demo data,
-so that seeding twice changes nothing."""
+"""Creates 128-bit IDs.
+
+IDs for live traffic are time-ordered, so that inserts into the ledger's ID index are nearly sequential. IDs for demo
+data are fixed, so that seeding twice changes nothing.
+"""
 
 from __future__ import annotations
 
@@ -12,23 +15,23 @@ RANDOM_BITS = 80
 
 
 def new_id() -> bytes:
-    """A ULID's bytes: 48 bits of Unix milliseconds, 80 random ones."""
+    """Return a new ULID as bytes: 48 bits of Unix milliseconds and 80 random bits."""
     milliseconds = time.time_ns() // 1_000_000
     return (milliseconds << RANDOM_BITS | secrets.randbits(RANDOM_BITS)).to_bytes(ID_BYTES, "big")
 
 
 def fixed_id(name: str) -> bytes:
-    """Always the same id for the same name, before all ids of real time."""
+    """Return an ID derived from the name. It sorts before all time-ordered IDs."""
     return b"\x00\x00\x00\x00\x00\x01" + hashlib.sha256(f"kibubu {name}".encode()).digest()[:10]
 
 
 def counted_id(number: int) -> bytes:
-    """Always the same id for the same number, growing with it: what is made by the million is appended to an index."""
+    """Return an ID derived from the number and increasing with it, so that bulk data is appended to the ID index."""
     return b"\x00\x00\x00\x00\x00\x02" + number.to_bytes(10, "big")
 
 
 def id_of(text: str) -> bytes:
-    """What somebody typed. Raises ValueError with the rule."""
+    """Parse an ID of 32 hexadecimal digits. Raises ValueError for anything else."""
     try:
         raw = bytes.fromhex(text)
     except ValueError:

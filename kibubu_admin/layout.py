@@ -1,7 +1,7 @@
-"""Where everything of one local cluster lives: its ports, its folders, its processes.
+"""Defines the ports, folders and processes of one local cluster.
 
-Several clusters run side by side on one machine, so nothing here is a global: a `Layout` is made from a folder and a
-port base, and everything else follows from the two.
+Several clusters can run on one machine, so nothing here is global: a `Layout` derives everything from a home folder and
+a port base.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ NODE_IDS = ("n1", "n2", "n3")
 FRAUD = "fraud"
 EDGE = "edge"
 SMS = "sms"
-REVIEW = "review"  # the console, by the name that its service, certificate and metrics have in release 0.1.0
+REVIEW = "review"  # The console. Its service, certificate and metrics keep the name they had in release 0.1.0.
 API = "api"
 PROMETHEUS = "prometheus"
-GRAFANA = "grafana"  # not among the services: a cluster is whole without it
+GRAFANA = "grafana"  # Optional, so it is not in `Layout.services`.
 LOOPBACK = "127.0.0.1"
-OPERATOR = "operator"  # the role of staff, and the person who calls where none is named
+OPERATOR = "operator"  # The role of staff certificates, and the default person.
 CURRENCY = "KES"
 _MODULES = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "console", API: "api_edge"}
 # The free port search stays below the range that the kernel gives to outgoing connections.
 _FREE_PORT_LOW, _FREE_PORT_HIGH = 12_000, 30_000
 _FREE_PORT_TRIES_MAX, _CLAIMS_MAX = 200, 4
-_claims: list[Any] = []  # sockets
+_claims: list[Any] = []  # Sockets that reserve port ranges.
 atexit.register(lambda: [claim.close() for claim in _claims])
 
 
@@ -46,9 +46,9 @@ class LayoutError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Launch:
-    """How one process is started when it is not started plainly: in a network of its own, with a library preloaded."""
+    """Special settings for starting a process, such as a network namespace or a preloaded library."""
 
-    prefix: tuple[str, ...] = ()  # before the command; must exec it, so that the process id is the node's
+    prefix: tuple[str, ...] = ()  # A wrapper command. It must exec the process, so that the PID is the node's.
     environment: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -58,16 +58,16 @@ class Layout:
     port_base: int
     python: str = sys.executable
     fraud_model_dir: Path = PROJECT_ROOT / "fraud" / "model"
-    hosts: Mapping[str, str] = field(default_factory=dict)  # process: its address, where it is not loopback
+    hosts: Mapping[str, str] = field(default_factory=dict)  # The addresses of processes that do not use loopback.
     launches: Mapping[str, Launch] = field(default_factory=dict)
-    callback_hosts: tuple[str, ...] = (LOOPBACK,)  # whom the API edge may call; empty = any, as in a person's cluster
+    callback_hosts: tuple[str, ...] = (LOOPBACK,)  # The hosts that the API edge may call; empty allows any.
     currency: str = CURRENCY
     person: str = OPERATOR
-    certified: tuple[tuple[str, str], ...] = ()  # role and name of each certificate of a cluster on other machines
+    certified: tuple[tuple[str, str], ...] = ()  # The role and name of each certificate of a remote cluster.
 
     @property
     def is_local(self) -> bool:
-        """Whether `kibubu up` starts its processes; see remote_layout.py for the others."""
+        """Return whether `kibubu up` starts this cluster's processes. See remote_layout.py for other clusters."""
         return True
 
     @property
@@ -76,7 +76,7 @@ class Layout:
 
     @property
     def services(self) -> tuple[str, ...]:
-        """In the order in which they start; they stop in the opposite one."""
+        """Return the services in start order. They stop in reverse order."""
         return (FRAUD, *NODE_IDS, EDGE, SMS, REVIEW, API, PROMETHEUS)
 
     def _node_port(self, node_id: str, offset: int) -> int:
@@ -112,7 +112,7 @@ class Layout:
 
     @property
     def own_fraud_model(self) -> Path:
-        """A link to the operator's model, once one was shown to be better."""
+        """Return the path of the link to the operator's own fraud model, which exists once one has been promoted."""
         return self.home / "models" / "in-use"
 
     @property
@@ -129,17 +129,17 @@ class Layout:
 
     @property
     def review_address(self) -> str:
-        """Of the console; loopback always, since it speaks plain HTTP."""
+        """Return the console's address. It is always on loopback, because it serves plain HTTP."""
         return f"{LOOPBACK}:{self.port_base + 71}"
 
     @property
     def api_edge_address(self) -> str:
-        """Where businesses call; loopback always, since it speaks plain HTTP."""
+        """Return the API edge's address. It is always on loopback, because it serves plain HTTP."""
         return f"{LOOPBACK}:{self.port_base + 81}"
 
     @property
     def listener_port(self) -> int:
-        """Of `kibubu api listen`."""
+        """Return the default port of `kibubu api listen`."""
         return self.port_base + 85
 
     @property
@@ -180,7 +180,7 @@ class Layout:
 
     @property
     def analysts_file(self) -> Path:
-        """Who logs in to the console by a token alone."""
+        """Return the file of analysts who log in to the console with a token alone."""
         return self.home / "keys" / "analysts.json"
 
     @property
@@ -193,12 +193,12 @@ class Layout:
 
     @property
     def console_url(self) -> str:
-        """By name, which passkeys need."""
+        """Return the console's URL. It uses a host name, because passkeys do not work with an IP address."""
         return f"http://{self.review_address.replace(LOOPBACK, 'localhost')}/"
 
     @property
     def sms_file(self) -> Path:
-        """Where the texts go that a real cluster would send to phones."""
+        """Return the file that receives the SMS messages which a real cluster would send to phones."""
         return self.data_dir(SMS) / "texts.jsonl"
 
     def config_file(self, name: str) -> Path:
@@ -217,7 +217,7 @@ class Layout:
         return self.launches.get(name, Launch())
 
     def command(self, name: str) -> list[str]:
-        """How `python -m ...` starts this process (Prometheus is a program of its own)."""
+        """Return the command line that starts this process. This does not cover Prometheus."""
         module = _MODULES.get(name, "node")
         return [*self.launch(name).prefix, self.python, "-m", module, "--config", str(self.config_file(name))]
 
@@ -242,8 +242,11 @@ def _is_free(port: int) -> bool:
 
 
 def free_port_base() -> int:
-    """A port base on which nothing listens now; for tests and for temporary clusters. Its last port stays bound, so
-    that no other process chooses it while the cluster starts or restarts."""
+    """Return a port base whose ports are all free, for tests and temporary clusters.
+
+    The last port of the range stays bound, so that no other process picks the range while the cluster starts or
+    restarts.
+    """
     import random
     import socket
 

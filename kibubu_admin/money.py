@@ -1,4 +1,4 @@
-"""Reads the amounts of commands, and formats amounts for output."""
+"""Parses amounts from the command line, and formats amounts for output."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ AMOUNT_MINOR_MAX = (1 << 63) - 1
 
 
 class AmountError(ValueError):
-    """The text is no amount of money; the message says what an amount looks like."""
+    """The text is not a valid amount of money. The message describes the expected form."""
 
 
 def parse_amount_minor(text: str, currency: Currency) -> int:
@@ -26,10 +26,10 @@ def parse_amount_minor(text: str, currency: Currency) -> int:
 
 
 def plain(amount_minor: int, currency: Currency) -> str:
-    """For programs: 1234.50."""
+    """Format an amount without currency or separators, such as 1234.50."""
     return currency.plain(amount_minor).replace(",", "")
 
 
 def money(letters: str, amount_minor: int) -> str:
-    """KES 1,234.50."""
+    """Format an amount for people, such as KES 1,234.50."""
     return currency_of(letters).text(amount_minor)

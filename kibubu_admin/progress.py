@@ -1,6 +1,7 @@
-"""How long-running work reports its progress: a line at a time, and on a terminal by a bar (cluster/progress_line.py).
+"""Tracks the progress of long-running work. cluster/progress_line.py draws it as a bar on a terminal.
 
-Every command has a bar under its own name. Work that can name or count its steps opens another, which takes its place.
+Every command has a bar with its own name. Work that can name or count its steps opens another bar, which is shown
+instead.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ drawing = threading.RLock()
 
 @contextlib.contextmanager
 def bar(label: str, total: int | None = None) -> Iterator[Bar]:
-    """Costs nothing and shows nothing where standard error is no terminal."""
+    """Open a progress bar for the duration of the block. Nothing is drawn unless standard error is a terminal."""
     open_bars.append(opened := Bar(label, total))
     try:
         yield opened
@@ -51,7 +52,7 @@ def counted(label: str, items: Iterable[_Item], total: int | None = None) -> Ite
 
 @contextlib.contextmanager
 def paused() -> Iterator[None]:
-    """While a person is asked, another program has the terminal, or the command only listens."""
+    """Hide the progress bar, for example during a prompt or while another program uses the terminal."""
     with bar(""):
         with drawing:
             for erase in erasers:

@@ -1,5 +1,7 @@
-"""A cluster on other machines, as the file of `kibubu --cluster FILE` describes it. The file's folder is laid out as
-a local cluster's home is, but holds only certificates and keys."""
+"""Reads the file of `kibubu --cluster FILE`, which describes a cluster on other machines.
+
+The file's folder has the same layout as a local cluster's home, but holds only certificates and keys.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +78,7 @@ class RemoteLayout(Layout):
 
 
 def read_cluster_file(path: Path) -> RemoteLayout:
-    """Raises LayoutError."""
+    """Return the layout that a cluster file describes. Raises LayoutError if the file is invalid."""
     path = path.expanduser().absolute()
     try:
         with reading(path, ClusterFile) as file:

@@ -1,7 +1,6 @@
-"""The few numbers of the ledger's vocabulary that the cluster commands use.
+"""Repeats the few ledger constants that the commands need, so that they do not have to import the node.
 
-A client knows the wire, not the node's modules; `tests/kibubu_admin/test_vocabulary.py` checks that the
-numbers equal the node's.
+`tests/kibubu_admin/test_vocabulary.py` checks that the values equal the node's.
 """
 
 from __future__ import annotations
@@ -9,13 +8,13 @@ from __future__ import annotations
 from enum import IntEnum
 
 STATUS_OK = 0
-STATUS_WAITS = 125  # for another person
-STATUS_NOT_FOUND = 65_535  # LookupTransfers
+STATUS_WAITS = 125  # Pending a second approver.
+STATUS_NOT_FOUND = 65_535  # Returned by LookupTransfers.
 COMMAND_OK = 0
 COMMAND_EXISTS = 1
 COMMAND_DONE = (COMMAND_OK, COMMAND_EXISTS)
 COMMAND_DOCUMENT_VERSION_DIFFERS = 44
-COMMAND_WAITS = 90  # for another person
+COMMAND_WAITS = 90  # Pending a second approver.
 DEBITS_MUST_NOT_EXCEED_CREDITS = 1
 LEDGER_KES = 404
 CODE_ISSUE = 1
@@ -25,15 +24,15 @@ CODE_BENCH = 1_002
 CODE_CHAOS = 1_003
 CODE_INTEREST = 1_004
 
-# What options offer. Help shows these without importing a message or a reader of tables.
+# The choices and limits of options. They are defined here so that --help imports no protobuf or table reader.
 TIER_MAX = 63
 BATCH_ROWS_MAX = 100_000
 SANDBOX_BUSINESS = "sandbox"
 CONSOLE_ROLES = ("care", "analyst", "finance", "operations", "business")
-CONSOLE_KEY_PREFIX = "console-"  # in the id of the API key that stands behind the login of a business's person
+CONSOLE_KEY_PREFIX = "console-"  # Starts the ID of the API key behind a business user's console login.
 RIGHT_NAMES = ("collect", "pay-out", "read", "reverse", "approve")
 DELIVERY_STATES = ("pending", "delivered", "failed", "switched_off", "skipped")
-REPEAT_MINUTES_MAX = 60  # as payments.proto says
+REPEAT_MINUTES_MAX = 60  # The limit stated in payments.proto.
 PAYMENT_KINDS = {
     "send": "PAYMENT_KIND_SEND_MONEY",
     "till": "PAYMENT_KIND_PAY_TILL",
@@ -50,7 +49,7 @@ PAYMENT_KINDS = {
     "remit": "PAYMENT_KIND_REMITTANCE",
     "request": "PAYMENT_KIND_PAY_REQUEST",
 }
-"""By the word that names each on the command line."""
+"""Maps each kind's name on the command line to its protobuf name."""
 
 
 class AccountKind(IntEnum):

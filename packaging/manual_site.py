@@ -1,4 +1,4 @@
-"""MkDocs hooks that publish the manual exactly as it reads in the repository.
+"""Provides the MkDocs hooks that publish the manual exactly as it reads in the repository.
 
 The site has the repository's layout, so relative links that leave docs/ work in both places. Every file that a page
 links to is published too. The navigation is the index, docs/README.md, so there is no second list of pages.

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-_SECTIONS = ("global", "install", ":env:")  # a later one wins
+_SECTIONS = ("global", "install", ":env:")  # Later sections override earlier ones.
 _VARIABLES = {
     "index-url": ["UV_INDEX_URL"],
     "extra-index-url": ["UV_EXTRA_INDEX_URL"],
@@ -26,7 +26,7 @@ _SEPARATORS = {"extra-index-url": " ", "trusted-host": " ", "find-links": ","}
 
 def variables() -> dict[str, str]:
     settings = _pip_settings()
-    # Like pip, uv is to choose among all indexes and to trust the system's certificates.
+    # Make uv behave like pip: choose among all indexes, and trust the system's certificates.
     found = {"UV_INDEX_STRATEGY": "unsafe-best-match", "UV_SYSTEM_CERTS": "1", "UV_PYTHON_DOWNLOADS": "never"}
     for name, separator in _SEPARATORS.items():
         settings[name] = separator.join(filter(_may_exist, settings.get(name, "").split()))
@@ -51,7 +51,7 @@ def _pip_settings() -> dict[str, str]:
 
 
 def _may_exist(place: str) -> bool:
-    """pip passes over a folder that is not there, while uv stops."""
+    """Return False for a local folder that does not exist. pip skips such a folder, but uv would fail."""
     path = Path(place.removeprefix("file://"))
     return not path.is_absolute() or path.exists()
 

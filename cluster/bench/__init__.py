@@ -1,1 +1,3 @@
-"""`kibubu bench`: how many transfers and payments a second a synced three-node cluster takes on this machine."""
+"""Implements `kibubu bench`, which measures the throughput and latency of a durable three-node cluster on this
+machine.
+"""

@@ -1,4 +1,4 @@
-"""The people and accounts that a measurement moves money between, and what the ledger holds before it begins."""
+"""Creates the accounts that a benchmark uses, and preloads the ledger with transfers."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client
 
 FILL_DEADLINE_S = 60.0
-BUFFERED = 1_200_000  # transfers: more than two checkpoints and the log in memory hold
-TOWN_CUSTOMERS_MIN = 200  # the simulator founds no smaller one
+BUFFERED = 1_200_000  # More transfers than two checkpoints and the in-memory log hold.
+TOWN_CUSTOMERS_MIN = 200  # The smallest population that the simulator supports.
 _CHUNK = 500
 _OPENING_MINOR = 100_000_000
 Answer = TypeVar("Answer")
@@ -42,7 +42,7 @@ Answer = TypeVar("Answer")
 
 @dataclass(frozen=True, slots=True)
 class Size:
-    """Of the ledger: its accounts, and the numbers of stored transfers at which everything is measured."""
+    """The ledger sizes to benchmark: the number of accounts, and each number of stored transfers."""
 
     accounts: int = ACCOUNTS
     stored: tuple[int, ...] = (0,)
@@ -52,15 +52,15 @@ class Size:
 @dataclass(slots=True)
 class BenchAccounts:
     accounts: list[int]
-    payers: Payers | None  # shared by all settings with payments, so that its turns go on
+    payers: Payers | None  # Shared by all payment workloads, so that the rotation continues.
     ids: IdSource
     stored: int = 0
     town: Population | None = None
-    memory: list[Footprint] = field(default_factory=list)  # without accounts, with a tenth, with all of them
+    memory: list[Footprint] = field(default_factory=list)  # With no accounts, a tenth of them, and all.
 
 
 def make_people(layout: Layout, caller: Caller, wanted: list[Workload], size: Size, say: Say) -> BenchAccounts:
-    """With the accounts of an empty ledger; `grow` makes the others."""
+    """Create the accounts that the workloads need for a small ledger. `grow` adds more."""
     memory = [footprint(largest(node_memory(layout)), 0, 0)]
     pays = any(
         setting.what in (PAYMENTS, USSD, USSD_SESSIONS, BULK, *API_ROWS) and not setting.of_town for setting in wanted
@@ -74,7 +74,7 @@ def make_people(layout: Layout, caller: Caller, wanted: list[Workload], size: Si
 
 
 def grow(layout: Layout, people: BenchAccounts, accounts: int, say: Say) -> None:
-    """First to a tenth, then to all, and the memory of the nodes after each. Says what an account costs."""
+    """Grow the ledger to a tenth of `accounts` and then to all, and report the memory that each account costs."""
     for many in (accounts // 10, accounts):
         started_s, missing = time.monotonic(), many - len(people.accounts)
         if missing > 0:
@@ -88,7 +88,7 @@ def grow(layout: Layout, people: BenchAccounts, accounts: int, say: Say) -> None
 
 
 def fill_buffers(layout: Layout, people: BenchAccounts, say: Say) -> None:
-    """Grows the nodes' log and checkpoint buffers to their full size, which they then keep."""
+    """Grow the nodes' log and checkpoint buffers to their full size, which they then keep."""
     run_with_client(layout, lambda client: store_transfers(client, people.accounts, BUFFERED, people.ids, say))
 
 
@@ -100,7 +100,7 @@ def make_accounts(layout: Layout, people: BenchAccounts, until: int, say: Say) -
 
 
 def fill(layout: Layout, people: BenchAccounts, stored: int, say: Say) -> None:
-    """Stores transfers until this many were put in; what was measured before comes on top."""
+    """Preload transfers until there are `stored` of them, not counting those made by earlier measurements."""
     missing = stored - people.stored
     if missing > 0:
         run_with_client(layout, lambda client: store_transfers(client, people.accounts, missing, people.ids, say))
@@ -117,7 +117,7 @@ def run_with_client(layout: Layout, work: Callable[[Client], Awaitable[Answer]])
 
 
 def make_customers(caller: Caller, count: int) -> list[str]:
-    """Customers with phone number and PIN; their MSISDNs."""
+    """Create funded customers with a phone number and a PIN, and return their phone numbers."""
     msisdns = [f"2547110{number:05d}" for number in range(count)]
     people = [
         DemoAccount(f"Customer {m[-5:]}", "msisdn", m, AccountKind.CUSTOMER, pin=DEMO_PIN, opening_minor=_OPENING_MINOR)

@@ -1,7 +1,7 @@
-"""A server that only answers: same TLS, same messages, same event loop as a node's, and no ledger behind it. What the
-same calls reach there is what gRPC in Python leaves on this machine, in this hour.
+"""Runs a no-op gRPC server with a node's TLS, messages and event loop but no ledger.
 
-    python -m cluster.bench.bare CA CERTIFICATE KEY      prints its port, serves until it is terminated
+Its throughput is the baseline: the most that Python's gRPC allows on this machine at the time. `python -m
+cluster.bench.bare CA CERTIFICATE KEY` prints its port and serves until it is terminated.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ async def _answer_packed(
 
 @asynccontextmanager
 async def only_answering(layout: Layout) -> AsyncIterator[str]:
-    """The address of such a server, a process of its own as a node is."""
+    """Run the no-op server in its own process, like a node, and yield its address."""
     paths = tls_paths(layout.certificates, "node", NODE_IDS[0])
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "cluster.bench.bare", *map(str, (paths.ca, paths.cert, paths.key)),

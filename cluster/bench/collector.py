@@ -1,4 +1,4 @@
-"""A collector of traces on loopback, which keeps what it is sent."""
+"""Runs a trace collector on loopback that keeps everything it receives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`kibubu bench`. Its parts are imported when it runs: `kibubu status` stays quick."""
+"""Defines `kibubu bench`. The benchmarks are imported only when it runs, so that other commands start quickly."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ GROWTH_ACCOUNTS = 100_000
 
 
 class _Peer(click.ParamType[tuple[str, Path | None]]):
-    """A command gets its name, and its binary."""
+    """Parses --peer into the database's name and the path of its binary, if any."""
 
     name = "peer"
 
@@ -87,7 +87,8 @@ def bench(
 ) -> None:
     """Measure throughput on a temporary cluster.
 
-    Transfers, payments, calls and screens a second on a temporary cluster: a table, a JSON file and plots."""
+    This measures transfers, payments, calls and USSD screens per second, and produces a table, a JSON file and plots.
+    """
     from cluster.bench.workloads import BULK, GRID, QUICK, TABLE
 
     options |= {"compare": compare, "peer": peer}
@@ -138,7 +139,7 @@ def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
             raise click.ClickException("--overload: none of the chosen settings can be overloaded")
     size = Size(options["accounts"], tuple(sorted(set(options["stored"]))) or (0,))
     pace = Timing(options["seconds"], options["repeats"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
     try:
         with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
             found = measure(layout, wanted, pace, click.echo, size=size, restart=options["restart"])
@@ -181,9 +182,10 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     from kibubu_admin.nodes.services import ClusterError
     from kibubu_process.small_calls import read_calls_where_they_are_taken
 
-    read_calls_where_they_are_taken()  # as the nodes, whose calls to the sidecar are measured
+    # Use the same gRPC settings as the nodes, whose calls to the sidecar are measured.
+    read_calls_where_they_are_taken()
     pace = Timing(options["seconds"], options["repeats"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
     try:
         with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
             calls, turns = measure_fraud_cost(layout, pace, Size(), click.echo)
@@ -204,7 +206,7 @@ def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:
     if accounts < growth.ACCOUNTS_MIN:
         raise click.UsageError(f"--growth: --accounts must be at least {growth.ACCOUNTS_MIN}, is {accounts}")
     wanted, pace = _named(growth.axes(accounts), only), Timing(options["seconds"], options["repeats"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
     try:
         with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
             rows, curves = growth.measure_growth(layout, wanted, pace, click.echo)
@@ -225,7 +227,7 @@ def _beside_peer(name: str, binary: Path | None, only: tuple[str, ...], options:
     if binary is not None and acks != 1:
         raise click.UsageError("--peer-acks: only for postgresql; TigerBeetle waits for two of its three replicas")
     pace = Timing(options["seconds"], options["repeats"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
     try:
         start = peer_run.postgresql_peer(acks, click.echo) if binary is None else peer_run.tigerbeetle_peer(binary)
         with (

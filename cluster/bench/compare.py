@@ -1,4 +1,4 @@
-"""Two runs beside each other: what became better or worse by more than the repeats differ among themselves."""
+"""Compares two benchmark runs, and marks the figures that changed by more than the spread of their repeats."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ FIGURES = {"per_second": "per second", "cpu_us_each": "CPU us each", "p50_ms": "
 _MORE_IS_BETTER = frozenset({"per_second"})
 _NEWEST = {"last": 1, "previous": 2}
 _EDGE = 1e-9
-REPEATS_MIN = 3  # fewer have no range that would tell a change from noise
+REPEATS_MIN = 3  # With fewer, a change cannot be distinguished from noise.
 
 
 class ComparisonError(Exception):
-    """There is no such file, or it is not the result of a run that this version can read."""
+    """A result file is missing or unreadable, or the two runs cannot be compared."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    name: str  # of the setting
+    name: str  # The workload's name.
     figure: str
     before: float
     after: float
@@ -37,7 +37,7 @@ class Change:
 
 
 def read(name: str, folder: Path) -> dict[str, Any]:
-    """`last` and `previous` are the newest runs in the folder; anything else is a file."""
+    """Read a result file. `last` and `previous` mean the two newest runs in the folder; any other name is a path."""
     path = _newest(folder, name) if name in _NEWEST else Path(name)
     try:
         raw = json.loads(path.read_text(encoding="utf-8"))
@@ -56,7 +56,7 @@ def _newest(folder: Path, name: str) -> Path:
 
 
 def changes(before: dict[str, Any], after: dict[str, Any]) -> list[Change]:
-    """Of the settings that both have. Raises ComparisonError when there is none, or a figure is missing."""
+    """Compare the workloads that both runs have. Raises ComparisonError if they share none, or a figure is missing."""
     old = {row["name"]: row for row in before["results"]}
     both = [(old[row["name"]], row) for row in after["results"] if row["name"] in old]
     if not both:
@@ -68,7 +68,7 @@ def changes(before: dict[str, Any], after: dict[str, Any]) -> list[Change]:
 
 
 def _is_known(figure: str, *rows: dict[str, Any]) -> bool:
-    """Results of release 0.1.0 do not count their calls."""
+    """Return False for a p99 that is based on too few calls. Results of release 0.1.0 have no call count and pass."""
     return figure != "p99_ms" or all(row.get("calls", P99_CALLS_MIN) >= P99_CALLS_MIN for row in rows)
 
 

@@ -1,9 +1,9 @@
-"""`python -m console.bench FOLDER`: how long searches and pages take beside a country's index.
+"""Measures the console's searches and pages with a country-sized index: `python -m cluster.bench.console FOLDER`.
 
-The index is made up, by SQL and not through the feed: a few common names and amounts, and one paybill that gets a tenth
-of all payments. It is kept in FOLDER for the next run. The ledger is a real cluster; with --whole-ledger it
-has as many accounts, and a transfer for each payment. Each figure is the whole answer of the application, without a
-network. Before them: how fast a new index takes in real payments from the feed.
+The index is generated with SQL, with a few common names and amounts and one paybill that receives a tenth of all
+payments. It is kept in FOLDER for the next run. The ledger is a real cluster; with --whole-ledger it has as many
+accounts as the index, and a transfer for each payment. Each figure is the application's full response time, without a
+network. The run first measures how fast a new index imports real payments from the feed.
 """
 
 from __future__ import annotations
@@ -163,7 +163,7 @@ def main() -> None:
         if given.whole_ledger:
             ids = IdSource()
             made = run_with_client(layout, lambda client: make_wallets(client, given.accounts, ids, print))
-            transfers = given.payments - given.accounts  # each account has had one
+            transfers = given.payments - given.accounts  # Funding each account took one transfer.
             run_with_client(layout, lambda client: store_transfers(client, made, transfers, ids, print))
         asyncio.run(_measure(layout, folder))
 

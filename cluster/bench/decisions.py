@@ -1,4 +1,4 @@
-"""What the fraud check decided, as the leader's metrics count it: a reply says only what became of the transfer."""
+"""Reads the fraud check's decisions from the leader's metrics, because a reply gives only the transfer's status."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _TIMEOUT_S = 10.0
 
 
 def decisions(layout: Layout, node_id: str) -> Counter[str]:
-    """By decision, and the sidecar's misses by reason, since the node started. Raises OSError."""
+    """Return the counts of decisions and of sidecar failures since the node started. Raises OSError."""
     url = f"http://{layout.metrics_address(node_id)}/metrics"
     found: Counter[str] = Counter()
     with open_cluster_url(url, timeout_s=_TIMEOUT_S) as answer:

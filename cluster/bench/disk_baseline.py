@@ -1,4 +1,4 @@
-"""What one process can append and sync on the same disk: the measure that makes figures of two machines comparable."""
+"""Measures how fast one process can append and sync on this disk, so that results of two machines can be compared."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ RECORD_BYTES = 128
 
 
 def synced_records_per_second(folder: Path, batch: int, seconds: float = 1.0) -> float:
-    """Blocks of `batch` records, each written and fdatasynced, one after the other, for `seconds`."""
+    """Return the records per second reached by writing and fdatasyncing blocks of `batch` records one at a time."""
     block = os.urandom(batch * RECORD_BYTES)
     with tempfile.NamedTemporaryFile(dir=folder, prefix="bench-reference-") as file:
         number, written = file.fileno(), 0

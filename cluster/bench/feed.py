@@ -1,7 +1,9 @@
-"""Packed transfers for the load, at a small part of a microsecond each: built by the thousand with numpy, handed out in
-slices. Ids are fresh and grow; both accounts are random and differ. What is to be scored for fraud is what
-people send, in whole shillings, but small: every account here is minutes old and pays several times a second, and of
-larger amounts a good model would hold most (population.py sends those)."""
+"""Generates packed transfers for a load, in NumPy blocks, at well under a microsecond each.
+
+IDs are new and increasing, and the two accounts are random and different. Transfers that will be scored for fraud have
+small amounts in whole shillings: every account is minutes old and pays several times a second, so a good model would
+hold most larger amounts. population.py sends realistic amounts.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from kibubu_admin.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
 from kibubu_client.records import TRANSFER, Records
 
-BLOCK_TRANSFERS = 4_096  # built in one go; a call takes at most a few of them, or more than all
+BLOCK_TRANSFERS = 4_096  # Transfers built at a time, unless one batch is larger.
 AMOUNT_MINOR = 1
 PEOPLES_MEDIAN_MINOR = 1_500  # KES 15
 PEOPLES_SPREAD = 0.6  # standard deviation of the logarithm
@@ -21,13 +23,13 @@ PEOPLES_MINOR_MAX = 1_000_000
 
 
 class TransferFeed:
-    """Raises ValueError when there are not two accounts to move money between."""
+    """An endless source of packed transfer batches. Raises ValueError if there are fewer than two accounts."""
 
     def __init__(
         self, accounts: list[int], batch: int, *, seed: int = 1, ids: IdSource | None = None, scored: bool = False,
         pack: Callable[[Records], bytes] = np.ndarray.tobytes,
     ) -> None:  # fmt: skip
-        """`pack`: into records of the same size, for a peer."""
+        """Create the feed. `pack` can convert the records into another database's format, of the same size."""
         if len(accounts) < 2:
             raise ValueError(f"accounts: at least two, is {len(accounts)}")
         self._accounts = np.array(accounts, dtype=np.uint64)
@@ -45,7 +47,7 @@ class TransferFeed:
         self._at = 0
 
     def take(self) -> bytes:
-        """The next batch."""
+        """Return the next batch."""
         if self._at >= len(self._block):
             self._block, self._at = self._pack(self._next_block()), 0
         at = self._at

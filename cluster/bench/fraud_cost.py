@@ -1,7 +1,8 @@
-"""What the fraud check costs: payments with it and without, in turns, and the sidecar's call alone.
+"""Measures the cost of the fraud check: payments with and without it, and the sidecar's call alone.
 
-The turns are on two clusters that stay up, each with its callers, and one of them does not ask its sidecar. So a turn
-may be short and follows the other at once, and what the machine does to one it mostly does to the other, too."""
+Two clusters stay up, and one of them does not call its sidecar. Short runs alternate between the two, so that other
+load on the machine affects both about equally.
+"""
 
 from __future__ import annotations
 
@@ -38,21 +39,24 @@ from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.progress import Say
 from kibubu_client.channels import COMMAND_TO_SIDECAR, Shown
 
-SHARE_MIN = 0.95  # of the throughput without the check
-P99_MS_MAX, ONE_ROW_MS_MAX = 5.0, 0.5  # of a call, with a core free
-WARM_UP_TIMES = 4  # times the usual warm-up: a payment costs more until its payer is known
+SHARE_MIN = 0.95  # The target, as a share of the throughput without the check.
+P99_MS_MAX, ONE_ROW_MS_MAX = 5.0, 0.5  # Latency targets for a call when a core is free.
+WARM_UP_TIMES = 4  # A multiple of the usual warm-up, because a payer's first payments cost more.
 ROWS = (1, 64, 256, 1_024, 8_000)
-CALLS_MAX, CALL_ROWS_MAX = 2_000, 200_000  # of each size
+CALLS_MAX, CALL_ROWS_MAX = 2_000, 200_000  # Limits for each batch size.
 _ON, _OFF = Workload(PAYMENTS, 1, 256, fraud_in_path=True), Workload(PAYMENTS, 1, 256)
 
 
 @dataclass(frozen=True, slots=True)
 class PairedRuns:
-    """Payments a second and CPU of all processes, medians of the turns. Each pair of turns has its own share, for they
-    follow each other and are of the same moment of the machine; `share` is the mean of the middle half of them, which
-    lies between low and high. A median would be as rough as a turn: 256 payments are answered at a time."""
+    """The median throughput and CPU time of alternating runs with and without the fraud check.
 
-    share: float  # of the throughput, that is left with the check
+    Each pair of consecutive runs gives one throughput ratio. `share` is the mean of the middle half of those ratios,
+    which lie between `share_low` and `share_high`. A median would be too coarse, because payments are answered 256 at a
+    time.
+    """
+
+    share: float  # The fraction of the throughput that remains with the check.
     share_low: float
     share_high: float
     pairs: int
@@ -76,7 +80,7 @@ class PairedRuns:
 
 @dataclass(frozen=True, slots=True)
 class CallTimes:
-    """One call at a time, nothing else at work."""
+    """The latency of scoring calls made one at a time, with no other load."""
 
     rows: int
     how: str
@@ -95,7 +99,7 @@ class CallTimes:
 
 
 def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tuple[list[CallTimes], PairedRuns]:
-    """Starts a second cluster beside it. Raises WrongBooksError and ClusterError."""
+    """Measure the fraud check's cost, using a second cluster without it. Raises WrongBooksError or ClusterError."""
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         calls = runner.run(call_times(layout))
     for one in calls:
@@ -113,7 +117,7 @@ def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tu
         before = decisions(layout, sides[0].leader_id)
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(_take_turns(sides, pace))
-        decided = decisions(layout, sides[0].leader_id) - before  # the warm-up included
+        decided = decisions(layout, sides[0].leader_id) - before  # Includes the warm-up.
         turns = _turns_of(sides, decided, say)
         say(turns.line())
         for side in sides:
@@ -122,7 +126,7 @@ def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tu
 
 
 async def call_times(layout: Layout) -> list[CallTimes]:
-    """On a stream, as nodes ask; and one row as a call of its own."""
+    """Time scoring calls of several sizes on a stream, as nodes make them, and one row as a unary call."""
     shown = Shown(tls_paths(layout.certificates, "operator", OPERATOR))
     credentials, options = shown.channel_credentials(), shown.options(COMMAND_TO_SIDECAR)
     async with grpc.aio.secure_channel(layout.fraud_address, credentials, options=options) as channel:
@@ -152,7 +156,7 @@ async def _times(ask: Callable[[fraud_pb2.ScoreRequest], Any], request: fraud_pb
 
 
 def _request(layout: Layout, schema: int, rows: int) -> fraud_pb2.ScoreRequest:
-    """The rows that the model's card proves it by, as often as it takes."""
+    """Build a request by repeating the golden test rows of the model's card."""
     card = json.loads((layout.fraud_model_dir / "card.json").read_text(encoding="utf-8"))
     golden = np.array(card["golden"]["rows"], dtype="<f4")
     features = np.resize(golden, (rows, golden.shape[1]))
@@ -170,7 +174,7 @@ class _Side:
 
 
 async def _take_turns(sides: list[_Side], pace: Timing) -> None:
-    """Each side's runs, as many as the pace has repeats."""
+    """Run the two clusters alternately, `pace.repeats` times each."""
     async with AsyncExitStack() as stack:
         ready = []
         for side in sides:
@@ -184,11 +188,11 @@ async def _take_turns(sides: list[_Side], pace: Timing) -> None:
         for _ in range(pace.repeats):
             for side, load, meter in ready:
                 side.runs.append(await run_once(load, meter, pace.seconds))
-            ready.reverse()  # so that neither is always the later one
+            ready.reverse()  # Alternate which cluster runs first.
 
 
 def _turns_of(sides: list[_Side], decided: Counter[str], say: Say) -> PairedRuns:
-    """Of the side with the check and the one without."""
+    """Summarise the runs of the cluster with the check and the cluster without it."""
     on, off = rows = [summary(side.setting, side.runs, 0.0, side.runs[0].load_average) for side in sides]
     for row in rows:
         say(line_of(row))
@@ -202,7 +206,7 @@ def _turns_of(sides: list[_Side], decided: Counter[str], say: Say) -> PairedRuns
 
 
 def _leave_out_the_check(layout: Layout, caller: Caller) -> None:
-    """A node without the sidecar's address does not score, which its records say."""
+    """Remove the sidecar from the nodes' configuration and restart them, so that they score nothing."""
     for node_id in layout.node_ids:
         path = layout.config_file(node_id)
         text = path.read_text(encoding="utf-8")

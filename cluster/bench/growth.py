@@ -1,7 +1,7 @@
-"""Growth: ten times the accounts, the batch or the callers must not make a call take more than ten times as long.
+"""Checks scaling: ten times the accounts, batch size or callers must not make a call more than ten times slower.
 
-A call's time is the mean, which follows from the rate: each caller has one call open at any moment. For batches and
-callers the rule therefore says that the rate must not fall. For accounts it is lenient, so the rate stands beside it.
+The mean call time is derived from the rate, since each caller always has one call open. For batches and callers the
+rule therefore means that the rate must not fall. For accounts the rule is lenient, so the rate is reported too.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from kibubu_admin.layout import Layout
 from kibubu_admin.progress import Say
 
 TIMES = 10
-ACCOUNTS_MIN = 2 * TIMES**2  # at the last step, so that the first has two
+ACCOUNTS_MIN = 2 * TIMES**2  # The minimum for the last step, so that the first has two.
 HOLDS, UNDECIDED, BROKEN = "holds", "is within the noise", "DOES NOT HOLD"
 
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    field: str  # of the settings: the one in which they differ
+    field: str  # The `Workload` field that varies.
     settings: tuple[Workload, ...]
 
     @property
@@ -36,7 +36,7 @@ class Axis:
 
 
 def axes(accounts: int) -> list[Axis]:
-    """`accounts`: the most. They come first, since a ledger only grows."""
+    """Return the scaling axes, up to this many accounts. The accounts axis comes first, because a ledger only grows."""
     steps = [accounts // TIMES**2 * TIMES**step for step in range(3)]
     callers = [TIMES**step for step in range(4)]
     return [
@@ -65,7 +65,7 @@ class GrowthStep:
 
     @property
     def verdict(self) -> str:
-        """Beyond the bound it is broken only where no two repeats keep it."""
+        """Return whether the bound holds. It counts as broken only if every pair of repeats exceeds it."""
         if self.times <= TIMES:
             return HOLDS
         return UNDECIDED if self.after.call_ms.low <= TIMES * self.before.call_ms.high else BROKEN
@@ -105,7 +105,7 @@ def curve_of(axis: Axis, rows: Sequence[Measurement]) -> Curve:
 def measure_growth(
     layout: Layout, wanted: Sequence[Axis], pace: Timing, say: Say, customers: int = CUSTOMERS
 ) -> tuple[list[Measurement], list[Curve]]:
-    """Raises WrongBooksError when the books are not right afterwards."""
+    """Measure each axis, and return the rows and curves. Raises WrongBooksError if the ledger is wrong afterwards."""
     rows, curves, settings = list[Measurement](), [], [setting for axis in wanted for setting in axis.settings]
     size = Size(customers=customers)
     with operator_caller(layout, deadline_s=60) as caller:

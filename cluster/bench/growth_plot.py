@@ -1,4 +1,4 @@
-"""The picture of growth: the time of a call along each axis, and from each point the line that bounds the next."""
+"""Plots the call time along each scaling axis, with the tenfold bound drawn from each point."""
 
 from __future__ import annotations
 

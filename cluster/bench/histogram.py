@@ -1,12 +1,15 @@
-"""Latencies in a fixed number of counters: a long run needs no more memory than a short one, and each quantile is at
-most one part in 128 too high (the layout of HdrHistogram: straight below 256 us, then 128 steps for each doubling)."""
+"""Counts latencies in a fixed number of buckets, so that memory does not grow with the length of a run.
+
+The layout is that of HdrHistogram: linear below 256 us, then 128 steps per doubling. A quantile is at most 1/128 too
+high.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
 STEP_BITS = 7  # 128 steps for each doubling
-MICROSECONDS_MAX = 1 << 36  # 19 hours; what took longer counts as this
+MICROSECONDS_MAX = 1 << 36  # 19 hours; longer latencies count as this.
 _STEPS = 1 << STEP_BITS
 BUCKETS = (36 - STEP_BITS + 1) * _STEPS + 1
 
@@ -17,7 +20,7 @@ def bucket_of(us: int) -> int:
 
 
 def highest_us(bucket: int) -> int:
-    """The largest value that this bucket counts."""
+    """Return the largest value that this bucket counts."""
     if bucket < 2 * _STEPS:
         return bucket
     shift = (bucket >> STEP_BITS) - 1
@@ -33,18 +36,18 @@ class Histogram:
 
     def record(self, seconds: float) -> None:
         us = int(seconds * 1e6)
-        shift = us.bit_length() - 8  # as `bucket_of`, written out: this runs once for each call of the load
+        shift = us.bit_length() - 8  # `bucket_of`, inlined because this runs for every call.
         self.counts[us if shift <= 0 else (shift << 7) + (us >> shift) if us < MICROSECONDS_MAX else -1] += 1
         self.total += 1
 
     def add_counts(self, counts: Iterable[tuple[int, int]]) -> None:
-        """(bucket, count) of a histogram that another process kept."""
+        """Add the (bucket, count) pairs of another process's histogram."""
         for bucket, count in counts:
             self.counts[bucket] += count
             self.total += count
 
     def quantile_ms(self, share: float) -> float:
-        """The latency that this share of the calls did not exceed; 0 when there was none."""
+        """Return the latency that this share of the calls did not exceed, or 0 if there were no calls."""
         wanted, seen = share * self.total, 0
         for bucket, count in self.nonzero():
             seen += count

@@ -1,4 +1,4 @@
-"""The load: as many callers as the setting says, each with one call open. What they saw is a Tally."""
+"""Generates load from concurrent callers, each with one call open, and records their results in a `Tally`."""
 
 from __future__ import annotations
 
@@ -20,28 +20,29 @@ from cluster.setup.demo import DEMO_PIN
 from kibubu_client import Client, KibubuError, id_bytes, new_id
 from kibubu_client.records import HELD_FOR_REVIEW, REFUSED_BY_FRAUD_CHECK, REPLY, replies_from_bytes
 
-PAID_MINOR = 15_000  # in the second band, so that fee and excise are in the path
+PAID_MINOR = 15_000  # In the second fee band, so that fee and excise are charged.
 
 
 @dataclass(slots=True)
 class Tally:
-    """One stretch of load. `done` counts what was wanted and was done; what else was answered is in `others`."""
+    """The results of one run. `done` counts successful operations, and `others` counts all other answers by name."""
 
     done: int = 0
     others: Counter[str] = field(default_factory=Counter)
-    latencies: Histogram = field(default_factory=Histogram)  # of calls, as their caller sees them
-    silence_s: float = 0.0  # the longest time without any answer
-    answered_s: float = field(default_factory=lambda: time.perf_counter())  # of the last one, or the beginning
+    latencies: Histogram = field(default_factory=Histogram)  # As seen by the caller.
+    silence_s: float = 0.0  # The longest stall: time without any answer.
+    # The time of the last answer, or of the start.
+    answered_s: float = field(default_factory=lambda: time.perf_counter())
 
     def note_answer(self, due_s: float) -> float:
-        """Returns the time."""
+        """Record an answer's latency, and return the current time."""
         now_s = time.perf_counter()
         self.latencies.record(now_s - due_s)
         self.silence_s, self.answered_s = max(self.silence_s, now_s - self.answered_s), now_s
         return now_s
 
     def note_failure(self, name: str, due_s: float) -> None:
-        """Its caller has waited all the same, and it ends no silence."""
+        """Record a failed call. Its latency counts, but it does not end a stall."""
         now_s = time.perf_counter()
         self.others[name] += 1
         self.latencies.record(now_s - due_s)
@@ -50,16 +51,16 @@ class Tally:
 
 class Load(Protocol):
     async def run(self, seconds: float) -> Tally:
-        """What is still open at the end is waited for, and its time counts."""
+        """Run the load for this long. Calls still open at the end are awaited, and their latency counts."""
 
     async def close(self) -> None: ...
 
 
-Call = Callable[[Counter[str]], Awaitable[int]]  # how many were done; everything else is counted by name
+Call = Callable[[Counter[str]], Awaitable[int]]  # Returns the number of successes, and counts other results by name.
 
 
 class CallLoad:
-    """Callers in this process; with `per_second`, by a timetable."""
+    """Runs callers in this process: open-loop if `per_second` is set, and otherwise back to back."""
 
     def __init__(self, call: Call, clients: int, per_second: float = 0.0) -> None:
         self._call = call
@@ -85,11 +86,14 @@ class CallLoad:
                 tally.done += done
 
     async def close(self) -> None:
-        """Nothing is held open."""
+        """Do nothing, since this load holds no resources."""
 
 
 def transfer_call(client: Client, setting: Workload, feed: TransferFeed) -> Call:
-    """A small batch shares its call with other callers'. Held for an analyst counts as done, as with payments."""
+    """Return a call that sends one batch.
+
+    Small batches share an RPC with other callers. Held transfers count as done.
+    """
     send = client.transfer if setting.batch <= JOINED_BATCH_MAX else client.create_transfers
     size, every_ok = REPLY.itemsize, bytes(setting.batch)
 
@@ -109,22 +113,25 @@ def transfer_call(client: Client, setting: Workload, feed: TransferFeed) -> Call
 
 
 class Payers:
-    """Each customer in turn pays the next but six, so that nobody pays twice at the same moment."""
+    """Rotates through the customers, each paying the one seven places before, so that nobody pays twice at once."""
 
     def __init__(self, msisdns: list[str]) -> None:
         self._msisdns = msisdns
         self._at = 0
 
     def take(self) -> tuple[str, str]:
-        """(payer, payee)"""
+        """Return the next payer and payee."""
         at = self._at
         self._at = (at + 1) % len(self._msisdns)
         return self._msisdns[at], self._msisdns[at - 7]
 
 
 def payment_call(client: Client, payers: Payers, *, scored: bool = True) -> Call:
-    """Held for an analyst counts as done: the money is reserved, and the person was told so. `scored`: only
-    what a model has seen counts."""
+    """Return a call that makes one payment.
+
+    A held payment counts as done, because its money is reserved and the payer has an answer. With `scored`, only
+    payments that a model has scored count.
+    """
     done_names = frozenset({"ok", "held_for_review"})
 
     async def call(others: Counter[str]) -> int:

@@ -1,4 +1,4 @@
-"""What a measurement is: repeats of one setting, each figure with median and range, and how it stands to its target."""
+"""Summarises the repeats of one workload: each figure's median and range, and its ratio to the target."""
 
 from __future__ import annotations
 
@@ -22,60 +22,60 @@ class Spread:
 
 
 def spread(values: Iterable[float]) -> Spread:
-    """Of at least one value."""
+    """Return the median, minimum and maximum of one or more values."""
     listed = list(values)
     return Spread(statistics.median(listed), min(listed), max(listed))
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One repeat."""
+    """The results and cost of one repeat."""
 
     seconds: float
     tally: Tally
     cost: Cost
-    load_average: float  # of the last minute, when it ended
+    load_average: float  # The one-minute load average at the end.
 
 
 @dataclass(frozen=True, slots=True)
 class Baseline:
-    """The same calls at a server that only answers (cluster/bench/bare.py)."""
+    """The results of the same calls against a no-op server (cluster/bench/bare.py)."""
 
     per_second: float
     p50_ms: float
-    cpu_us_each: float = 0.0  # of that server; 0 = not measured
+    cpu_us_each: float = 0.0  # The no-op server's CPU time; 0 if not measured.
 
 
 @dataclass(frozen=True, slots=True)
 class BulkImpact:
-    """Of the row `bulk`, medians: the ordinary payments without the batch, and the batch's steps."""
+    """The bulk workload's extra medians: ordinary payments without the batch, and the duration of each batch step."""
 
     calm_p99_ms: float
-    calm_calls: int  # of the repeat that had fewest
-    calm_cores: float  # what these payments take alone; the row's CPU has theirs in it, too
+    calm_calls: int  # The fewest calls in any repeat.
+    calm_cores: float  # CPU of the ordinary payments alone, which the row's CPU includes.
     steps_s: dict[str, float]
 
 
 @dataclass(frozen=True, slots=True)
 class Measurement:
-    """The repeats of one setting. "Each" is one transfer, payment or screen that was done."""
+    """The summary of one workload's repeats. "Each" means per completed transfer, payment or screen."""
 
     setting: Workload
     repeats: int
     per_second: Spread
-    cpu_us_each: Spread  # of all processes of the cluster and of the load generator
+    cpu_us_each: Spread  # All of the cluster's processes plus the load generator.
     cpu_us_by_role: dict[str, float]  # medians
     written_bytes_each: Spread  # by all nodes together
     p50_ms: Spread
     p99_ms: Spread
-    silence_ms: float  # the longest time without any answer, of all repeats
-    calls: int  # of the repeat that had fewest
-    others: dict[str, int]  # what else was answered, all repeats together
-    reference_records_per_second: float  # blocks of one batch, written and synced by one process on the same disk
-    foreign_cores: Spread  # CPU that other programs took meanwhile
+    silence_ms: float  # The longest stall in any repeat.
+    calls: int  # The fewest calls in any repeat.
+    others: dict[str, int]  # Other answers, summed over the repeats.
+    reference_records_per_second: float  # The raw disk baseline for this batch size.
+    foreign_cores: Spread  # CPU used by other programs meanwhile.
     load_average_before: float
     load_average_after: float
-    bare: Baseline | None = None  # of settings with one transfer a call, and of requests to pay
+    bare: Baseline | None = None  # Only for single-transfer calls and requests to pay.
     beside: BulkImpact | None = None
 
     @property
@@ -89,20 +89,20 @@ class Measurement:
 
     @property
     def p99_times(self) -> float:
-        """With a batch against without it; 0 = not known."""
+        """Return the ratio of the payments' p99 during a batch to their p99 without it, or 0 if it is unknown."""
         if self.beside is None or min(self.calls, self.beside.calm_calls) < P99_CALLS_MIN:
             return 0.0
         return self.p99_ms.median / self.beside.calm_p99_ms
 
     @property
     def stopped_share(self) -> float | None:
-        """Of what the fraud check has decided, all that it did not allow."""
+        """Return the share of the fraud check's decisions that were not "allow", or None if it decided nothing."""
         decided = {name: count for name, count in self.others.items() if name.startswith(DECIDED)}
         stopped = sum(count for name, count in decided.items() if not name.startswith(f"{DECIDED}allow"))
         return stopped / sum(decided.values()) if decided else None
 
     def ratios_to_target(self) -> dict[str, float]:
-        """By figure of the target; 1 is reached, above 1 is better than asked."""
+        """Return each figure's ratio to its target: 1 meets the target, and more is better."""
         return target_ratios(self.setting.target, self.figures() | {"p99_times": self.p99_times})
 
     def figures(self) -> dict[str, float]:
@@ -131,14 +131,14 @@ def target_ratios(target: Target, figures: dict[str, float]) -> dict[str, float]
         if name == "per_second":
             ratios[name] = got / wanted
         else:
-            ratios[name] = wanted / got if got else 0.0  # nothing was measured: nothing was reached
+            ratios[name] = wanted / got if got else 0.0  # An unmeasured figure misses its target.
     return ratios
 
 
 def summary(
     setting: Workload, runs: list[Run], reference: float, load_average_before: float, bare: Baseline | None = None
 ) -> Measurement:
-    """Raises ValueError when a repeat did nothing at all: it has no cost and no latency."""
+    """Summarise a workload's repeats. Raises ValueError if one completed nothing, since it has no cost or latency."""
     if not all(run.tally.done for run in runs):
         others = sum((run.tally.others for run in runs), Counter[str]())
         raise ValueError(f"{setting.name}: nothing was done in one of its repeats; answers: {dict(others)}")

@@ -1,6 +1,8 @@
-"""How much memory the nodes use, and what an account costs: the difference between few accounts and many, since a node
-without any needs some, and buffers grow once with the load. What the process holds itself (anonymous memory) is told
-apart from pages of files: these are LMDB's map, which the system takes back when it needs them."""
+"""Measures the nodes' memory, and the memory that each account costs.
+
+The cost is the difference between few accounts and many, because an empty node needs memory too and buffers grow once
+under load. Anonymous memory is reported apart from file pages, which are LMDB's map and can be reclaimed.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +16,15 @@ from kibubu_admin.layout import Layout
 from kibubu_admin.nodes import processes
 
 ACCOUNT_BYTES_MAX = 120  # the target
-ACCOUNTS_MIN = 100_000  # what fewer cost is lost in the rest
-SETTLED_BYTES = 1 << 20  # less change is none
+ACCOUNTS_MIN = 100_000  # With fewer accounts, their cost is lost in the noise.
+SETTLED_BYTES = 1 << 20  # Smaller changes are ignored.
 SETTLED_S, SETTLE_S_MAX = 6.0, 60.0  # a checkpoint is due every five seconds
 _SAMPLE_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
 class NodeMemory:
-    """Resident bytes; `file_bytes` of them are pages of files."""
+    """A node's resident memory, of which `file_bytes` are file-backed pages."""
 
     resident_bytes: int
     file_bytes: int
@@ -39,14 +41,14 @@ def node_memory(layout: Layout) -> dict[str, NodeMemory]:
 
 
 def largest(memories: dict[str, NodeMemory]) -> NodeMemory:
-    """Of the node that holds most itself. Raises ValueError when no node runs."""
+    """Return the memory of the node with the most anonymous memory. Raises ValueError if no node is running."""
     if not memories:
         raise ValueError("no node runs whose memory could be read")
     return max(memories.values(), key=lambda memory: memory.anonymous_bytes)
 
 
 def settled_memory(layout: Layout) -> NodeMemory:
-    """Once the checkpoints are through and the largest node has held as much for six seconds, or after a minute."""
+    """Return the largest node's memory once it has been stable for six seconds, or after a minute at most."""
     end_s = time.monotonic() + SETTLE_S_MAX
     memory, since_s = largest(node_memory(layout)), time.monotonic()
     while time.monotonic() < min(since_s + SETTLED_S, end_s):
@@ -59,7 +61,7 @@ def settled_memory(layout: Layout) -> NodeMemory:
 
 @dataclass(frozen=True, slots=True)
 class Footprint:
-    """Of the largest node, with so many accounts and transfers stored."""
+    """The largest node's memory at a given number of accounts and stored transfers."""
 
     accounts: int
     stored: int
@@ -81,7 +83,7 @@ def footprint(memory: NodeMemory, accounts: int, stored: int) -> Footprint:
 
 
 def account_line(base: Footprint, few: Footprint, many: Footprint) -> str:
-    """What an account costs, between two numbers of them; `base`: of a node without any."""
+    """Describe the memory per account between two ledger sizes. `base` is the footprint without accounts."""
     return (
         f"memory: {bytes_each(few, many):,.0f} bytes per account (target: {ACCOUNT_BYTES_MAX}): "
         f"{few.anonymous_bytes / 1e6:,.0f} MB with {few.accounts:,}, {many.anonymous_bytes / 1e6:,.0f} MB with "
@@ -95,7 +97,7 @@ def bytes_each(few: Footprint, many: Footprint) -> float:
 
 @dataclass(slots=True)
 class Peak:
-    """The most that any node holds itself while this is entered, looked at four times a second."""
+    """Tracks the highest anonymous memory of any node during a `with` block, sampling four times a second."""
 
     layout: Layout
     anonymous_bytes: int = 0

@@ -1,5 +1,4 @@
-"""What a stretch of load cost, from the operating system's accounts: CPU by role, bytes written, and how busy the
-machine was with something else, so that a noisy run says so."""
+"""Measures a run's cost from the operating system: CPU by role, bytes written, and CPU used by other programs."""
 
 from __future__ import annotations
 
@@ -14,29 +13,31 @@ from kibubu_admin.nodes import processes
 
 CLIENT, LEADER, FOLLOWERS, SIDECAR = "client", "leader", "followers", "sidecar"
 ROLES = (CLIENT, LEADER, FOLLOWERS, SIDECAR, EDGE)
-NOISE_CORES = 0.1  # more than this of other programs' CPU, and a run says that it was disturbed
+NOISE_CORES = 0.1  # If other programs use more CPU than this, the run is marked as disturbed.
 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
     at_s: float
     cpu_s: dict[str, float]  # by role
-    written_bytes: int  # by the nodes, towards the disk
-    machine_busy_s: float  # of all cores, by whomever; time stolen by other guests of the host included
+    written_bytes: int  # Written to disk by the nodes.
+    machine_busy_s: float  # All cores and programs, including time stolen by other virtual machines.
 
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """Between two readings."""
+    """The resources used between two readings."""
 
     cpu_s: dict[str, float]
     written_bytes: int
-    foreign_cores: float  # CPU that went elsewhere, in cores
+    foreign_cores: float  # CPU used by other programs, in cores.
 
 
 class Meter:
-    """Reads these processes, (role, process); the load generator is this process and its children in its own session:
-    whatever it has started as a service is in another one."""
+    """Reads the resource use of the given (role, process) pairs and of the load generator.
+
+    The load generator is this process and its children in the same session. Services run in sessions of their own.
+    """
 
     def __init__(self, watched: list[tuple[str, psutil.Process]]) -> None:
         self._watched = watched

@@ -1,5 +1,7 @@
-"""Overload: the same work from ten and a hundred times as many callers. Measures the share of the best throughput that
-remains, and the latency of accepted calls."""
+"""Measures overload, by running the same work with ten and a hundred times as many callers.
+
+It reports the share of the best throughput that remains, and the latency of accepted calls.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,7 @@ from cluster.bench.workloads import PAYMENTS, TRANSFERS, Target, Workload
 
 TIMES = (1, 10, 100)
 CALLERS_MAX = 10_000
-TRANSFERS_IN_FLIGHT_MAX = 400_000  # 51 MB of records: what the load itself can hold
+TRANSFERS_IN_FLIGHT_MAX = 400_000  # 51 MB of records, the most that the generator can hold.
 GOODPUT_SHARE_MIN = 0.9  # the target
 
 
@@ -19,11 +21,11 @@ GOODPUT_SHARE_MIN = 0.9  # the target
 class Overload:
     name: str
     callers: int
-    best_per_second: float  # at whichever number of callers
-    goodput_per_second: float  # at the largest
-    p99_ms: float  # of what was taken, the client's own waiting and asking again included
-    others: dict[str, int]  # what else was answered, by name
-    peak_bytes: tuple[int, int]  # that a node held itself, without overload and at the most callers
+    best_per_second: float  # At any number of callers.
+    goodput_per_second: float  # At the most callers.
+    p99_ms: float  # Of accepted calls, including the client's queueing and retries.
+    others: dict[str, int]  # Other answers, by name.
+    peak_bytes: tuple[int, int]  # A node's peak memory, without overload and at the most callers.
 
     @property
     def share(self) -> float:
@@ -43,7 +45,10 @@ class Overload:
 
 
 def steps(setting: Workload) -> list[Workload]:
-    """The setting and its overloads; none when one caller, a timetable or another program makes the load."""
+    """Return a workload and its overloaded variants.
+
+    Empty for single-caller, open-loop, simulated or external loads.
+    """
     if setting.what not in (TRANSFERS, PAYMENTS) or setting.clients == 1 or setting.rate_share or setting.of_town:
         return []
     callers = [setting.clients * times for times in TIMES]
@@ -56,8 +61,9 @@ def with_overload(wanted: list[Workload]) -> list[Workload]:
 
 
 def overloads(wanted: list[Workload], rows: list[Measurement], peaks: list[int]) -> list[Overload]:
-    """Of rows, and the memory at each, that were measured for `with_overload(wanted)`, in its order, at one or
-    several sizes of the ledger."""
+    """Group the rows and memory peaks of `with_overload(wanted)`, at one or more ledger sizes, into overload
+    results.
+    """
     found, remaining = [], list(zip(rows, peaks, strict=True))
     while remaining:
         for setting in wanted:

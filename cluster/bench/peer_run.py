@@ -1,4 +1,4 @@
-"""The same transfers on Kibubu and on a peer, repeat by repeat in turn, so that a disturbance meets both."""
+"""Runs the same transfers on Kibubu and on another database (the peer), alternating so that noise affects both."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _SETTINGS = (
     Workload(TRANSFERS, 1_000, 4),
 )
 SETTINGS = {POSTGRESQL: _SETTINGS, TIGERBEETLE: (*_SETTINGS, Workload(TRANSFERS, 8_000, 4))}
-Start = Callable[[Path, int], AbstractContextManager[RunningPeer]]  # in this folder, with so many accounts
+Start = Callable[[Path, int], AbstractContextManager[RunningPeer]]  # Takes the data folder and the number of accounts.
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,11 +47,11 @@ class Ratio:
 
     name: str
     peer: str
-    peer_synced_replicas: int  # before its acknowledgement
+    peer_synced_replicas: int  # Replicas that sync before the peer acknowledges.
     per_second: float
     cpu_us_each: float
     p50_ms: float
-    p99_ms: float  # 0 = one of them had too few calls
+    p99_ms: float  # 0 if either side made too few calls.
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -67,7 +67,7 @@ class Ratio:
 
 
 def ratios(rows: list[Measurement], acks: int) -> list[Ratio]:
-    """Of rows in pairs, Kibubu's first."""
+    """Return the ratios for rows that come in pairs, Kibubu's first."""
     found = []
     for ours, theirs in zip(rows[::2], rows[1::2], strict=True):
         own, other = ours.figures(), theirs.figures()
@@ -89,7 +89,7 @@ def postgresql_peer(acks: int, say: Say) -> Start:
 
 
 def tigerbeetle_peer(binary: Path) -> Start:
-    """Raises PeerError for a binary that will not do, before anything is started."""
+    """Return a function that starts TigerBeetle. Raises PeerError immediately if the binary is unsuitable."""
     from cluster.bench.tigerbeetle.peer import running
     from cluster.bench.tigerbeetle.replicas import release_of
 
@@ -99,7 +99,7 @@ def tigerbeetle_peer(binary: Path) -> Start:
 def measure(
     layout: Layout, name: str, peer: RunningPeer, wanted: list[Workload], pace: Timing, accounts: int, say: Say
 ) -> list[Measurement]:
-    """Pairs of rows. Raises PeerError, or WrongBooksError when Kibubu's books are not right afterwards."""
+    """Measure each workload on both systems, and return the rows in pairs. Raises PeerError or WrongBooksError."""
     rows: list[Measurement] = []
     acknowledged = 0
     say(peer.description())

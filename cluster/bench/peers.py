@@ -1,4 +1,4 @@
-"""What another database has to offer, so that the same transfers can be measured on it."""
+"""Defines the interface through which another database (a peer) is benchmarked with the same transfers."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from cluster.bench.workloads import Workload
 
 
 class PeerError(Exception):
-    """The peer is not there, cannot be set up, or its ledger is wrong; the message says which and why."""
+    """The peer is not installed, cannot be set up, or has a wrong ledger. The message gives the reason."""
 
 
 class PeerLoad(Load, Protocol):
     async def take_quickest_way(self, seconds: float) -> str:
-        """Tries each of two ways to call twice for so long, keeps the quicker one, and names it."""
+        """Try each of two calling methods twice for `seconds`, keep the faster one, and return its name."""
 
 
 class RunningPeer(Protocol):
-    """With as many accounts as Kibubu has. Its methods raise PeerError."""
+    """A running peer with as many accounts as Kibubu. Its methods raise PeerError."""
 
     def description(self) -> str: ...
 
     def watched(self) -> list[tuple[str, psutil.Process]]:
-        """(role, process) of all its servers."""
+        """Return the role and process of each of the peer's servers."""
 
     async def load(self, setting: Workload) -> PeerLoad: ...
 
     def check(self, done: int) -> str:
-        """A line that says that its books are right, after at least so many transfers."""
+        """Verify the peer's ledger, which must hold at least `done` transfers, and return a summary line."""

@@ -1,4 +1,4 @@
-"""Plots of a measurement: all rows, and throughput and silence along each axis that has at least two points."""
+"""Plots a benchmark: all rows, and the throughput and longest stall along each axis with at least two points."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cluster.bench.measurement import Measurement
 
-AXES = ("batch", "clients", "stored")  # the last: the size of the ledger
+AXES = ("batch", "clients", "stored")  # "stored" is the ledger's size.
 _COLOUR = "#1f6f54"
 Curve = list[tuple[int, Measurement]]
 
@@ -25,7 +25,7 @@ def write_plots(rows: list[Measurement], stem: Path) -> list[Path]:
 
 
 def curves(rows: list[Measurement], axis: str) -> dict[str, Curve]:
-    """Rows that differ in this axis alone, by what they have in common; only those with two points or more."""
+    """Group the rows that differ only in this axis into named curves of at least two points."""
     found: dict[str, Curve] = defaultdict(list)
     for row in rows:
         setting = row.setting

@@ -1,8 +1,8 @@
-"""What the honest people of the simulated town send each other: who, to whom and how much, in their order.
+"""Generates load from the simulated population's honest payments, with their payers, payees, amounts and order.
 
-The other scored rows send little, which never alarms the model. These send real amounts, though a month of them within
-seconds, from accounts that are minutes old and rich, and without thieves: the share that is stopped is not that of
-life. The town has accounts of its own, since what is held or learned of them must not meet other rows.
+The other scored workloads send small amounts, which never alarm the model. This one sends realistic amounts, but a
+month of them within seconds, from new and rich accounts, and without thieves. The share that is stopped is therefore
+not realistic. The population has its own accounts, so that holds and risk history do not affect other workloads.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from kibubu_client.records import Records
 
 DAYS, SEED = 30, 11
 FIRST_PHONE = 254_748_000_000
-OPENING_MINOR = 10**11  # their deposits and wages are left out
+OPENING_MINOR = 10**11  # Replaces the deposits and wages, which are omitted.
 _IN_CALL = 500
 _DONE = frozenset({"ok", "held_for_review"})
 Ints = npt.NDArray[np.int64]
@@ -36,11 +36,11 @@ Ints = npt.NDArray[np.int64]
 @dataclass(frozen=True, slots=True)
 class Population:
     accounts: list[int]
-    sends: Ints  # (n, 3): payer and payee as places among the accounts, and the amount
+    sends: Ints  # Shape (n, 3): the payer's and payee's indexes into `accounts`, and the amount.
 
 
 def sends_of(customers: int) -> Ints:
-    """Raises ValueError for a town that is too small."""
+    """Simulate a population and return its payments between customers. Raises ValueError if it is too small."""
     from fraud.simulate import honest, town
 
     founded = town.found(customers, DAYS, SEED)
@@ -67,7 +67,7 @@ def create_population(caller: Caller, customers: int) -> Population:
 
 
 class PopulationFeed(TransferFeed):
-    """The town's sends as raw transfers, over and over."""
+    """Replays the population's payments as raw transfers, in an endless loop."""
 
     def __init__(self, town: Population, batch: int) -> None:
         super().__init__(town.accounts, batch, scored=True)
@@ -82,7 +82,7 @@ class PopulationFeed(TransferFeed):
 
 
 def population_payment_call(client: Client, town: Population) -> Call:
-    """The same as payments. As there, only what a model has seen counts, and what it holds is done."""
+    """Return a call that replays the population's payments. Only scored payments count, and held ones count as done."""
     sends = itertools.cycle(
         [(str(FIRST_PHONE + a), str(FIRST_PHONE + b), minor) for a, b, minor in town.sends.tolist()]
     )

@@ -1,6 +1,8 @@
-"""PostgreSQL as the measure of Kibubu: a primary and two synchronous standbys on loopback, in a folder of their own,
-with a double-entry ledger of the same rules: unique ids, no overdraft, a verdict for each transfer, one transaction for
-each call. Installed from Debian when missing; run by an unprivileged user, since PostgreSQL refuses root."""
+"""Runs PostgreSQL for comparison: a primary and two synchronous standbys on loopback, in a folder of their own.
+
+Its double-entry ledger has the same rules: unique IDs, no overdraft, a result for each transfer, and one transaction
+per call. PostgreSQL is installed from Debian if missing, and runs as an unprivileged user because it refuses root.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +31,9 @@ DATABASE = "postgres"
 SUPERUSER = "kibubu"
 STANDBYS = ("standby1", "standby2")
 OPENING_MINOR = 100_000_000
-FUNCTIONS = ("make_transfers", "make_transfers_at_once")  # the same verdicts: row by row, and by sets
-_USERS = ("postgres", "nobody")  # when this is root: the first that exists
-_PROGRAMS = Path("/usr/lib/postgresql")  # Debian keeps them out of the path
+FUNCTIONS = ("make_transfers", "make_transfers_at_once")  # Same results: row by row, and set-based.
+_USERS = ("postgres", "nobody")  # When running as root, the first of these that exists.
+_PROGRAMS = Path("/usr/lib/postgresql")  # Debian does not put them on the PATH.
 _COMMAND_TIMEOUT_S = 120.0
 _READY_TIMEOUT_S = 60.0
 _STOP_GRACE_S = 20.0
@@ -148,7 +150,7 @@ class Peer:
         return _conninfo(self.primary.port)
 
     def watched(self) -> list[tuple[str, psutil.Process]]:
-        """(role, process) of every process of the three servers, as they are now."""
+        """Return the role and process of every current process of the three servers."""
         servers = [(LEADER, self.primary), *((FOLLOWERS, standby) for standby in self.standbys)]
         return [
             (role, process)
@@ -158,7 +160,7 @@ class Peer:
 
 
 def programs(say: Say, root: Path = _PROGRAMS) -> Path:
-    """The folder of initdb and postgres, newest version first. Raises PeerError when it cannot be had."""
+    """Return the newest version's folder of initdb and postgres, installing it if needed. Raises PeerError."""
     if not _found(root):
         for line in ensure_packages({"postgres": "postgresql"}):
             say(line)
@@ -174,7 +176,7 @@ def _found(root: Path) -> Path | None:
 
 
 def unprivileged_user() -> str | None:
-    """Whom the servers run as; None = as this user, who is not root."""
+    """Return the user to run the servers as, or None if the current user is not root."""
     if os.geteuid() != 0:
         return None
     known = {entry.pw_name for entry in pwd.getpwall()}
@@ -186,8 +188,10 @@ def unprivileged_user() -> str | None:
 
 @contextmanager
 def running(folder: Path, accounts: int, acks: int, say: Say) -> Iterator[Peer]:
-    """The three servers with `accounts` accounts numbered from 1; `acks` standbys have synced before a reply. All is
-    gone afterwards. Raises PeerError."""
+    """Run the three servers with accounts numbered from 1, and delete everything afterwards. Raises PeerError.
+
+    `acks` standbys must sync before each reply.
+    """
     servers = _Servers(folder, programs(say), unprivileged_user())
     try:
         yield servers.up(accounts, acks)
@@ -261,13 +265,13 @@ class _Servers:
                 stderr=subprocess.STDOUT, start_new_session=True,
             )  # fmt: skip
         server = DatabaseServer(name, port, psutil.Process(child.pid))
-        child.returncode = 0  # it is watched and ended by its psutil.Process
+        child.returncode = 0  # It is monitored and stopped through psutil.
         self._started.append(server)
         _wait(lambda: _answers(server, log_file), f"{name} answers")
         return server
 
     def down(self) -> None:
-        """A fast shutdown, standbys first; what does not end is killed."""
+        """Shut the servers down, standbys first, kill any that do not exit, and delete their data."""
         for server in reversed(self._started):
             try:
                 server.process.send_signal(signal.SIGINT)
@@ -308,8 +312,7 @@ def _wait(is_so: Callable[[], bool], what: str) -> None:
 
 
 def check(peer: Peer, accounts: int, done: int) -> str:
-    """A line that says that its books are right: the sums, and as many transfers as were told to be done. Raises
-    PeerError."""
+    """Verify the sums and that at least `done` transfers exist, and return a summary line. Raises PeerError."""
     with psycopg.connect(peer.conninfo) as connection:
         row = connection.execute(
             "SELECT sum(debits_minor)::bigint, sum(credits_minor)::bigint, (SELECT count(*) FROM transfers), "

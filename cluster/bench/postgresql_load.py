@@ -1,4 +1,4 @@
-"""The load on PostgreSQL. Its arrays are packed by numpy, so the generator costs no more than Kibubu's own."""
+"""Generates the load on PostgreSQL. NumPy packs the arrays, so the generator costs no more than Kibubu's."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ _ARRAY_HEADER = struct.Struct(">5i")  # dimensions, has nulls, the elements' typ
 
 
 class _Array(bytes):
-    """In PostgreSQL's binary form."""
+    """An array in PostgreSQL's binary format."""
 
     ELEMENT: str
 
     @classmethod
     def of(cls, *words: npt.NDArray[Any]) -> _Array:
-        """`words`: of each element, the most significant first."""
+        """Build an array from the 64-bit words of its elements, most significant word first."""
         rows = np.empty(len(words[0]), [("length", ">i4"), ("words", ">u8", (len(words),))])
         rows["length"], rows["words"] = 8 * len(words), np.column_stack(words)
         return cls(_ARRAY_HEADER.pack(1, 0, psycopg.adapters.types[cls.ELEMENT].oid, len(rows), 1) + rows.tobytes())
@@ -59,14 +59,14 @@ psycopg.adapters.register_dumper(_Array, _AsItIs)
 
 
 def arguments(packed: bytes) -> tuple[bytes, ...]:
-    """Ids, debit accounts, credit accounts, amounts."""
+    """Convert packed transfers into arrays of IDs, debit accounts, credit accounts and amounts."""
     records = np.frombuffer(packed, TRANSFER)
     numbers = (_Bigints.of(records[name]) for name in ("debit_account", "credit_account", "amount_minor"))
     return _Uuids.of(records["id_hi"], records["id_lo"]), *numbers
 
 
 class PostgreSqlLoad:
-    """One connection for each caller, each call one prepared statement and one transaction."""
+    """Gives each caller a connection. Each call is one prepared statement in one transaction."""
 
     def __init__(self, connections: list[Connection], feed: TransferFeed) -> None:
         self._connections, self._feed = connections, feed
@@ -80,7 +80,10 @@ class PostgreSqlLoad:
         return cls(connections, TransferFeed(list(range(1, accounts + 1)), setting.batch))
 
     async def take_quickest_way(self, seconds: float) -> str:
-        """Tries each function twice for so long, as the first tries also warm the server up."""
+        """Keep the faster SQL function and return its name.
+
+        Each runs twice, because the first runs warm the server up.
+        """
         done = Counter[str]()
         for self.function in (*FUNCTIONS, *reversed(FUNCTIONS)):
             done[self.function] += (await self.run(seconds)).done
@@ -108,7 +111,7 @@ class PostgreSqlLoad:
 
 @dataclass(frozen=True, slots=True)
 class PostgreSql:
-    """Its servers and its load, as a run beside Kibubu wants them."""
+    """Adapts PostgreSQL's servers and load to the `RunningPeer` interface."""
 
     servers: Peer
     accounts: int

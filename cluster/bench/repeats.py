@@ -1,4 +1,4 @@
-"""How any load is measured: a warm-up, and then repeats that each have their cost."""
+"""Runs any load in the same way: a warm-up, and then repeats whose cost is measured."""
 
 from __future__ import annotations
 
@@ -13,19 +13,21 @@ from cluster.bench.meters import Meter, cost
 WARM_UP_S = 1.0
 WARM_UPS_MAX = 10
 CLIENT_DEADLINE_S = 30.0
-ANSWER_S_MAX = 45.0  # behind the end of a repeat: a load that hangs ends the run
+ANSWER_S_MAX = 45.0  # A load that hangs this long after a repeat's end aborts the run.
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    seconds: float  # of one repeat
+    seconds: float  # The length of one repeat.
     repeats: int
     warm_up_s: float = WARM_UP_S
 
 
 async def warm_up(load: Load, seconds: float) -> None:
-    """Repeats until something succeeds: after a start the sidecar may answer late, and nodes then skip it for a
-    while."""
+    """Run the load until something succeeds.
+
+    After a start the sidecar may be slow, and nodes then skip it for a while.
+    """
     for _ in range(WARM_UPS_MAX):
         async with asyncio.timeout(seconds + ANSWER_S_MAX):
             if (await load.run(seconds)).done:

@@ -1,4 +1,4 @@
-"""What a measurement leaves: a table for the eye with target and ratio, JSON for later comparison, plots."""
+"""Reports a benchmark as a table with targets and ratios, a JSON file for later comparison, and plots."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from cluster.bench.workloads import (
 from cluster.home import is_checkout
 from kibubu_admin.layout import PROJECT_ROOT
 
-FORMAT = 2  # of the JSON; comparison reads no other
+FORMAT = 2  # The version of the JSON file. --compare reads no other.
 SYNC = f"synced to disk on {SYNCED_REPLICAS} of {REPLICAS} replicas before the acknowledgement"
 CONDITIONS = (
     f"{SYNC}; load generator on the same machine; median (range) of the repeats; "
@@ -112,7 +112,7 @@ def target_text(target: Target) -> str:
 
 
 def commit() -> str:
-    """Of the source tree, with a mark when files differ from it; empty outside one."""
+    """Return the checkout's commit, with "+changes" if files are modified, or "" outside a checkout."""
     shown = _git("rev-parse", "HEAD") if is_checkout() else ""
     return f"{shown}+changes" if shown and _git("status", "--porcelain", "--untracked-files=no") else shown
 
@@ -126,7 +126,7 @@ def _git(*arguments: str) -> str:
 
 
 def about() -> dict[str, Any]:
-    """Of the run as a whole: what the figures hold for."""
+    """Return the conditions of the whole run: time, commit, replication and machine."""
     return {
         "format": FORMAT,
         "made_at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
@@ -139,7 +139,7 @@ def about() -> dict[str, Any]:
 
 
 def write(rows: list[Measurement], folder: Path, **more: Any) -> list[Path]:
-    """The JSON file first, then the plots. `more` is written beside the results."""
+    """Write the JSON file and the plots, and return their paths, JSON first. `more` is added to the JSON."""
     from cluster.bench.plots import write_plots
 
     folder.mkdir(parents=True, exist_ok=True)
@@ -151,7 +151,7 @@ def write(rows: list[Measurement], folder: Path, **more: Any) -> list[Path]:
 
 
 def _free_stem(folder: Path) -> Path:
-    """Two runs may end in the same second."""
+    """Return an unused file name stem. Two runs may end in the same second."""
     name = time.strftime("bench-%Y%m%d-%H%M%S", time.gmtime())
     stem, number = folder / name, 1
     while stem.with_suffix(".json").exists():
@@ -161,7 +161,7 @@ def _free_stem(folder: Path) -> Path:
 
 
 def size_lines(rows: list[Measurement]) -> list[str]:
-    """How each setting at a larger ledger stands to the same at the smallest one that was measured."""
+    """Return lines that compare each workload on a larger ledger with the same workload on the smallest."""
     smallest: dict[str, Measurement] = {}
     lines = []
     for row in rows:

@@ -1,4 +1,4 @@
-"""From kill -9 of all nodes at once to the first transfer that is taken again, with whatever the ledger holds."""
+"""Measures the time from kill -9 of all nodes to the first successful transfer, at the ledger's current size."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ GIVE_UP_S = 600.0
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """Seconds since the kill."""
+    """Recovery times, in seconds since the kill."""
 
     stored: int
-    first_transfer_s: float  # answered: an order has been agreed on and is on a majority's disks
-    all_nodes_s: float  # every node serves
+    first_transfer_s: float  # Until a transfer is committed on a majority and answered.
+    all_nodes_s: float  # Until every node serves requests.
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -41,7 +41,7 @@ class Restart:
 
 
 def measure_restart(layout: Layout, caller: Caller, accounts: list[int], stored: int) -> Restart:
-    """Raises RuntimeError when the cluster does not come back in ten minutes."""
+    """Kill and restart all nodes, and time the recovery. Raises RuntimeError if it takes more than ten minutes."""
     started_s = time.monotonic()
     for node_id in layout.node_ids:
         processes.kill(layout.pid_file(node_id))

@@ -1,4 +1,4 @@
-"""Ties a measurement together: accounts, every setting with its warm-up and repeats, the books checked at the end."""
+"""Runs a whole benchmark: creates accounts, runs each workload with warm-up and repeats, and verifies the ledger."""
 
 from __future__ import annotations
 
@@ -36,26 +36,26 @@ from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.progress import Say
 from kibubu_client import Client
 
-UNARY_WARM_UP_TIMES = 3  # Node.js compiles what has run some thousand times
+UNARY_WARM_UP_TIMES = 3  # Node.js compiles code only after it has run thousands of times.
 SIZE = Size()
 
 
 class WrongBooksError(RuntimeError):
-    """The ledger is not right after the run: its figures are worth nothing."""
+    """The ledger failed verification after the run, so the figures are invalid."""
 
 
 @dataclass(slots=True)
 class Results:
     rows: list[Measurement] = field(default_factory=list)
     memory: list[Footprint] = field(default_factory=list)
-    peaks: list[int] = field(default_factory=list)  # of each row: the most bytes that a node held itself meanwhile
+    peaks: list[int] = field(default_factory=list)  # The highest anonymous memory of any node during each row.
     restarts: list[Restart] = field(default_factory=list)
 
 
 def measure(
     layout: Layout, wanted: list[Workload], pace: Timing, say: Say, *, size: Size = SIZE, restart: bool = False
 ) -> Results:
-    """Everything at each size of the ledger. Raises WrongBooksError when the books are not right afterwards."""
+    """Measure every workload at each ledger size. Raises WrongBooksError if the ledger is wrong afterwards."""
     results = Results()
     present = available(wanted, say)
     with operator_caller(layout, deadline_s=60) as caller, closing(ApiRows(layout, caller, pace)) as api:
@@ -97,7 +97,7 @@ def _restarts(layout: Layout, caller: Caller, people: BenchAccounts, repeats: in
 
 
 def available(wanted: list[Workload], say: Say) -> list[Workload]:
-    """Without what this machine has no program for."""
+    """Return the workloads, without those that need a program that this machine lacks."""
     if not any(setting.what == UNARY for setting in wanted):
         return wanted
     reason = unary.ready()
@@ -136,7 +136,7 @@ def measure_one(
     if find_leader(caller, layout) != leader_id:
         say(f"{setting.name}: the leader changed meanwhile; the parts of leader and followers are mixed")
     if setting.fraud_in_path:
-        runs[-1].tally.others.update(decisions(layout, leader_id) - before)  # the warm-up included
+        runs[-1].tally.others.update(decisions(layout, leader_id) - before)  # Includes the warm-up.
     measured = replace(summary(setting, runs, reference, load_average_before, bare), beside=beside)
     say(line_of(measured))
     return measured
@@ -168,7 +168,7 @@ def line_of(measured: Measurement) -> str:
 
 
 def _is_a_call_each(setting: Workload) -> bool:
-    """Each transfer waits for a call of its own: what gRPC takes is the most of it."""
+    """Return whether each transfer is an RPC of its own, so that gRPC overhead dominates."""
     return setting.what == UNARY or (setting.what == TRANSFERS and setting.batch == setting.clients == 1)
 
 
@@ -193,14 +193,14 @@ async def _repeats(layout: Layout, leader_id: str, setting: Workload, people: Be
         load = await make_load(best_per_s * setting.rate_share)
         try:
             await warm_up(load, pace.warm_up_s * (UNARY_WARM_UP_TIMES if setting.what == UNARY else 1))
-            meter = Meter.of_cluster(layout, leader_id)  # after the warm-up: it has started the load's own processes
+            meter = Meter.of_cluster(layout, leader_id)  # After the warm-up, which starts the load's own processes.
             return [await run_once(load, meter, pace.seconds) for _ in range(pace.repeats)]
         finally:
             await load.close()
 
 
 async def _best_per_second(load: Load, pace: Timing) -> float:
-    """Raises RuntimeError where nothing is done."""
+    """Return the highest rate that the load reaches. Raises RuntimeError if it completes nothing."""
     try:
         await warm_up(load, pace.warm_up_s)
         tally = await asyncio.wait_for(load.run(pace.seconds), pace.seconds + ANSWER_S_MAX)
@@ -214,7 +214,7 @@ async def _best_per_second(load: Load, pace: Timing) -> float:
 async def load_of(
     layout: Layout, address: str, client: Client, setting: Workload, people: BenchAccounts, per_second: float = 0.0
 ) -> Load:
-    """`per_second`: of the timetable, for payments and screens."""
+    """Create the load generator for a workload. `per_second` makes payments and USSD screens open-loop."""
     if setting.what == UNARY:
         return await unary.UnaryLoad.start(layout, address, people.accounts, setting.clients)
     if setting.of_town and (town := people.town) is not None:

@@ -1,5 +1,4 @@
-"""Whether the texts that a gateway got are those that were owed: all of them, in each phone's order, and how many of
-them twice."""
+"""Checks the SMS messages that a gateway received: none missing, each phone's in order, and how many duplicated."""
 
 from __future__ import annotations
 
@@ -10,14 +9,14 @@ from dataclasses import dataclass
 from cluster.bench.sms_gateway import Arrival
 
 Owed = Mapping[tuple[bytes, bytes], int]  # phone and receipt -> position of the payment in the log
-COUNTED_SHARE = 0.9  # the rate is that of these texts: the last ones wait for the slow answers of a few phones
+COUNTED_SHARE = 0.9  # The rate uses this share of the messages, because the last ones wait for slow answers.
 
 
 @dataclass(frozen=True, slots=True)
 class DeliveryCheck:
     lost: int
     twice: int
-    out_of_order: int  # came for the first time after a later one to the same phone
+    out_of_order: int  # First arrived after a later message to the same phone.
     unknown: int
 
     def problems(self, twice_max: int) -> list[str]:

@@ -1,5 +1,8 @@
-"""A gateway for SMS on loopback, in a process of its own: it speaks SMPP or Africa's Talking's HTTP, answers each text
-after a delay, and remembers what came in which order. It reads no more than it must, for it shares the cores."""
+"""Runs a mock SMS gateway on loopback, in its own process, for SMPP or Africa's Talking's HTTP API.
+
+It answers each message after a delay and records the order of arrival. It parses as little as possible, because it
+shares the cores with the system being measured.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ from kibubu_admin.layout import LOOPBACK
 
 SMPP, HTTP = "smpp", "http"
 ANSWER_S, SLOW_ANSWER_S, SLOW_ONE_IN = 0.2, 3.0, 100
-_TICK_S = 0.005  # answers that fall due within it leave together
+_TICK_S = 0.005  # Answers due within one tick are sent together.
 _BACKLOG = 4_096
 _RECEIPT_LENGTH = 10
 _HEADER = struct.Struct(">IIII")  # length, command, status, sequence
@@ -33,7 +36,7 @@ _IS_A_PART, _PART_HEADER_OCTETS = 0x40, 6  # a bit of esm_class; the header ends
 _TAKEN = b'{"SMSMessageData":{"Message":"Sent to 1/1","Recipients":[{"statusCode":101,"messageId":"ATPid_1"}]}}'
 _CREATED = b"HTTP/1.1 201 Created\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(_TAKEN)
 
-Arrival = tuple[bytes, bytes, float]  # phone, receipt, and when it came by the machine's monotonic clock
+Arrival = tuple[bytes, bytes, float]  # The phone, the receipt, and the monotonic arrival time.
 
 
 class _Desk:
@@ -45,7 +48,7 @@ class _Desk:
         self._slow: deque[tuple[float, asyncio.Transport, bytes]] = deque()
 
     def take(self, phone: bytes, text: bytes, transport: asyncio.Transport, answer: bytes) -> None:
-        """`text` is empty for the later parts of a long one."""
+        """Record a message and schedule its answer. `text` is empty for the later parts of a multipart SMS."""
         now_s, receipt = time.monotonic(), text[:_RECEIPT_LENGTH]
         if text:
             self.arrivals.append((phone, receipt, now_s))
@@ -83,7 +86,7 @@ class _Smpp(_Wire):
                 break
             answer = _HEADER.pack(_HEADER.size + 2, command | _RESPONSE, 0, sequence) + b"1\0"
             if command == _SUBMIT_SM:
-                begin = data.index(0, at + _HEADER.size + 3) + 3  # behind the service, the sender and the numbering
+                begin = data.index(0, at + _HEADER.size + 3) + 3  # Skip the service type, sender and numbering plan.
                 end = data.index(0, begin)
                 text = data[end + 1 + _BEFORE_THE_MESSAGE : at + size]
                 if data[end + 1] & _IS_A_PART:
@@ -96,7 +99,7 @@ class _Smpp(_Wire):
 
 
 class _Http(_Wire):
-    """A client sends its next request only after the answer."""
+    """Serves one HTTP connection. It assumes that the client does not pipeline requests."""
 
     def data_received(self, data: bytes) -> None:
         self._unread += data
@@ -114,7 +117,7 @@ async def _serve(kind: str, pipe: Connection, *, is_slow: bool) -> None:
     while True:
         await asyncio.sleep(_TICK_S)
         desk.answer_what_is_due()
-        if pipe.poll():  # also when the measurement has died: then reading raises, and ends this process
+        if pipe.poll():  # Also true if the parent has died; reading then raises and ends this process.
             pipe.send(desk.arrivals if pipe.recv() == "arrivals" else len(desk.distinct))
 
 
@@ -132,7 +135,7 @@ class Gateway:
     pipe: Connection
 
     def distinct(self) -> int:
-        """How many different texts have come."""
+        """Return the number of distinct messages received."""
         self.pipe.send("distinct")
         return int(self.pipe.recv())
 

@@ -1,4 +1,4 @@
-"""Real outboxes for a measurement: their files, their processes, and the CPU that they have used."""
+"""Runs real SMS outbox processes for a benchmark, and measures their CPU time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _FOLDER = "outboxes"
 
 
 class Outboxes:
-    """Each has a folder of its own, as on a host of its own. `senders`: of each shard."""
+    """A set of outbox processes, each with its own folder as if on its own host. `senders` is per shard."""
 
     def __init__(self, layout: Layout, gateway: Gateway, count: int, senders: int, grammar: str) -> None:
         self._layout, self._gateway, self._senders, self._grammar = layout, gateway, senders, grammar
@@ -53,7 +53,7 @@ class Outboxes:
         return all(map(listens, self._addresses))
 
     def check(self) -> None:
-        """Raises ProcessError when one has ended by itself."""
+        """Raise ProcessError if an outbox has exited unexpectedly."""
         for folder in self._folders:
             if (folder / "pid").exists() and processes.find_process(folder / "pid") is None:
                 raise processes.ProcessError(f"an outbox has ended: {processes.log_tail(folder / 'log')}")
@@ -91,7 +91,9 @@ metrics = "{self._addresses[number]}"
 
 
 def begin_book(layout: Layout, position: int) -> None:
-    """As of an outbox that has run alone, which gets a cluster's first lease without waiting for it."""
+    """Give the first outbox a state file at this position, so that it gets the cluster's first lease without
+    waiting.
+    """
     with closing(OutboxStore(layout.data_dir(_FOLDER) / "0" / "outbox.sqlite")) as store:
         if store.cursor is None:
             store.append(position, 0, [])

@@ -1,7 +1,8 @@
-"""`python -m cluster.bench.texts`: how many texts a second real outboxes hand to a gateway that answers in 200 ms.
+"""Measures how many SMS messages per second real outboxes send to a gateway that answers in 200 ms.
 
-On a cluster of its own the payments are made first, so a backlog waits. A run fails unless every text came, in each
-phone's order and no more often than docs/operate/sms.md allows, and the books are right afterwards.
+Run it with `python -m cluster.bench.texts`. It first makes payments on a temporary cluster, to build a backlog. The run
+fails unless every message arrives, in order for each phone and no more often than docs/operate/sms.md allows, and the
+ledger verifies afterwards.
 """
 
 from __future__ import annotations
@@ -35,8 +36,8 @@ from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX
 
 STEADY, SLOW = "steady", "slow"
 KILL, RESHARD = "kill", "reshard"
-SILENCE_S_MAX = 30.0  # without a new text; a lease passes in a third of it
-UNREPORTED_S = 2.0  # between two reports of a busy outbox: a second, and the call
+SILENCE_S_MAX = 30.0  # The longest wait for a new message. A lease expires in a third of it.
+UNREPORTED_S = 2.0  # The gap between a busy outbox's progress reports: a second, plus the call.
 _PAYMENTS_IN_FLIGHT = 256
 _POLL_S = 0.1
 _OPENING_MINOR = 10_000_000
@@ -54,7 +55,7 @@ class Work:
 
 
 def make_customers(caller: Caller, count: int) -> list[str]:
-    """With a tier, as real ones have: the feed tells what it still allows."""
+    """Create customers with a KYC tier, as real ones have, so that the feed includes their remaining limits."""
     people = [
         DemoAccount(
             f"Customer {number}", "msisdn", f"254711{number:06d}", AccountKind.CUSTOMER, pin=DEMO_PIN,
@@ -88,7 +89,7 @@ async def pay(client: Client, payers: Payers, count: int) -> Owed:
 
 
 def wait_for(count: int, gateway: Gateway, outboxes: Outboxes) -> None:
-    """Until so many texts have come, or none comes any more."""
+    """Wait until `count` distinct messages have arrived, or until they stop arriving."""
     came, came_s = 0, time.monotonic()
     while came < count and time.monotonic() - came_s < SILENCE_S_MAX:
         time.sleep(_POLL_S)
@@ -109,7 +110,7 @@ def strike(work: Work, outboxes: Outboxes) -> None:
 
 
 def cpu_meter(layout: Layout, gateway: Gateway, outboxes: Outboxes) -> Callable[[], Reading]:
-    """The nodes count as one, since any of them serves the feed."""
+    """Return a function that reads CPU time by role. The nodes are summed, since any of them may serve the feed."""
     meter = Meter.of_cluster(layout, NODE_IDS[0])
 
     def read() -> Reading:
@@ -125,7 +126,7 @@ def cpu_meter(layout: Layout, gateway: Gateway, outboxes: Outboxes) -> Callable[
 
 
 def measure(layout: Layout, owed: Owed, work: Work, kind: str, answers: str) -> Iterator[str]:
-    """Says its line, and yields what was wrong."""
+    """Run one SMS benchmark, print its result, and yield any problems."""
     with (
         mock_gateway(kind, is_slow=answers == SLOW) as gateway,
         closing(Outboxes(layout, gateway, work.outboxes, work.senders, work.grammar)) as outboxes,
@@ -141,7 +142,7 @@ def measure(layout: Layout, owed: Owed, work: Work, kind: str, answers: str) -> 
             strike(work, outboxes)
         wait_for(len(owed), gateway, outboxes)
         spent = cost(before, read())
-        time.sleep(SLOW_ANSWER_S + ANSWER_S)  # or the next row would get the last texts again
+        time.sleep(SLOW_ANSWER_S + ANSWER_S)  # Otherwise the next run would resend the last messages.
         outboxes.close()
         arrivals = gateway.arrivals()
     verdict, rate = judged(owed, arrivals), per_second(arrivals) if arrivals else 0.0
@@ -176,7 +177,7 @@ def main(
     *, kinds: tuple[str, ...], answers: tuple[str, ...], payments: int, customers: int, outboxes: int,
     shards: int | None, senders: int, grammar: str, fault: str | None,
 ) -> None:  # fmt: skip
-    """Texts a second, and the CPU of each."""
+    """Measure SMS messages per second, and the CPU time of each."""
     work, problems = Work(payments, outboxes, shards or outboxes, senders, grammar, fault), list[str]()
     with (
         temporary_cluster(layout_from_environment(), "texts", click.echo) as layout,

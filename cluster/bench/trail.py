@@ -1,6 +1,7 @@
-"""`python -m cluster.bench.trail`: the CPU that a payment's log lines and spans take, of all processes together.
+"""Measures the CPU time of a payment's log lines and trace spans: `python -m cluster.bench.trail`.
 
-One process writes them to a file and sends them to a collector: in a cluster they would be lost in its own noise."""
+One process produces those of all services, because in a cluster the cost would be lost in the noise.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +19,7 @@ ROUNDS, PAYMENTS_IN_ROUND = 5, 1_000  # a round's spans fit the SDK's queue, so 
 
 
 def _leave_trail(payment_id: bytes) -> None:
-    """The steps of a payment by USSD."""
+    """Emit the log lines and spans of one USSD payment."""
     if TRAIL.is_on:
         edge = TRAIL.begin(payment_id)
         node = TRAIL.begin(payment_id, edge.span_id)

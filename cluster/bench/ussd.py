@@ -1,4 +1,4 @@
-"""Phones at the edge over plain HTTP: whole journeys, each screen a request, one connection a phone, kept open."""
+"""Simulates phones that send money through the USSD edge, with one keep-alive HTTP connection per phone."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ AMOUNT_KES = "150"
 _CODE_AND_NETWORK = urlencode({"serviceCode": SERVICE_CODE, "networkCode": "63902"})
 _HEADER_END = b"\r\n\r\n"
 _LENGTH = b"content-length:"
-# What each answer must hold. The last payment may stand above the menu, the last payees above the number.
+# The text expected in each screen. The last payment may precede the menu, and recent payees the number prompt.
 _EXPECTED = (b"Kibubu\n", b"Enter phone number", b"CON Enter amount", b"\nEnter PIN", b"END Sent KES")
-_AGAIN = b"\n1 Yes"  # before the PIN, where the payers have come round within minutes
-_HELD = b"END Your payment is being checked"  # instead of the last: an analyst will look at it
+_AGAIN = b"\n1 Yes"  # The duplicate-payment prompt, shown if a payer repeats within minutes.
+_HELD = b"END Your payment is being checked"  # Replaces the last screen if the payment is held.
 
 
 def request(session: str, msisdn: str, text: str) -> bytes:
-    """All arguments are letters, digits and `*`. The load shares its cores with the cluster, so it encodes cheaply."""
+    """Build a USSD request. The arguments must be letters, digits and `*`, which keeps encoding cheap."""
     body = f"sessionId={session}&{_CODE_AND_NETWORK}&phoneNumber=%2B{msisdn}&text={text.replace('*', '%2A')}".encode()
     return (
         f"POST {PATH} HTTP/1.1\r\nHost: edge\r\nContent-Type: application/x-www-form-urlencoded\r\n"
@@ -37,8 +37,7 @@ def request(session: str, msisdn: str, text: str) -> bytes:
 
 
 def journey(session: str, payer: str, payee: str, amount_kes: str = AMOUNT_KES, *, again: bool = False) -> list[bytes]:
-    """Send money, one screen at a time: the menu, its first choice, the number, the amount, the PIN. `again`: with
-    the yes that a second payment of the same needs."""
+    """Return the requests of one send-money session. `again` adds the answer to the duplicate-payment prompt."""
     path, texts = [], [""]
     for given in ("1", payee, amount_kes, *("1",) * again, DEMO_PIN):
         path.append(given)
@@ -47,7 +46,10 @@ def journey(session: str, payer: str, payee: str, amount_kes: str = AMOUNT_KES, 
 
 
 def whole_answer(received: bytes) -> bytes | None:
-    """Status line, headers and body as soon as all of it is there. Raises ValueError when no length is stated."""
+    """Return the complete HTTP message, or None if more bytes are needed.
+
+    Raises ValueError without a Content-Length.
+    """
     end = received.find(_HEADER_END)
     if end < 0:
         return None
@@ -60,10 +62,12 @@ def whole_answer(received: bytes) -> bytes | None:
 
 
 class Phone(asyncio.Protocol):
-    """One journey after the other, a screen whenever one is due. Before each screen its owner thinks for half of
-    `think_s` to one and a half; the first time for up to a whole journey, so that phones that begin together do not
-    stay together. With `counts_sessions` the tally counts completed payments instead of screens, and the amounts
-    vary, so that a payer who comes round again does not repeat a payment."""
+    """A phone that runs one USSD session after another, requesting each screen when it is due.
+
+    Before each screen it waits 0.5 to 1.5 times `think_s`. The first wait is up to a whole session, so that phones do
+    not stay in step. With `counts_sessions`, the tally counts completed payments instead of screens, and the amounts
+    vary to avoid duplicate payments.
+    """
 
     def __init__(
         self,
@@ -141,7 +145,7 @@ class Phone(asyncio.Protocol):
             self._begin()
             return
         if is_asked:
-            self._requests = self._journey(again=True)[1:]  # one screen more, then the same are expected
+            self._requests = self._journey(again=True)[1:]  # One extra screen, then the usual ones.
         else:
             self._step += 1
         self._ask()
@@ -181,4 +185,4 @@ class UssdLoad:
         return tally
 
     async def close(self) -> None:
-        """Each run opens its own connections."""
+        """Do nothing, since each run opens its own connections."""

@@ -1,4 +1,4 @@
-"""Accounts and stored transfers by the million, the fast way: whole calls, several under way, packed transfers."""
+"""Creates millions of accounts and transfers quickly, with full batches, concurrent calls and packed transfers."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SAY_EVERY = 5_000_000
 
 
 async def make_wallets(client: Client, count: int, ids: IdSource, say: Say, *, first: int = 0) -> list[int]:
-    """`count` wallets with a large balance and no PIN, numbered from `first`; their account numbers in order."""
+    """Create `count` funded wallets without PINs, named from `first` on, and return their account numbers in order."""
     issuance = await _issuance(client)
     numbers = np.zeros(count, dtype=np.uint64)
 
@@ -67,7 +67,7 @@ def _wallet(number: int) -> ledger_pb2.NewAccount:
 
 
 async def store_transfers(client: Client, accounts: list[int], count: int, ids: IdSource, say: Say) -> None:
-    """`count` transfers between random accounts, rounded up to whole calls. Raises SeedError when one is refused."""
+    """Store `count` random transfers, rounded up to whole calls. Raises SeedError if one is refused."""
     feed = TransferFeed(accounts, TRANSFERS_IN_CALL, seed=2, ids=ids)
 
     async def store(_: int) -> None:
@@ -91,7 +91,7 @@ async def _issuance(client: Client) -> int:
 
 
 async def _spread(work: Callable[[int], Awaitable[None]], starts: range, say: Say, size: int, what: str) -> None:
-    """A few workers share the starts; the first failure ends all of them."""
+    """Run `work` for each start value on a few concurrent workers. The first failure cancels them all."""
     remaining, finished = iter(starts), 0
 
     async def worker() -> None:

@@ -1,4 +1,4 @@
-"""What is measured: each row of the table with what it should reach, a quick choice of them, and the whole grid."""
+"""Defines the benchmark workloads: the full table with targets, a quick selection, and the grid."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from dataclasses import dataclass
 
 BATCHES = (1, 10, 100, 1_000, 8_000)
 CLIENTS = (1, 8, 64)
-JOINED_BATCH_MAX = 1_000  # at most so many in one call of a caller are joined with those of others
-SIZE_SHARE_MIN = 0.9  # of the empty ledger's speed, when it is large
+JOINED_BATCH_MAX = 1_000  # Batches up to this size share an RPC with other callers.
+SIZE_SHARE_MIN = 0.9  # The target for a large ledger, as a share of an empty ledger's speed.
 ACCOUNTS = 10_000
 CUSTOMERS = 20_000
 REPLICAS = 3
-SYNCED_REPLICAS = REPLICAS // 2 + 1  # before an acknowledgement
-RATE_SHARE = 0.7  # of its best rate, at which a row with a timetable is measured
-P99_CALLS_MIN = 1_000  # in a repeat; of fewer calls p99 is one of the worst few
-SESSIONS = 500  # at the edge at the same time
+SYNCED_REPLICAS = REPLICAS // 2 + 1  # Replicas that sync before an acknowledgement.
+RATE_SHARE = 0.7  # An open-loop workload runs at this share of its best rate.
+P99_CALLS_MIN = 1_000  # With fewer calls in a repeat, p99 is just one of the worst few.
+SESSIONS = 500  # Concurrent USSD sessions.
 RECEIVERS = 4  # businesses, each with a server for its callbacks
-THINK_S = 0.5  # people take about three seconds, so this is the load of six times as many sessions
-PEER_TIMES_MIN = 3  # of TigerBeetle's speed, at each batch
+THINK_S = 0.5  # People take about three seconds, so this simulates six times as many sessions.
+PEER_TIMES_MIN = 3  # The target, as a multiple of TigerBeetle's speed.
 SALARIES = 100_000  # the largest batch
-BESIDE_PER_SECOND = 1_000  # ordinary payments, by a timetable, while the salaries are paid
+BESIDE_PER_SECOND = 1_000  # Open-loop ordinary payments while the salaries are paid.
 
 TRANSFERS, PAYMENTS, UNARY, USSD, BULK = "transfers", "payments", "unary", "ussd", "bulk"
 API_JOURNEYS, API_CALLBACKS = "api journeys", "api callbacks"
@@ -31,27 +31,27 @@ API_ROWS = API_JOURNEYS, API_CALLBACKS, API_REQUESTS, API_TIMETABLE
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What a row should reach; None = nothing is asked."""
+    """The figures that a workload should reach. None means no target."""
 
     per_second: float | None = None
     cpu_us_each: float | None = None
     p50_ms: float | None = None
     p99_ms: float | None = None
-    p99_times: float | None = None  # of the payments beside a batch, against their p99 without it
+    p99_times: float | None = None  # The payments' p99 during a batch, divided by their p99 without it.
 
 
 @dataclass(frozen=True, slots=True)
 class Workload:
     what: str  # sessions | transfers | payments | unary (a call each, from Node.js) | ussd (screens) | bulk | API_ROWS
     batch: int
-    clients: int  # calls, or phones, at work at the same time
+    clients: int  # Concurrent calls or phones.
     fraud_in_path: bool = False
     target: Target = Target()
-    stored: int = 0  # transfers that the ledger held before, in round numbers
-    think_s: float = 0.0  # what a phone's owner takes to read a screen and type, on average
-    accounts: int = 0  # 0 = as many as an empty ledger has
-    rate_share: float = 0.0  # of the best rate, as an open loop (arrival_schedule.py); 0 is a closed loop
-    of_town: bool = False  # pairs and amounts are those of the simulated town (population.py)
+    stored: int = 0  # The approximate number of preloaded transfers.
+    think_s: float = 0.0  # The mean time that a user takes to read a screen and type.
+    accounts: int = 0  # 0 means the default number.
+    rate_share: float = 0.0  # Open-loop at this share of the best rate; 0 means closed-loop.
+    of_town: bool = False  # Use the simulated population's payments (population.py).
 
     @property
     def name(self) -> str:
@@ -82,14 +82,14 @@ TABLE = (
     Workload(USSD, 1, 64, fraud_in_path=True, target=Target(per_second=8_000)),
     Workload(USSD, 1, 64, fraud_in_path=True, target=Target(p99_ms=100), rate_share=RATE_SHARE),
     Workload(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(p99_ms=100), think_s=THINK_S),
-    # Whoever never thinks is served in turn: 500 phones wait 62 ms at 8,000 screens a second, however short each is.
+    # Without think time the phones queue: 500 phones wait 62 ms at 8,000 screens a second, however fast each is.
     Workload(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(per_second=8_000, p99_ms=60)),
     Workload(BULK, SALARIES, 256, target=Target(per_second=20_000, p99_times=2)),
-    # The town comes late: what the model holds of it waits in the ledger for a day.
+    # The simulated population runs late, because its held payments stay in the ledger for a day.
     Workload(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(per_second=30_000), of_town=True),
     Workload(TRANSFERS, 1_000, 4, fraud_in_path=True, target=Target(per_second=130_000), of_town=True),
     Workload(API_JOURNEYS, 1, 512, fraud_in_path=True, target=Target(per_second=1_500)),
-    # Requests to pay come last: nobody answers them, so the leader ends them all five minutes later.
+    # Requests to pay run last: nobody answers them, so the leader expires them all five minutes later.
     Workload(API_CALLBACKS, 1, RECEIVERS, target=Target(per_second=2_000)),
     Workload(API_REQUESTS, 1, 256, target=Target(per_second=3_000)),
     Workload(API_TIMETABLE, 1, 256, target=Target(p99_ms=100), rate_share=0.5),
@@ -102,8 +102,10 @@ GRID = (
 
 
 def named(table: Sequence[Workload], only: Sequence[str]) -> list[Workload]:
-    """Those whose name contains one of the texts; all, where there is none. Raises ValueError for a text that no name
-    contains."""
+    """Return the workloads whose name contains any of the texts, or all if none is given.
+
+    Raises ValueError for a text that matches no workload.
+    """
     for text in only:
         if not any(text in setting.name for setting in table):
             raise ValueError(f"--only {text!r}: no setting has this in its name")

@@ -1,4 +1,4 @@
-"""An ordeal for a real cluster: the leader is killed with -9 again and again under load, and nothing may be lost.
+"""Implements `kibubu chaos`, which injects faults into a real cluster under load and checks that nothing is lost.
 
-Five parts that know nothing of each other's inside: traffic, faults, validation, report, and the run that ties them.
+It has five independent parts: traffic, faults, validation, the report, and the run that connects them.
 """

@@ -1,5 +1,7 @@
-"""Batches during an ordeal: one person submits, another approves, and the rows are paid through whatever happens; at
-the end every batch is gone through again, which must pay nothing twice."""
+"""Generates bulk payments during a chaos run: batches are submitted, approved and paid despite the faults.
+
+At the end every batch is run again, which must pay nothing twice.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ def employer(caller: Caller) -> dict[str, int]:
 
 
 class BulkTraffic:
-    """Runs in a thread of its own. `numbers`: account numbers of the people by phone."""
+    """Submits and pays batches in its own thread. `numbers` maps the payees' phone numbers to account numbers."""
 
     def __init__(self, layout: Layout, numbers: dict[str, int]) -> None:
         self._layout = layout
@@ -55,7 +57,7 @@ class BulkTraffic:
                 self._stopping.wait(PAUSE_S)
 
     def finish(self) -> list[Row]:
-        """Every row of every batch, after all of them were paid. Raises KibubuError or bulk.BatchStoppedError."""
+        """Finish paying every batch and return all rows. Raises KibubuError or BatchStoppedError."""
         with self._caller(_MAKER) as maker, self._caller(_CHECKER) as checker:
             rows: list[Row] = []
             for batch in self._batches:
@@ -70,7 +72,7 @@ class BulkTraffic:
             try:
                 _go_through(maker, checker, batch)
                 return
-            except (KibubuError, batches.BatchStoppedError):  # again from the start: nothing is done twice
+            except (KibubuError, batches.BatchStoppedError):  # Retry from the start; every step is idempotent.
                 self._stopping.wait(0.2)
 
     def _next(self, number: int) -> bulk_pb2.SubmitBatchRequest:

@@ -1,5 +1,7 @@
-"""People who think better of it during an ordeal: sends that are stopped in time, at the last moment or too late, by
-their payer or by a stranger; and what the operator has decided so that they can, and so that the fraud check asks."""
+"""Generates cancelled payments during a chaos run: stopped in time, at the last moment, too late, or by a stranger.
+
+It also stores the configuration that allows stopping and that enables step-up challenges.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +40,10 @@ bands = [[1, 50000, 500], [50001, 5000000, 1500]]
 
 
 def decide(caller: Caller, never_challenged: Sequence[str]) -> None:
-    """Sends in Uganda may be stopped; the fraud check asks about every payment, but those of these people, whom it then
-    neither holds nor refuses. Raises KibubuError."""
+    """Allow sends in Uganda to be stopped, and challenge every payment. Raises KibubuError.
+
+    The phones in `never_challenged` are on the allow list, so the fraud check never challenges, holds or refuses them.
+    """
     _put(caller, "tariff", _TARIFF)
     thresholds.change(caller, _ASK_ALL, "chaos")
     listed = (f'[[lists]]\nmsisdn = "{one}"\nverdict = "allow"\nuntil = 2099-12-31\n' for one in never_challenged)
@@ -56,7 +60,7 @@ def _put(caller: Caller, kind: str, body: str) -> None:
 
 
 def until_ended(caller: Caller, senders: Sequence[str]) -> None:
-    """Wait until no send can be stopped any more; one that never ends is for the checker to say."""
+    """Wait until no send can still be stopped, or a minute at most. The checker reports any that never ends."""
     end_s = time.monotonic() + _END_S_MAX
     while time.monotonic() < end_s and any(_waits(caller, one) for one in senders):
         time.sleep(0.2)

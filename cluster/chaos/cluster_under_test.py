@@ -1,4 +1,6 @@
-"""The cluster that is struck, as faults see it: who leads, how to stop and start a node, how to wait for recovery."""
+"""Gives faults control of the cluster under test: finding the leader, stopping and starting nodes, and awaiting
+recovery.
+"""
 
 from __future__ import annotations
 
@@ -34,11 +36,11 @@ T = TypeVar("T")
 
 
 class NotRecoveredError(Exception):
-    """The cluster did not come back after a fault was over: a finding, which ends the ordeal."""
+    """The cluster did not recover after a fault. This is a finding, and ends the chaos run."""
 
 
 class RunStoppedError(Exception):
-    """Somebody ended the run before its time."""
+    """The chaos run was stopped early."""
 
 
 class ClusterUnderTest:
@@ -70,7 +72,7 @@ class ClusterUnderTest:
         return self._network
 
     def leader(self) -> str:
-        """Raises NotRecoveredError when there is none for LEADER_WAIT_S."""
+        """Return the leader's ID. Raises NotRecoveredError if there is no leader for LEADER_WAIT_S."""
         found = wait_for(lambda: find_leader(self.caller, self.layout), LEADER_WAIT_S)
         if not found:
             raise NotRecoveredError(f"no leader within {LEADER_WAIT_S:g} s")
@@ -93,8 +95,10 @@ class ClusterUnderTest:
         processes.resume(self.layout.pid_file(name))
 
     def start(self, name: str, launch: Launch | None = None) -> None:
-        """In another way than usual, once, when a launch is given. A process that has ended by itself gives its
-        addresses back only when its last thread is gone, so they are waited for."""
+        """Start a process, with special `launch` settings for this start only.
+
+        It first waits for the addresses to be free, because an exiting process holds them until its last thread ends.
+        """
         addresses = services.addresses(self.layout, name)
         wait_for(lambda: not any(listens(address) for address in addresses), ADDRESS_WAIT_S)
         layout = self.layout
@@ -107,7 +111,7 @@ class ClusterUnderTest:
 
     @contextlib.contextmanager
     def traced(self, name: str, injected: str) -> Iterator[None]:
-        """A running process under strace, which makes system calls fail: `call:error=NAME`."""
+        """Attach strace to a running process during the block, to inject a failure such as `fdatasync:error=EIO`."""
         process = processes.find_process(self.layout.pid_file(name))
         if process is None:
             raise NotRecoveredError(f"{name} does not run")
@@ -123,17 +127,17 @@ class ClusterUnderTest:
             tracer.terminate()
             try:
                 tracer.wait(TRACER_WAIT_S)
-            except subprocess.TimeoutExpired:  # it may miss the end of a process with many threads
+            except subprocess.TimeoutExpired:  # strace may miss the exit of a process with many threads.
                 tracer.kill()
                 tracer.wait()
 
     def role(self, node_id: str) -> str:
-        """leader, follower, candidate or joining; empty when it does not answer."""
+        """Return a node's role (leader, follower, candidate or joining), or "" if it does not answer."""
         status = node_status(self.caller, self.layout.api_address(node_id))
         return status.role if status is not None else ""
 
     def applied(self, node_id: str) -> int:
-        """The position that it has applied; 0 when it does not answer."""
+        """Return a node's applied log position, or 0 if it does not answer."""
         status = node_status(self.caller, self.layout.api_address(node_id))
         return status.applied_position if status is not None else 0
 
@@ -142,7 +146,7 @@ class ClusterUnderTest:
             raise NotRecoveredError(f"{node_id} does not join: it is {self.role(node_id) or 'silent'}")
 
     def empty_disk(self, node_id: str) -> None:
-        """What a new disk has: nothing."""
+        """Delete everything in a node's data folder, as if its disk were replaced."""
         for path in self.layout.data_dir(node_id).iterdir():
             if path.is_dir():
                 shutil.rmtree(path)
@@ -153,7 +157,7 @@ class ClusterUnderTest:
         return memory_bytes(self.layout, name)
 
     def hold(self, seconds: float) -> None:
-        """Raises StoppedError when the ordeal is broken off; whatever heals a fault stands in a `finally`."""
+        """Wait for this long. Raises RunStoppedError if the run is stopped, so faults must heal in a `finally`."""
         if self._stopping.wait(seconds):
             raise RunStoppedError("broken off")
 
@@ -162,7 +166,7 @@ class ClusterUnderTest:
 
     @contextlib.contextmanager
     def strike(self, fault: str, target: str) -> Iterator[Event]:
-        """Inside, the fault; at the end it must be healed, and the cluster has to recover."""
+        """Record one fault. The block injects and heals it; afterwards this waits for the cluster to recover."""
         event = Event(fault, target, time.monotonic_ns())
         self.events.append(event)
         self.say(f"{fault}: {target}")
@@ -175,7 +179,7 @@ class ClusterUnderTest:
         event.leader_changes = self.leaders.changes(event.started_ns, event.recovered_ns)
 
     def recover(self) -> None:
-        """Starts what has ended and waits until every node serves."""
+        """Restart any node that has exited, and wait until every node serves."""
         for node_id in NODE_IDS:
             if not self.runs(node_id):
                 self.start(node_id)
@@ -189,16 +193,16 @@ class ClusterUnderTest:
 
 
 def _is_traced(pid: int, tracer_pid: int) -> bool:
-    """Every thread of a process."""
+    """Return whether the tracer is attached to every thread of the process."""
     traced = f"TracerPid:\t{tracer_pid}\n"
     try:
         return all(traced in status.read_text("utf-8") for status in Path(f"/proc/{pid}/task").glob("*/status"))
-    except (FileNotFoundError, ProcessLookupError):  # a thread has ended meanwhile: look again
+    except (FileNotFoundError, ProcessLookupError):  # A thread has just exited, so the caller polls again.
         return False
 
 
 def wait_for(probe: Callable[[], T], timeout_s: float) -> T | None:
-    """What the probe says once it says something true; None when it never does."""
+    """Poll until the probe returns a true value, and return it. Return None on a timeout."""
     end_s = time.monotonic() + timeout_s
     while time.monotonic() < end_s:
         found = probe()

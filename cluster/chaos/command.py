@@ -1,4 +1,6 @@
-"""`kibubu chaos`: strikes a cluster of its own under load, then judges everything that was said and stored."""
+"""Defines `kibubu chaos`, which injects faults into a temporary cluster under load and checks every answer and
+record.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,9 @@ def chaos(
     *, names: tuple[str, ...], list_only: bool, kills: int | None, seconds: float, stored: int, think_ms: float | None,
     seed: int, keep: bool, results: Path, saved: Path | None,
 ) -> None:  # fmt: skip
-    """Hurt a temporary cluster under load in every way that this machine permits, then prove that nothing was lost."""
+    """Inject every fault that this machine permits into a temporary cluster under load, then check that nothing was
+    lost.
+    """
     if list_only:
         _list()
         return
@@ -49,7 +53,7 @@ def chaos(
     from cluster.chaos.traffic import THINK_S
 
     click.echo(f"seed {seed}")
-    # Asked to end, it still has to take its networks, mounts and processes away.
+    # On SIGTERM, still remove the networks, mounts and processes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(_TERMINATED))
     try:
         choice = chosen(names or (("leader-killed",) if kills is not None else ()))

@@ -1,9 +1,8 @@
-"""Every state that files can be in after a crash, from a trace of their writes and syncs (chaos/shim/disk.c).
+"""Enumerates the states that files can be in after a crash, from a trace of writes and syncs (chaos/shim/disk.c).
 
-A sync makes all earlier writes to its file durable. Of the writes after it any may be on the disk and any may not, in
-any combination, and each may be torn between sectors. A write through an O_DSYNC descriptor is durable when it returns,
-and may be torn before. A new or removed name is durable when its folder is synced; before, such changes reach the disk
-in their order, some of them or all.
+A sync makes all earlier writes to its file durable. Any subset of the later writes may be on disk, and each may be torn
+at a sector boundary. A write through an O_DSYNC descriptor is durable when it returns, and may be torn before that. A
+new or removed name is durable once its folder is synced; until then, any prefix of such changes may be on disk.
 """
 
 from __future__ import annotations
@@ -17,9 +16,9 @@ from enum import IntEnum
 from pathlib import Path
 
 SECTOR_BYTES = 512
-SUBSETS_OF_MAX = 5  # up to so many open writes, every combination of them is tried
+SUBSETS_OF_MAX = 5  # With up to this many unsynced writes, every combination is tried.
 TORN_PER_POINT = 6
-REPEATED_MAX = 2  # open writes to the very same place
+REPEATED_MAX = 2  # The most unsynced writes kept for one place.
 _MAGIC = 0x314D4853
 _RECORD = struct.Struct("<IIIIQ")
 
@@ -29,7 +28,7 @@ class Kind(IntEnum):
     SYNC = 2
     TRUNCATE = 3
     DSYNC_WRITE = 4
-    MARK = 5  # what the traced program promised; `data` is its text
+    MARK = 5  # A guarantee stated by the traced program; `data` is its text.
     RENAME = 6  # `data` is the new name
     REMOVE = 7
 
@@ -46,7 +45,7 @@ _Write = tuple[int, DiskOperation]
 
 
 def read_trace(path: Path) -> list[DiskOperation]:
-    """Raises ValueError when the trace is not whole."""
+    """Return the operations in a trace file. Raises ValueError if a record is malformed."""
     raw = memoryview(path.read_bytes())
     steps, at = [], 0
     while at < len(raw):
@@ -63,16 +62,16 @@ def read_trace(path: Path) -> list[DiskOperation]:
 
 @dataclass(slots=True)
 class Disk:
-    """The durable bytes of each file, and what may be lost: writes, and changes of names."""
+    """A model of a disk: each file's durable bytes, and the writes and name changes that a crash may lose."""
 
     durable: list[bytearray] = field(default_factory=list)
-    names: dict[str, int] = field(default_factory=dict)  # as the program sees them
+    names: dict[str, int] = field(default_factory=dict)  # The names that the program sees.
     durable_names: dict[str, int] = field(default_factory=dict)
     open_names: list[DiskOperation] = field(default_factory=list)
-    open_writes: list[_Write] = field(default_factory=list)  # with the file that was written to
+    open_writes: list[_Write] = field(default_factory=list)  # Unsynced writes, each with its file.
 
     def take(self, step: DiskOperation) -> None:
-        """The step has returned to the program."""
+        """Apply an operation that has returned to the program."""
         if step.kind in (Kind.WRITE, Kind.TRUNCATE):
             self.open_writes.append((self.file_of(step), step))
             self._settle_repeated(step)
@@ -87,14 +86,16 @@ class Disk:
             self._sync_folder(step.path)
 
     def file_of(self, step: DiskOperation) -> int:
-        """A new file is there at once, empty."""
+        """Return the index of the operation's file. A new file exists durably at once, empty."""
         if step.path not in self.names:
             self.names[step.path] = self.durable_names[step.path] = len(self.durable)
             self.durable.append(bytearray())
         return self.names[step.path]
 
     def image(self, survivors: Sequence[_Write], names_kept: int | None = None) -> dict[str, bytes]:
-        """`names_kept`: so many of the open changes of names are durable, too; None = all."""
+        """Return the files after a crash that keeps these writes and the first `names_kept` name changes (None means
+        all).
+        """
         names = dict(self.durable_names)
         for step in self.open_names[:names_kept]:
             _change_name(names, step)
@@ -116,7 +117,9 @@ class Disk:
         self.open_names = [step for step in self.open_names if folder not in _folders_of(step)]
 
     def _settle_repeated(self, step: DiskOperation) -> None:
-        """Of many writes to one place that nobody syncs the older ones have reached the disk by themselves."""
+        """Treat all but the newest unsynced writes to one place as durable, since the kernel flushes them
+        eventually.
+        """
         same = [write for write in self.open_writes if _is_same_place(write[1], step)]
         for file, old in same[:-REPEATED_MAX]:
             _put(self.durable[file], old)
@@ -128,13 +131,13 @@ def _is_same_place(one: DiskOperation, other: DiskOperation) -> bool:
 
 
 def _folders_of(step: DiskOperation) -> set[str]:
-    """A rename from one folder to another is one change, durable with either."""
+    """Return the folders whose sync makes this name change durable. For a rename, either one is enough."""
     names = (step.path, step.data.decode()) if step.kind is Kind.RENAME else (step.path,)
     return {name.rpartition("/")[0] for name in names}
 
 
 def _change_name(names: dict[str, int], step: DiskOperation) -> None:
-    """Of a file, or of a folder with all that is in it."""
+    """Rename or remove a file, or a folder with everything in it."""
     inside = [name for name in names if name == step.path or name.startswith(f"{step.path}/")]
     moved = {name: names.pop(name) for name in inside}
     if step.kind is Kind.RENAME:
@@ -154,7 +157,7 @@ def _put(data: bytearray, step: DiskOperation) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """The files after a crash behind step number `at`, or within it."""
+    """The files after a crash during or just after step number `at`."""
 
     at: int
     description: str
@@ -162,7 +165,7 @@ class Image:
 
 
 def images(steps: Sequence[DiskOperation], seed: int) -> Iterator[Image]:
-    """All images of the trace in its order. Marks change nothing; the caller follows them by `at`."""
+    """Yield the crash images of a trace, in order. Marks produce none; the caller matches them up by `at`."""
     disk, rng = Disk(), random.Random(seed)
     for at, step in enumerate(steps):
         if step.kind is Kind.MARK:
@@ -198,7 +201,7 @@ def _after(disk: Disk, at: int, rng: random.Random) -> Iterator[Image]:
 
 
 def _subsets(writes: Sequence[_Write], rng: random.Random) -> Iterator[Sequence[_Write]]:
-    """Every subset of a few; of many, each prefix, each alone, each missing, and some at random."""
+    """Yield every subset of a few writes. For many, yield each prefix, each alone, all but each, and random subsets."""
     count = len(writes)
     if count <= SUBSETS_OF_MAX:
         yield from itertools.chain.from_iterable(itertools.combinations(writes, n) for n in range(count + 1))
@@ -213,8 +216,7 @@ def _subsets(writes: Sequence[_Write], rng: random.Random) -> Iterator[Sequence[
 
 
 def _torn(step: DiskOperation, rng: random.Random, count: int) -> Iterator[DiskOperation]:
-    """Some sectors of a write, the others as they were: kept as one write for each run of sectors would be, but in one
-    piece, so only prefixes and suffixes by whole sectors, and single sectors."""
+    """Yield `count` torn versions of a write, each a contiguous run of its sectors."""
     sectors = (len(step.data) + SECTOR_BYTES - 1) // SECTOR_BYTES
     if step.kind is Kind.TRUNCATE or sectors < 2:
         return

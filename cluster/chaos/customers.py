@@ -1,7 +1,7 @@
-"""People with phones during an ordeal: payments over the API and over USSD, each of an amount that nobody else pays.
+"""Simulates customers who pay by API and by USSD during a chaos run.
 
-They need what transfers do not: the sidecar, the edge, the PIN. A gateway repeats a request that was not answered, as
-real ones do. Afterwards every payment that was confirmed must have moved its money exactly once.
+Unlike raw transfers, these payments need the sidecar, the edge and the PIN check. The gateway repeats unanswered
+requests, as real ones do. Afterwards, every confirmed payment must have moved its money exactly once.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ from kibubu_client.proxies import open_cluster_url
 
 PEOPLE = 60
 OPENING_MINOR = 50_000_000
-THINK_S = 8.0  # one who pays every moment is rightly stopped by the fraud check
+THINK_S = 8.0  # The fraud check would rightly stop a customer who pays constantly.
 AGAIN_S = 0.25
 USSD_TRIES_MAX = 8
 _USSD_TIMEOUT_S = 4.0
 _PAGE = 1_000
 _PENDING = 2
-_UNKNOWN, _BUSY = "We do not know yet", "The service is busy"  # of the edge's screens: dial again
+_UNKNOWN, _BUSY = "We do not know yet", "The service is busy"  # Screens after which to retry.
 _QUESTION = "0 Do not pay"
 _DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number you are paying.", "number you paid long ago"
 Moved = tuple[str, str, int]  # payer, payee, amount in minor units
@@ -52,8 +52,8 @@ class CustomerPayment:
     amount_minor: int
     way: str
     outcome: Outcome = Outcome.UNKNOWN
-    moved: bool = False  # what the person was told
-    waited_s: float = 0.0  # until an answer, all repeats of the gateway included
+    moved: bool = False  # Whether the customer was shown success.
+    waited_s: float = 0.0  # Time until an answer, including the gateway's retries.
 
     def ended(self) -> str:
         if self.outcome is Outcome.ACKNOWLEDGED:
@@ -66,7 +66,7 @@ class CustomerPayment:
 
 
 def customers(caller: Caller) -> dict[str, int]:
-    """Account numbers by MSISDN, made once."""
+    """Create the customers if needed, and return their account numbers by phone number."""
     accounts = [
         demo.DemoAccount(
             f"Phone {n}",
@@ -82,7 +82,7 @@ def customers(caller: Caller) -> dict[str, int]:
 
 
 def never_challenged() -> list[str]:
-    """The first half of the people. The fraud check challenges only payments in which neither party is one of them."""
+    """Return the first half of the customers. The fraud check challenges only payments that involve none of them."""
     return [f"25473{n:07d}" for n in range(1, PEOPLE // 2 + 1)]
 
 
@@ -92,7 +92,7 @@ class CustomerTraffic:
         self._client = client
         self._msisdns = list(numbers)
         self._amounts = itertools.count(10)  # shillings
-        self._last: dict[str, str] = {}  # by payer, whom it paid last
+        self._last: dict[str, str] = {}  # Each payer's most recent payee.
         self._stopping = asyncio.Event()
         self.paid: list[CustomerPayment] = []
 
@@ -103,7 +103,7 @@ class CustomerTraffic:
         await asyncio.gather(*(self._live(number) for number in range(PEOPLE)))
 
     async def _live(self, number: int) -> None:
-        """Half of them dial, half use an app; each pays its neighbours in turn."""
+        """Run one customer, who pays the others in rotation. Half of the customers use USSD, and half the API."""
         payer, way = self._msisdns[number], "ussd" if number % 2 else "api"
         await self._think(THINK_S * number / PEOPLE)
         while not self._stopping.is_set():
@@ -119,7 +119,7 @@ class CustomerTraffic:
             await self._think(THINK_S)
 
     async def _think(self, seconds: float) -> None:
-        """Ends at once when everything ends."""
+        """Wait for this long, or until the traffic is stopped."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stopping.wait(), seconds)
 
@@ -142,7 +142,10 @@ class CustomerTraffic:
             paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, answer.status == STATUS_OK
 
     async def _dial(self, paid: CustomerPayment) -> None:
-        """The same session and text again and again until there is an answer; a question's answer comes behind it."""
+        """Pay by USSD, repeating the same request until it is answered.
+
+        An answer to a challenge is appended to the text.
+        """
         session = new_id().hex()
         text = f"1*{paid.payee}*{paid.amount_minor // 100}*{demo.DEMO_PIN}"
         for _ in range(USSD_TRIES_MAX):
@@ -159,7 +162,7 @@ class CustomerTraffic:
             await asyncio.sleep(AGAIN_S)
 
     def _gives_up(self, paid: CustomerPayment) -> bool:
-        """One in four that is asked does not answer."""
+        """Return whether the customer abandons a challenge, as one in four does."""
         return paid.amount_minor // 100 % 4 == 0
 
     def _typed(self, screen: str, paid: CustomerPayment) -> str:
@@ -170,7 +173,7 @@ class CustomerTraffic:
 
 
 def _post(edge: str, msisdn: str, session: str, text: str) -> str:
-    """The screen; empty when there was none."""
+    """Send one USSD request and return the screen, or "" if there was no response."""
     form = {
         "sessionId": session, "serviceCode": SERVICE_CODE, "phoneNumber": f"+{msisdn}", "networkCode": "63902",
         "text": text,
@@ -185,7 +188,7 @@ def _post(edge: str, msisdn: str, session: str, text: str) -> str:
 
 
 def moved_money(caller: Caller, numbers: dict[str, int]) -> Counter[Moved]:
-    """What the ledger has moved between these people, from the payers' statements."""
+    """Count the payments that the ledger made between these customers, from the payers' statements."""
     names = {number: msisdn for msisdn, number in numbers.items()}
     moved: Counter[Moved] = Counter()
     for msisdn, number in numbers.items():
@@ -205,7 +208,7 @@ def moved_money(caller: Caller, numbers: dict[str, int]) -> Counter[Moved]:
 
 
 def judge_people(paid: Iterable[CustomerPayment], moved: Counter[Moved]) -> list[str]:
-    """Every rule about payments that was broken. Pure."""
+    """Return a problem for each payment that moved money more or less often than its answers allow."""
     most: Counter[Moved] = Counter()
     least: Counter[Moved] = Counter()
     for one in paid:

@@ -1,4 +1,4 @@
-"""What was done to the cluster and when: notes of the fault side, for the report."""
+"""Records which faults were injected and when, for the report."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class Event:
-    """One strike. `healed_ns`: the fault is over; `recovered_ns`: every node serves again."""
+    """One injected fault. It ended at `healed_ns`, and every node served again at `recovered_ns`."""
 
     fault: str
     target: str
@@ -15,4 +15,4 @@ class Event:
     healed_ns: int = 0
     recovered_ns: int = 0
     leader_changes: int = 0
-    notes: dict[str, float] = field(default_factory=dict)  # what this kind of fault measures besides
+    notes: dict[str, float] = field(default_factory=dict)  # Extra measurements specific to this fault.

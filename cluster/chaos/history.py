@@ -1,7 +1,7 @@
-"""What was sent and what was answered, as it happens: the only thing that traffic and validation share.
+"""Records every request and answer of a chaos run. It is the only state that traffic and validation share.
 
-All clients live in one process, so one monotonic clock times everything. What was not answered stays open for ever: it
-may take effect at any later time.
+All clients run in one process, so one monotonic clock times everything. An unanswered request stays open permanently,
+because it may take effect at any later time.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class HistoryFullError(Exception):
 
 
 class History:
-    """Traffic appends from its event loop; the run reads counts from other threads."""
+    """The operations and reads so far. Traffic appends from its event loop, and other threads read the count."""
 
     def __init__(self) -> None:
         self._batches: list[Records] = []
@@ -35,7 +35,7 @@ class History:
         self.count = 0
 
     def begin(self, batch: Records) -> Records:
-        """Notes an attempt before it is sent; the rows are to be given back with its answer."""
+        """Record an attempt before it is sent, and return its rows, to pass back together with the answer."""
         rows = operations_of(batch)
         rows["invoked_ns"] = time.monotonic_ns()
         rows["outcome"], rows["completed_ns"] = Outcome.UNKNOWN, NEVER_NS
@@ -82,7 +82,7 @@ class History:
 
 
 def operations_of(batch: Records) -> Records:
-    """Attempts to make these packed transfers, not yet answered."""
+    """Return unanswered operation rows for these packed transfers."""
     rows = np.zeros(len(batch), OPERATION)
     for name in ("id_hi", "id_lo", *CONTENT):
         rows[name] = batch[name]
@@ -90,6 +90,6 @@ def operations_of(batch: Records) -> Records:
 
 
 def numbers_of(records: Records) -> list[int]:
-    """The ids as 128-bit numbers."""
+    """Return the records' IDs as 128-bit integers."""
     columns: Sequence[Any] = (records["id_hi"].tolist(), records["id_lo"].tolist())
     return [high << 64 | low for high, low in zip(*columns, strict=True)]

@@ -1,7 +1,7 @@
-"""An Ethernet hub in user space: every port is a TAP device, every link can delay, lose, double and reorder.
+"""Runs an Ethernet hub in user space, whose links can delay, lose, duplicate and reorder frames.
 
-It stands in for the kernel's netem, which many machines lack. The links' rules are a JSON file, read again when it
-changes. Run as `python -m cluster.chaos.hub RULES READY NAME=NAMESPACE:DEVICE ...`.
+Every port is a TAP device. The hub replaces the kernel's netem, which many machines lack. The link rules are in a JSON
+file that is reloaded when it changes. Run it as `python -m cluster.chaos.hub RULES READY NAME=NAMESPACE:DEVICE ...`.
 """
 
 from __future__ import annotations
@@ -43,11 +43,14 @@ class Link:
     loss: float = 0.0
     duplicate: float = 0.0
     reorder: float = 0.0
-    free_at_s: float = field(default=0.0)  # frames of a link keep their order unless they are reordered on purpose
+    free_at_s: float = field(default=0.0)  # Keeps a link's frames in order, unless they are deliberately reordered.
 
 
 def open_tap(namespace: str, device: str) -> int:
-    """In a child's namespace the device would vanish with it; so the thread goes there and comes back."""
+    """Open a TAP device in a namespace.
+
+    This thread enters it briefly, because a child's device would vanish with the child.
+    """
     home = os.open("/proc/self/ns/net", os.O_RDONLY)
     try:
         enter_namespace(namespace)
@@ -103,7 +106,7 @@ class Hub:
         self._links = {tuple(name.split(">", 1)): Link(**rule) for name, rule in rules.items()}
 
     def _take(self, port: Port) -> None:
-        """Everything that waits at one port."""
+        """Read and forward the frames waiting at one port, up to 256."""
         for _ in range(256):
             try:
                 frame = os.read(port.descriptor, _FRAME_BYTES_MAX)
@@ -145,7 +148,7 @@ class Hub:
 
 
 def _write(descriptor: int, frame: bytes) -> None:
-    """A full queue loses the frame, as any network does."""
+    """Write a frame, dropping it if the queue is full, as a real network would."""
     try:
         os.write(descriptor, frame)
     except OSError:

@@ -1,4 +1,4 @@
-"""Figures from a history and the events beside it: silences, goodput, leader changes, memory over time. Pure."""
+"""Computes a chaos run's figures from its history and events: stalls, goodput, leader changes and memory growth."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MINUTE_NS = 60 * _NS
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """Of one value a strike."""
+    """The distribution of a value that is measured once per injected fault."""
 
     p50: float
     p99: float
@@ -27,13 +27,13 @@ class Distribution:
 
     @staticmethod
     def of(values: Sequence[float]) -> Distribution:
-        of = np.array(values, np.float64)  # a note may be a count, or whether something was so
+        of = np.array(values, np.float64)  # A note may be a count or a boolean.
         return Distribution(float(np.percentile(of, 50)), float(np.percentile(of, 99)), float(of.max()))
 
 
 @dataclass(frozen=True, slots=True)
 class Latencies:
-    """From a client's attempt to its answer."""
+    """Statistics of the time from a client's attempt to its answer."""
 
     count: int
     p50_ms: float
@@ -53,13 +53,16 @@ def waits_of(seconds: Sequence[float] | npt.NDArray[np.float64]) -> Latencies:
 
 @dataclass(frozen=True, slots=True)
 class FaultFigures:
-    """Of all strikes of one fault. Silence: the longest time without an acknowledgement, once a strike."""
+    """The figures for all injections of one fault.
+
+    `silence_s` is each one's longest time without an acknowledgement.
+    """
 
     fault: str
     strikes: int
     silence_s: Distribution
-    waits: Latencies  # of what was answered meanwhile
-    failed: int  # transfers of all strikes that a client was told nothing of, or that they were not made
+    waits: Latencies  # Of the calls answered during the fault.
+    failed: int  # Transfers that were unanswered or not applied.
     leader_changes_max: int
     recovery_max_s: float
     notes: dict[str, Distribution]
@@ -67,7 +70,7 @@ class FaultFigures:
 
 @dataclass(frozen=True, slots=True)
 class MemoryFigures:
-    """Of one process, in MiB. The trend is that of the second half, when everything has been used once."""
+    """One process's memory, in MiB. The trend covers the second half of the run, after warm-up."""
 
     first: int
     half: int
@@ -82,7 +85,7 @@ def acknowledgement_times(operations: Records) -> Times:
 
 
 def silence_s(times: Times, started_ns: int, ended_ns: int) -> float:
-    """The longest time without an acknowledgement that touches this window."""
+    """Return the longest time without an acknowledgement that overlaps this window."""
     first = max(int(np.searchsorted(times, started_ns, side="right")) - 1, 0)
     last = int(np.searchsorted(times, ended_ns, side="left"))
     within = times[first : last + 1]
@@ -92,7 +95,7 @@ def silence_s(times: Times, started_ns: int, ended_ns: int) -> float:
 
 
 def waits_within(operations: Records, spans_ns: Sequence[tuple[int, int]]) -> Latencies:
-    """Of all that were answered within these spans."""
+    """Return the latencies of the operations answered within these time spans."""
     answered = operations[operations["outcome"] == Outcome.ACKNOWLEDGED]
     within = np.zeros(len(answered), dtype=bool)
     for started_ns, ended_ns in spans_ns:
@@ -101,7 +104,7 @@ def waits_within(operations: Records, spans_ns: Sequence[tuple[int, int]]) -> La
 
 
 def failed(operations: Records, started_ns: int, ended_ns: int) -> int:
-    """Transfers begun within this window that were not acknowledged."""
+    """Return the number of transfers begun within this window that were not acknowledged."""
     begun = (operations["invoked_ns"] >= started_ns) & (operations["invoked_ns"] <= ended_ns)
     return int(np.count_nonzero(begun & (operations["outcome"] != Outcome.ACKNOWLEDGED)))
 
@@ -116,7 +119,7 @@ def memory_figures(samples: Sequence[tuple[int, int]]) -> MemoryFigures:
 
 
 def rate(times: Times, started_ns: int, ended_ns: int) -> float:
-    """Acknowledged transfers a second."""
+    """Return the acknowledged transfers per second within this window."""
     if ended_ns <= started_ns:
         return 0.0
     count = int(np.searchsorted(times, ended_ns)) - int(np.searchsorted(times, started_ns))

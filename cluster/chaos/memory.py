@@ -1,4 +1,4 @@
-"""A control group that limits memory, of version 1 or 2, whichever the machine has."""
+"""Limits a process's memory with a control group of version 1 or 2, whichever the machine has."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _REMOVE_TRIES_MAX = 50
 
 
 def _parent() -> tuple[Path, bool]:
-    """(folder, version 1)."""
+    """Return the parent control group's folder, and whether it is version 1."""
     if (_V1 / "memory.limit_in_bytes").exists() or (_V1 / "memory.usage_in_bytes").exists():
         return _V1, True
     if "memory" in (_V2 / "cgroup.subtree_control").read_text(encoding="utf-8").split():
@@ -46,18 +46,18 @@ class MemoryLimit:
         (self._folder / name).write_text(text, encoding="utf-8")
 
     def prefix(self) -> tuple[str, ...]:
-        """In front of a command: it joins the group and then becomes the command."""
+        """Return a command prefix that joins the control group and then executes the command."""
         script = f'echo $$ > "{self._folder}/cgroup.procs" && exec "$@"'
         return ("sh", "-c", script, "sh")
 
     def kills(self) -> int:
-        """How many processes the kernel has killed for want of memory."""
+        """Return the number of processes that the kernel has killed for lack of memory."""
         text = (self._folder / ("memory.oom_control" if self._is_v1 else "memory.events")).read_text(encoding="utf-8")
         counts = dict(line.split() for line in text.splitlines())
         return int(counts.get("oom_kill", 0))
 
     def failures(self) -> int:
-        """How often the limit was hit."""
+        """Return how often the limit was hit."""
         if self._is_v1:
             return int((self._folder / "memory.failcnt").read_text(encoding="utf-8"))
         text = (self._folder / "memory.events").read_text(encoding="utf-8")
@@ -65,7 +65,7 @@ class MemoryLimit:
 
 
 def problem() -> str:
-    """Why memory cannot be limited here; empty when it can."""
+    """Return why memory cannot be limited on this machine, or "" if it can."""
     if os.geteuid() != 0:
         return "memory limits need root"
     try:

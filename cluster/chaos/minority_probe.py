@@ -1,4 +1,4 @@
-"""What a node without a majority says: nothing may be acknowledged, and soon the answer must be a definite no."""
+"""Probes a node that has lost its majority. It must acknowledge nothing, and must soon refuse definitely."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from kibubu_admin.vocabulary import CODE_CHAOS, LEDGER_KES
 from kibubu_client.errors import KibubuError, NotAppliedError
 
-_FIRST_S = 2.0  # by then it must know that it leads nobody
+_FIRST_S = 2.0  # By then the node must have noticed.
 _CALL_TIMEOUT_S = 5.0
 
 
@@ -22,7 +22,7 @@ class MinorityAnsweredError(AssertionError):
 
 
 def probe_minority(cluster: ClusterUnderTest, node_id: str, event: Event) -> None:
-    """Notes how long a definite refusal takes once the node has had time to notice."""
+    """Send a transfer to an isolated node, and record how long its definite refusal takes."""
     cluster.hold(_FIRST_S)
     account = np.ones(1, np.uint64)
     form = template(1, amount_minor=1, ledger=LEDGER_KES, code=CODE_CHAOS)

@@ -1,4 +1,4 @@
-"""What is looked at all the time while a cluster is struck: who leads it, and how much memory each process takes."""
+"""Monitors the cluster throughout a chaos run: which node leads, and how much memory each process uses."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Samples = list[tuple[int, int]]  # (monotonic ns, bytes)
 
 
 class Monitor(threading.Thread, ABC):
-    """Looks again and again until it is stopped."""
+    """A thread that takes a sample at a fixed interval until it is stopped."""
 
     def __init__(self, name: str, every_s: float) -> None:
         super().__init__(name=name, daemon=True)
@@ -42,7 +42,7 @@ class Monitor(threading.Thread, ABC):
 
 
 class LeaderMonitor(Monitor):
-    """Notes every change of the leader that any node reports."""
+    """Records the time of every change of leader."""
 
     def __init__(self, layout: Layout) -> None:
         super().__init__("leader-watch", _LEADER_EVERY_S)
@@ -66,7 +66,7 @@ class LeaderMonitor(Monitor):
 
 
 class MemoryMonitor(Monitor):
-    """Samples every process of the cluster that runs."""
+    """Samples the memory of every running process of the cluster."""
 
     def __init__(self, layout: Layout) -> None:
         super().__init__("memory-watch", _MEMORY_EVERY_S)
@@ -81,7 +81,7 @@ class MemoryMonitor(Monitor):
 
 
 def memory_bytes(layout: Layout, name: str) -> int:
-    """Of a process's own: pages of files are counted where they were read first. 0 = it does not run."""
+    """Return a process's anonymous memory, or 0 if it is not running. File pages are charged to their first reader."""
     process = processes.find_process(layout.pid_file(name))
     if process is None:
         return 0

@@ -1,6 +1,7 @@
-"""A network of its own for every node: namespaces joined by a bridge, or by a hub in user space that can delay.
+"""Gives every node its own network namespace, joined by a bridge or by a user-space hub that can add delay.
 
-The run itself, the sidecar and the edge stay outside and reach every node at all times: what is cut is node from node.
+The test itself, the sidecar and the edge stay outside and can always reach every node. Only links between nodes are
+cut.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from pathlib import Path
 
 from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, Launch
 
-_NETWORK = "198.18"  # RFC 2544: for tests of networks, routed nowhere
+_NETWORK = "198.18"  # Reserved for network tests by RFC 2544, and not routed.
 _OUTSIDE_HOST = 254
 _OUTSIDE = "outside"
 _COMMAND_TIMEOUT_S = 20
@@ -31,7 +32,7 @@ _RULES = """table inet chaos {
 
 
 class NetworkError(Exception):
-    """The machine does not let a network be built; the message has the command and its answer."""
+    """The machine does not allow building the network. The message has the failed command and its output."""
 
 
 def run(*command: str, text: str | None = None) -> str:
@@ -47,7 +48,7 @@ def run(*command: str, text: str | None = None) -> str:
 
 
 class Network:
-    """Made by open_network(); its names are its own, so that several stand side by side."""
+    """One cluster's network, created by `open_network`. Its names are unique, so that several can coexist."""
 
     def __init__(self, *, with_hub: bool, folder: Path) -> None:
         self._tag = f"kb{secrets.token_hex(2)}"
@@ -63,8 +64,11 @@ class Network:
         return f"{self._tag}{node_id}"
 
     def launches(self) -> dict[str, Launch]:
-        """nsenter, because `ip netns exec` would also give each node mounts of its own, and an unmounted volume would
-        live on in the other nodes' copies."""
+        """Return the launch settings that start each node in its namespace.
+
+        They use nsenter, because `ip netns exec` also copies the mounts, and an unmounted volume would stay mounted
+        there.
+        """
         return {n: Launch(prefix=("nsenter", f"--net=/var/run/netns/{self.namespace(n)}", "--")) for n in NODE_IDS}
 
     # --- building ---------------------------------------------------------------------------------------------------
@@ -134,7 +138,7 @@ class Network:
         run("ip", "netns", "exec", self.namespace(node_id), "nft", "-f", "-", text=rules)
 
     def drop(self, sender: str, receiver: str, *, percent: int = 100) -> None:
-        """Of what `sender` sends, `receiver` gets so much less. The other way is untouched."""
+        """Drop this percentage of the packets from `sender` to `receiver`. The other direction is unaffected."""
         chance = "" if percent >= 100 else f"numgen random mod 100 < {percent} "
         rule = f"add rule inet chaos arrives ip saddr {self.hosts[sender]} {chance}counter drop\n"
         self._load_rules(receiver, rule)
@@ -149,7 +153,7 @@ class Network:
                 self.cut(node_id, other)
 
     def dropped(self) -> int:
-        """Packets that the rules have swallowed since the last heal."""
+        """Return the number of packets dropped since the last heal."""
         total = 0
         for node_id in NODE_IDS:
             listed = run("ip", "netns", "exec", self.namespace(node_id), "nft", "-j", "list", "table", "inet", "chaos")
@@ -163,7 +167,10 @@ class Network:
             self.set_links({})
 
     def set_links(self, links: dict[str, dict[str, float]]) -> None:
-        """With the hub: "n1>n2" -> delay_ms, jitter_ms, loss, duplicate, reorder (shares of 1)."""
+        """Set the hub's rules.
+
+        Each link, such as "n1>n2", has delay_ms, jitter_ms, and the fractions loss, duplicate and reorder.
+        """
         temporary = self._link_file.with_suffix(".new")
         temporary.write_text(json.dumps(links), encoding="utf-8")
         temporary.replace(self._link_file)
@@ -191,7 +198,7 @@ def every_link(sources: Iterable[str], rule: dict[str, float]) -> dict[str, dict
 
 @contextmanager
 def open_network(folder: Path, *, with_hub: bool) -> Iterator[Network]:
-    """Raises NetworkError when the machine forbids it; whatever was built is taken away again."""
+    """Build a network and remove it after the block. Raises NetworkError if the machine does not allow it."""
     network = Network(with_hub=with_hub, folder=folder)
     try:
         network.build()
@@ -201,7 +208,7 @@ def open_network(folder: Path, *, with_hub: bool) -> Iterator[Network]:
 
 
 def enter_namespace(name: str) -> None:
-    """The calling thread's network from now on; the empty name stays where it is."""
+    """Move the calling thread into a network namespace. An empty name does nothing."""
     if not name:
         return
     libc = ctypes.CDLL(None, use_errno=True)

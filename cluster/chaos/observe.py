@@ -1,6 +1,6 @@
-"""Reads what every node has after an ordeal, through public calls alone: its exported log and the final balances.
+"""Reads each node's exported log and the final balances after a chaos run, using only public calls.
 
-The log is decoded here by its published form, and its hash chain is computed again.
+The log is decoded here from its published format, and its hash chain is recomputed.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _EXPORT_TIMEOUT_S = 600.0
 _CATCH_UP_S = 30.0
 _HEADER = struct.Struct("<IHHqIIIII28x")  # magic, version, flags, time, command bytes, payments, transfers, scored by
 _PAYMENT_BYTES = 128
-_SCORED = 1  # of the header's flags: the transfers' scoring words are the leader's
+_SCORED = 1  # A header flag: the leader has filled in the transfers' scoring words.
 _DECISION_MASK = 0xF
 _PROBLEMS_MAX = 5
 OUTCOME = np.dtype(
@@ -53,7 +53,7 @@ Stub = ledger_pb2_grpc.LedgerServiceStub
 
 @dataclass(slots=True)
 class NodeLog:
-    """`repeats`: transfers that had been decided before; their place is that of the repetition."""
+    """One node's log. `repeats` holds the transfers whose ID was already decided, at the place of the repeat."""
 
     log: Records
     repeats: Records
@@ -62,8 +62,10 @@ class NodeLog:
 
 
 def read_logs(caller: Caller, layout: Layout, problems: list[str], ballast: Sequence[int] = ()) -> dict[str, NodeLog]:
-    """Of every node that answers; one that does not is a problem. Transfers between two accounts of the ballast are
-    left out, but the hash chain has them."""
+    """Return every reachable node's log, and add a problem for each unreachable node.
+
+    Transfers between preloaded accounts are omitted, but the hash chain still covers them.
+    """
     aside = np.array(sorted(ballast), dtype=np.uint64)
     upto = _common_end(caller, layout)
     logs = {}
@@ -78,8 +80,10 @@ def read_logs(caller: Caller, layout: Layout, problems: list[str], ballast: Sequ
 
 
 def _common_end(caller: Caller, layout: Layout) -> int:
-    """The newest position of all that answer, once each of them has applied it: time-outs go on while the logs are
-    read, a follower hears of them a little later than its leader, and all logs have to end at the same place."""
+    """Return the highest applied position, after waiting for all reachable nodes to apply it.
+
+    All logs must be read to the same position, but time-outs keep adding entries and followers lag slightly.
+    """
     upto = max(_applied(caller, layout), default=0)
     end_s = time.monotonic() + _CATCH_UP_S
     while min(_applied(caller, layout), default=upto) < upto and time.monotonic() < end_s:
@@ -124,7 +128,7 @@ def _chain(previous: bytes, entry: admin_pb2.ExportedEntry) -> bytes:
 
 
 def _rows(entry: admin_pb2.ExportedEntry, aside: Records) -> tuple[Records, Records]:
-    """The entry's transfers with their outcomes, and which of them are repetitions."""
+    """Return an entry's transfers with their outcomes, and a mask of those that are repeats."""
     if not entry.entry:
         return np.zeros(0, LOGGED), np.zeros(0, bool)
     _, _, header_flags, _, command_bytes, payments, count, *_ = _HEADER.unpack_from(entry.entry)
@@ -138,7 +142,7 @@ def _rows(entry: admin_pb2.ExportedEntry, aside: Records) -> tuple[Records, Reco
         rows[name] = outcomes[name]
     rows["position"], rows["timestamp_ns"] = entry.position, entry.timestamp_ns
     rows["offset"] = np.arange(count)
-    rows["status"][outcomes["flags"] & HELD != 0] = HELD_FOR_REVIEW  # as the replies have it
+    rows["status"][outcomes["flags"] & HELD != 0] = HELD_FOR_REVIEW  # The status that replies report.
     if header_flags & _SCORED:
         _take_out_decisions(rows, sent["scoring"] & _DECISION_MASK)
     is_repeat = (outcomes["flags"] & DUPLICATE) != 0
@@ -149,7 +153,7 @@ def _rows(entry: admin_pb2.ExportedEntry, aside: Records) -> tuple[Records, Reco
 
 
 def _take_out_decisions(rows: Records, decisions: Records) -> None:
-    """What the leader wrote of the fraud check, apart from what the client sent."""
+    """Separate the leader's fraud decisions from the flags and time-out that the client sent."""
     rows["decision"] = decisions
     held = np.isin(decisions, FRAUD_HOLDS)
     rows["flags"][held] &= ~np.uint16(PENDING)
@@ -163,7 +167,7 @@ class Balances:
 
 
 def read_balances(caller: Caller, accounts_total: int) -> Balances:
-    """Linearizable."""
+    """Return every account's balance, using linearizable reads."""
     minor: dict[int, int] = {}
     guarded = set()
     for first in range(1, accounts_total + 1, _PAGE):
@@ -179,7 +183,7 @@ def read_balances(caller: Caller, accounts_total: int) -> Balances:
 
 
 def resolve(caller: Caller, ids: Sequence[int]) -> int:
-    """Asks the leader for every id whose outcome is open; returns how many were applied after all."""
+    """Look up the IDs with an unknown outcome at the leader, and return how many the ledger has."""
     applied = 0
     for at in range(0, len(ids), _PAGE):
         request = ledger_pb2.LookupTransfersRequest(ids=[number.to_bytes(16, "big") for number in ids[at : at + _PAGE]])

@@ -1,4 +1,4 @@
-"""Reads what every node tells of payments, through the change feed, and what their parties' accounts hold."""
+"""Reads each node's payment events from the change feed, and the balances of the payments' parties."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _PAGE = 1_000
 
 
 def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[str, list[PaymentEvent]]:
-    """Of every node that answers, up to one position; one that does not is a problem."""
+    """Return every reachable node's payment events up to a common position, and add a problem for each other node."""
     states = [node_status(caller, address) for address in layout.api_addresses]
     upto = max((state.applied_position for state in states if state), default=0)
     seen: dict[str, list[PaymentEvent]] = {}
@@ -56,12 +56,12 @@ def _seen(event: feed_pb2.Event) -> PaymentEvent:
 
 
 def read_holdings(caller: Caller, accounts: Iterable[int]) -> dict[int, int]:
-    """What each account holds, reserved or not, in minor units of its currency. Linearizable."""
+    """Return each account's balance, including reserved money, using linearizable reads."""
     return {one.account_number: one.balance_minor for one in _accounts(caller, accounts)}
 
 
 def read_reserved(caller: Caller, accounts: Iterable[int]) -> dict[int, int]:
-    """What of it is reserved. Linearizable."""
+    """Return each account's reserved money, using linearizable reads."""
     return {one.account_number: one.balance_minor - one.available_minor for one in _accounts(caller, accounts)}
 
 

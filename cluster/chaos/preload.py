@@ -1,5 +1,7 @@
-"""What weighs a ledger down: transfers by the million between accounts of their own, stored by whole calls before or
-during an ordeal. The checker does not follow them one by one; their money is counted, and every hash covers them."""
+"""Loads the ledger with millions of transfers between separate accounts, before or during a chaos run.
+
+The checker does not follow these transfers individually, but it counts their money and the hashes cover them.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,10 @@ class Preload:
         self.accounts: list[int] = []
 
     def store(self, count: int) -> None:
-        """Returns when they are acknowledged; from any thread that has no event loop."""
+        """Store this many transfers and wait for their acknowledgement.
+
+        The calling thread must not have an event loop.
+        """
         self._say(f"storing {count:,} transfers")
         if not self.accounts:
             self.accounts = run_with_client(

@@ -1,4 +1,4 @@
-"""What an ordeal leaves behind: text, JSON, the whole history, and a plot of throughput over time with the faults."""
+"""Writes a chaos run's results: text, JSON, the whole history, and a plot of throughput and faults over time."""
 
 from __future__ import annotations
 
@@ -30,27 +30,27 @@ class ChaosReport:
     seed: int
     started_at: str
     seconds: float = 0.0
-    load: str = ""  # who sends how much, and what it left of the machine
+    load: str = ""  # Describes the load and the machine's idle time.
     events: list[Event] = field(default_factory=list)
     figures: list[FaultFigures] = field(default_factory=list)
-    skipped: dict[str, str] = field(default_factory=dict)  # fault: why this machine forbids it
+    skipped: dict[str, str] = field(default_factory=dict)  # Why each skipped fault cannot run here.
     sent: int = 0
     acknowledged: int = 0
     surely_not: int = 0
     unknown: int = 0  # attempts
-    resolved_s: float = 0.0  # after the end: until the outcome of every open transfer was known
+    resolved_s: float = 0.0  # Time taken after the run to resolve every unknown outcome.
     unanswered_but_applied: int = 0
     unanswered_never_applied: int = 0
     reads: int = 0
-    states_compared: int = 0  # positions at which running nodes told each other's state hash
-    payments: dict[str, int] = field(default_factory=dict)  # by way and outcome
+    states_compared: int = 0  # Positions at which the running nodes' state hashes were compared.
+    payments: dict[str, int] = field(default_factory=dict)  # By channel and outcome.
     trade: dict[str, int] = field(default_factory=dict)  # the other kinds of payment, by answer
     calm_rate: float = 0.0
     faulted_rate: float = 0.0
     calm_waits: Latencies = field(default_factory=lambda: waits_of(()))
-    payment_waits: dict[str, Latencies] = field(default_factory=dict)  # by way, of payments that were answered
+    payment_waits: dict[str, Latencies] = field(default_factory=dict)  # By channel, for answered payments.
     silence_max_s: float = 0.0
-    elections_s: list[float] = field(default_factory=list)  # since the calm began
+    elections_s: list[float] = field(default_factory=list)  # Seconds since the fault-free baseline began.
     memory: dict[str, MemoryFigures] = field(default_factory=dict)  # of each process
     checked_per_second: float = 0.0
     payments_checked: int = 0  # attempts, and events of every node
@@ -77,7 +77,7 @@ class ChaosReport:
         self.problems += problems
 
     def note_trade(self, done: Sequence[tuple[str, str]], rows: int) -> None:
-        """`done`: what agents, shops and customers tried, and how it was answered; `rows`: of batches."""
+        """Count the other payments by kind and status, and add the number of batch rows."""
         self.trade = dict(Counter(f"{what} {how}" for what, how in done))
         if rows:
             self.trade["row_of_a_batch decided"] = rows
@@ -116,7 +116,7 @@ class ChaosReport:
         return f"checked {self.checked_per_second:,.0f} operations a second, and {payments}"
 
     def _elections_line(self) -> str:
-        """The first leader is elected before anything is looked at."""
+        """List the elections. The first leader is elected before monitoring starts, so it is not counted."""
         shown = ", ".join(f"{at:.1f}" for at in self.elections_s[:ELECTIONS_SHOWN_MAX])
         more = ", ..." if len(self.elections_s) > ELECTIONS_SHOWN_MAX else ""
         return f"elections since the calm began: {len(self.elections_s)}" + (

@@ -1,4 +1,4 @@
-"""What a fault needs of the machine, and the reason why this one does not give it. Each need is tried for real."""
+"""Checks whether this machine meets each fault's requirements, by actually trying them."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def _volumes() -> str:
 
 
 def _strace() -> str:
-    """Permission to look into another process is not had everywhere."""
+    """Return why strace cannot inject faults, or "". Some machines forbid tracing."""
     missing = _missing_programs("strace")
     if missing:
         return missing
@@ -97,5 +97,5 @@ def _reason(need: Need) -> str:
 
 
 def forbidden(needs: Iterable[Need]) -> list[str]:
-    """The reasons, none when everything is there. Each need is tried once in a process."""
+    """Return the reasons why these requirements are not met; empty if all are. Each is tried once per process."""
     return [reason for need in needs if (reason := _reason(need))]

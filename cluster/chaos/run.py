@@ -1,4 +1,4 @@
-"""One ordeal from beginning to end: load, calm, faults, healing, the nodes' logs, the judgement."""
+"""Runs one chaos test: starts the load, measures a baseline, injects faults, collects the logs and checks them."""
 
 from __future__ import annotations
 
@@ -58,14 +58,17 @@ AFTER_S = 1.0
 def ordeal(
     testbed: ChaosTestbed, name: str, plan: FaultPlan, seed: int, say: Say, *, stored: int = 0, think_s: float = THINK_S
 ) -> tuple[ChaosReport, SavedRun]:
-    """`stored`: so many transfers are in the ledger before it begins; `think_s`: a client's between two calls."""
+    """Run a chaos test, and return its report and evidence.
+
+    `stored` transfers are preloaded. `think_s` is each client's pause between calls.
+    """
     started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     return asyncio.run(_chaos_run(testbed, ChaosReport(name, seed, started_at), plan, say, stored, think_s))
 
 
 @dataclass(slots=True)
 class ChaosLoad:
-    """All that goes on while the faults come."""
+    """All the traffic and checks that run while faults are injected."""
 
     history: History
     traffic: Traffic
@@ -129,7 +132,7 @@ async def _chaos_run(
     payments = PaymentEvidence(load.trade.attempts, seen, before, holds, rows, load.trade.stops, reserved)
     saved = SavedRun(evidence, payments, load.people.paid, moved)
     judge(saved, report)
-    testbed.keep |= bool(report.problems)  # whatever may explain them
+    testbed.keep |= bool(report.problems)  # Keep the files for diagnosis.
     return report, saved
 
 
@@ -145,7 +148,7 @@ def _gather(
     layout: Layout, caller: Caller, operations: Records, reads: Records, accounts: list[int], ballast: Preload,
     report: ChaosReport,
 ) -> Evidence:  # fmt: skip
-    """The nodes' own verification, their logs, and the balances at the end."""
+    """Collect the evidence: the nodes' own verification, their logs and the final balances."""
     verdict = inspection.verify(layout, caller)
     report.verify_lines = verdict.lines
     report.problems += verdict.problems
@@ -169,13 +172,13 @@ def _gather(
 async def _storm(
     testbed: ChaosTestbed, load: ChaosLoad, report: ChaosReport, plan: FaultPlan, say: Say, ballast: Preload
 ) -> None:
-    """Load all the time; first calm, for comparison, then the faults."""
+    """Run the load throughout, first without faults as a baseline and then with them."""
     running = asyncio.create_task(load.run())
     with open_cluster(testbed, say, report.seed, ballast) as cluster:
         await _until_warm(load)
         cluster.memory.samples.clear()
         calm_from_ns = time.monotonic_ns()
-        psutil.cpu_times_percent()  # the next call tells of the time since this one
+        psutil.cpu_times_percent()  # Starts the interval that the next call reports.
         await asyncio.sleep(min(max(CALM_S_MIN, plan.seconds / 4), CALM_S_MAX))
         faulted_from_ns = time.monotonic_ns()
         report.problems += await asyncio.to_thread(carry_out, plan, cluster)
@@ -199,13 +202,13 @@ def _note_watches(cluster: ClusterUnderTest, report: ChaosReport, calm_from_ns: 
 
 
 async def _until_warm(load: ChaosLoad) -> None:
-    """The first calls of a fresh cluster are slow; they are no measure of calm."""
+    """Wait out a new cluster's slow first calls, which would distort the baseline."""
     while load.history.count < WARM_OPERATIONS:
         await asyncio.sleep(0.1)
 
 
 def _measure(history: History, traffic: Traffic, report: ChaosReport, marks_ns: tuple[int, int, int]) -> None:
-    """`marks_ns`: when the calm began, when the faults began, when they ended."""
+    """Add the run's figures to the report. `marks_ns` are the baseline's start, and the faults' start and end."""
     calm_ns, from_ns, to_ns = marks_ns
     operations = history.operations()
     times = measures.acknowledgement_times(operations)
@@ -227,14 +230,14 @@ def _measure(history: History, traffic: Traffic, report: ChaosReport, marks_ns: 
 
 
 def _judge_waits(paid: Sequence[CustomerPayment], report: ChaosReport) -> None:
-    """Every payer must get an answer in time: by the client's deadline, or by one of the gateway's repeats."""
+    """Report unanswered payments if all faults were harmless, since every payer must then get an answer in time."""
     open_ends = [one for one in paid if one.outcome is not Outcome.ACKNOWLEDGED]
     if open_ends and all(event.fault.startswith(HARMLESS) for event in report.events):
         report.problems.append(f"{len(open_ends)} payments had no answer in time, though only the sidecar was away")
 
 
 def _resolve(caller: Caller, operations: Records, report: ChaosReport) -> None:
-    """How long it takes until the outcome of everything that stayed open is known."""
+    """Resolve every unknown outcome, and record how long that takes."""
     started_s = time.monotonic()
     is_open = operations["outcome"] == Outcome.UNKNOWN
     answered = set(numbers_of(operations[operations["outcome"] == Outcome.ACKNOWLEDGED]))
@@ -243,7 +246,7 @@ def _resolve(caller: Caller, operations: Records, report: ChaosReport) -> None:
 
 
 def judge(saved: SavedRun, report: ChaosReport) -> None:
-    """Of all that is in the file: a run is judged by exactly what is kept of it."""
+    """Check a saved run and add the results to the report. A live run is checked from the same saved data."""
     started_s = time.process_time()
     verdict = check(saved.transfers)
     report.checked_per_second = (verdict.operations + verdict.reads) / max(time.process_time() - started_s, 1e-9)
@@ -257,7 +260,7 @@ def judge(saved: SavedRun, report: ChaosReport) -> None:
 
 
 async def _accounts(client: Client) -> tuple[int, list[int]]:
-    """An account that money is issued from, and those that it moves between."""
+    """Create an issuance account and the traffic's accounts, and return their numbers."""
     new = [
         ledger_pb2.NewAccount(
             request_id=fixed_id(f"chaos account {number}"),
@@ -283,7 +286,10 @@ async def _fund(client: Client, history: History, issuance: int, accounts: list[
 
 
 def _settle(layout: Layout, caller: Caller) -> None:
-    """Wait until all nodes have applied the same; what does not settle is for the checker to say."""
+    """Wait until all nodes have applied the same position and there is a leader.
+
+    On a timeout, the checker reports it.
+    """
     end_s = time.monotonic() + SETTLE_S
     while time.monotonic() < end_s:
         states = [node_status(caller, address) for address in layout.api_addresses]

@@ -1,5 +1,7 @@
-"""All that an ordeal is judged by, as one file, so that it can be judged again: `kibubu chaos --check FILE`. Arrays of
-numbers and texts alone; nothing in it can be executed."""
+"""Saves a chaos run's evidence in one file, so that `kibubu chaos --check FILE` can check it again.
+
+The file holds only arrays of numbers and strings, and nothing executable.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ from cluster.chaos.checker.payment_evidence import Attempt, PaymentEvent, Paymen
 from cluster.chaos.customers import CustomerPayment, Moved
 
 _WIDE = frozenset({"payment_id", "original", "request"})  # 128 bits: kept as 32 hexadecimal digits
-_SEEN = "seen."  # and the node
+_SEEN = "seen."  # Followed by the node's ID.
 Arrays = dict[str, Any]
 T = TypeVar("T")
 
@@ -27,12 +29,13 @@ def _nothing() -> PaymentEvidence:
 
 @dataclass(slots=True)
 class SavedRun:
-    """`payments.seen` is empty in files that older versions wrote: those hold transfers alone."""
+    """A chaos run's evidence. `payments.seen` is empty in files from older versions, which hold only transfers."""
 
     transfers: Evidence
     payments: PaymentEvidence = field(default_factory=_nothing)
-    paid: Sequence[CustomerPayment] = ()  # what people with phones asked for and were told
-    moved: Counter[Moved] = field(default_factory=Counter)  # of their money, as statements say
+    paid: Sequence[CustomerPayment] = ()  # The customers' payments and their answers.
+    # The payments between customers, according to their statements.
+    moved: Counter[Moved] = field(default_factory=Counter)
 
 
 def save(saved: SavedRun, path: Path) -> None:
@@ -44,7 +47,7 @@ def save(saved: SavedRun, path: Path) -> None:
 
 
 def load(path: Path) -> SavedRun:
-    """Raises ValueError, KeyError or zipfile.BadZipFile where the file is no such file."""
+    """Load a saved run. Raises ValueError, KeyError or zipfile.BadZipFile if the file is not one."""
     with np.load(path, allow_pickle=False) as file:
         arrays = {name: file[name] for name in file.files}
     transfers = _to_transfers(arrays)
@@ -122,7 +125,7 @@ def _to_payments(arrays: Arrays) -> PaymentEvidence:
 
 
 def _columns(name: str, rows: Sequence[Any], kind: type[Any]) -> Arrays:
-    """An array for each field of a dataclass."""
+    """Convert a list of dataclass rows into one array per field."""
     hints, names = get_type_hints(kind), [one.name for one in fields(kind)]
     return {f"{name}.{one}": _column([getattr(row, one) for row in rows], one, hints[one]) for one in names}
 

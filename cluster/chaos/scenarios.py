@@ -1,4 +1,4 @@
-"""What can be asked for by name: every fault alone, and mixes of them. The seed decides order and targets."""
+"""Defines the named scenarios: each fault alone, and mixes of faults. The seed determines the order and the targets."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ TOUR = (  # one of every kind, for a few minutes on a small machine
     "clock-jumps-leader", "clock-drifts", "memory-short", "sidecar-killed", "edge-killed", "prometheus-away",
 )  # fmt: skip
 SIDECAR = "sidecar-"
-HARMLESS = (SIDECAR, "rolling", "calm")  # faults of these names must cost no client an answer
-_CALM_S = (0.3, 1.0)  # between two strikes of a mix
+HARMLESS = (SIDECAR, "rolling", "calm")  # Faults with these prefixes must not leave any client unanswered.
+_CALM_S = (0.3, 1.0)  # The pause between two faults of a mix.
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ def scenarios() -> dict[str, Scenario]:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What is left of a choice on this machine; `skipped` says why the rest is not."""
+    """The chosen faults that can run on this machine. `skipped` gives the reason for each of the others."""
 
     name: str
     faults: tuple[Fault, ...]
@@ -55,7 +55,7 @@ class Choice:
 
 
 def chosen(names: Sequence[str]) -> Choice:
-    """Raises KeyError for a name that is no scenario."""
+    """Return the faults of the named scenarios. Raises KeyError for an unknown name."""
     every = scenarios()
     wanted = dict.fromkeys(fault for name in names or (DEFAULT,) for fault in every[name].faults)
     skipped = {fault.name: "; ".join(reasons) for fault in wanted if (reasons := forbidden(fault.needs))}
@@ -66,8 +66,10 @@ def chosen(names: Sequence[str]) -> Choice:
 
 @dataclass(frozen=True, slots=True)
 class FaultPlan:
-    """Either `strikes` spread evenly over the seconds, or, with 0, one after the other until the time is over; each
-    fault comes at least once, however long that takes."""
+    """When to inject faults: `strikes` of them evenly over `seconds` or, if it is 0, back to back until the time is up.
+
+    In the second case every fault runs at least once, however long that takes.
+    """
 
     faults: Sequence[Fault]
     seconds: float
@@ -75,13 +77,16 @@ class FaultPlan:
 
 
 def carry_out(plan: FaultPlan, cluster: ClusterUnderTest) -> list[str]:
-    """Problems: what the cluster did not recover from. Any other error of a fault is one too: it proves nothing."""
+    """Inject the plan's faults and return the problems.
+
+    A fault that itself fails is a problem too, as it proves nothing.
+    """
     try:
         for fault in _evenly(plan, cluster) if plan.strikes else _one_after_the_other(plan, cluster):
             fault.strike(cluster)
     except NotRecoveredError as error:
         return [str(error)]
-    except Exception as error:  # a thread's exception would be lost; the ordeal must fail on it
+    except Exception as error:  # Any error must fail the run.
         return [f"the faults stopped: {''.join(traceback.format_exception(error))}"]
     return []
 

@@ -1,4 +1,4 @@
-"""The command that simulates whole clusters. A wheel has the simulator in cluster/simulator."""
+"""Defines `kibubu simulate`, which runs the deterministic simulator. A wheel ships it in cluster/simulator."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from cluster import output
 def simulate(*, seeds: int, start: int, jobs: int) -> None:
     """Run simulated clusters with faults in virtual time.
 
-    Whole clusters in virtual time, with faults; a failing seed is shrunk and can be replayed."""
+    A failing seed is reduced to a minimal case, and can be replayed.
+    """
     import tempfile
 
     from cluster import home

@@ -1,5 +1,4 @@
-"""Compares the nodes' states while they run and are hurt, at the positions where each keeps the hash of its state: so a
-node that went another way is found when it does, not when all is over."""
+"""Compares the nodes' state hashes during a chaos run, so that a diverging node is found when it diverges."""
 
 from __future__ import annotations
 
@@ -13,20 +12,20 @@ from kibubu_admin.nodes.health import node_status
 from kibubu_client.errors import KibubuError
 
 EVERY_S = 1.0
-_TIMEOUT_S = 1.0  # a node that is being hurt does not answer
+_TIMEOUT_S = 1.0  # A node under a fault may not answer.
 
 
 class Comparison:
     def __init__(self, layout: Layout, caller: Caller) -> None:
         self._layout, self._caller = layout, caller
-        self._seen: dict[int, tuple[str, bytes]] = {}  # position: who told its hash first
+        self._seen: dict[int, tuple[str, bytes]] = {}  # By position: the first node to report it, and its hash.
         self._stopping = asyncio.Event()
         self._shared: set[int] = set()
         self.problems: list[str] = []
 
     @property
     def positions(self) -> int:
-        """Positions of which more than one node told the state."""
+        """Return the number of positions for which more than one node reported a hash."""
         return len(self._shared)
 
     def stop(self) -> None:
@@ -41,7 +40,7 @@ class Comparison:
                 continue
 
     def _ask_all(self) -> None:
-        """Of the newest position that the slowest of those that answer has passed."""
+        """Ask each reachable node for its state hash at the newest position that all of them have passed."""
         states = {
             node_id: node_status(self._caller, self._layout.api_address(node_id)) for node_id in self._layout.node_ids
         }

@@ -1,4 +1,4 @@
-"""A temporary cluster, prepared for what it will suffer: networks, disks and clocks of its own where needed."""
+"""Sets up a temporary cluster with the networks, disks and clocks that the chosen faults need."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def open_testbed(beside: Layout, needs: Collection[Need], say: Say, *, keep: boo
 
 
 def _prepare(stack: contextlib.ExitStack, beside: Layout, home: Path, needs: Collection[Need]) -> ChaosTestbed:
-    """Everything that has to be there before the first process starts."""
+    """Create the networks, volumes and shims, which must exist before any process starts."""
     plain = Layout(home=home, port_base=free_port_base(), python=beside.python, fraud_model_dir=beside.fraud_model_dir)
     testbed = ChaosTestbed(plain)
     if "network" in needs or "hub" in needs:
@@ -85,8 +85,8 @@ def _launches(testbed: ChaosTestbed) -> dict[str, Launch]:
 
 
 def _copy(testbed: ChaosTestbed, home: Path) -> Path:
-    """What lies on volumes goes with them, so it is copied before they are unmounted."""
+    """Copy the volumes' files into the home folder before the volumes are deleted, and return that folder."""
     for node_id, volume in testbed.volumes.items():
-        with contextlib.suppress(shutil.Error):  # a volume without power gives nothing
+        with contextlib.suppress(shutil.Error):  # A volume cannot be read after a power cut.
             shutil.copytree(volume.folder, home / "kept" / node_id, dirs_exist_ok=True)
     return home

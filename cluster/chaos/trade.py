@@ -1,7 +1,7 @@
-"""What agents, shops and customers do beside sending money, during an ordeal: cash in and out, float, vouchers,
-refunds, reversals, requests to pay, airtime, pay-outs, money abroad. Some of it on purpose twice, raced, or too much.
+"""Generates the other kinds of payment during a chaos run, some deliberately duplicated, raced or excessive.
 
-Each person asks again with the same id until there is an answer, and now and then although there was one.
+They are cash in and out, float, vouchers, refunds, reversals, requests to pay, airtime, payouts and remittances. Each
+payer retries with the same ID until there is an answer, and sometimes even after one.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ async def _airtime(trade: Trader, group: TradingGroup) -> None:
 
 
 async def _refund(trade: Trader, group: TradingGroup) -> None:
-    """Sixty parts of a hundred, twice at once and then once more: only one can be."""
+    """Refund 60 % of a payment, twice at once and then again. Only one refund may succeed."""
     amount_minor = trade.amount_minor()
     paid = await trade.pay(
         _K.PAYMENT_KIND_PAY_TILL, payer_msisdn=group.customers[1], payee=group.till, amount_minor=amount_minor
@@ -77,7 +77,7 @@ async def _refund(trade: Trader, group: TradingGroup) -> None:
 
 
 async def _reversal(trade: Trader, group: TradingGroup) -> None:
-    """A wrong number: asked back twice, at once; the receiver spends what is left and may agree."""
+    """Request a payment's reversal twice at once, while the receiver withdraws cash. The receiver may then agree."""
     payer, receiver = group.customers[2], group.customers[1]
     sent = await trade.pay(
         _K.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=receiver, amount_minor=trade.amount_minor()
@@ -98,7 +98,7 @@ async def _reversal(trade: Trader, group: TradingGroup) -> None:
 
 
 async def _voucher(trade: Trader, group: TradingGroup) -> None:
-    """Shown to both agents at once, now and then with a wrong secret first."""
+    """Send a voucher and redeem it at two agents at once, sometimes after a wrong secret."""
     stranger = f"25475{random.getrandbits(22):07d}"
     sent = await trade.pay(
         _K.PAYMENT_KIND_SEND_TO_UNREGISTERED, payer_msisdn=group.customers[0], payee=stranger,
@@ -121,7 +121,7 @@ async def _voucher(trade: Trader, group: TradingGroup) -> None:
 
 
 async def _request(trade: Trader, group: TradingGroup) -> None:
-    """Paid from two phones at once, now and then refused at the same moment."""
+    """Pay one request to pay twice at once, sometimes declining it at the same time."""
     request_id = await trade.ask(group)
     pay: dict[str, Any] = {"payer_msisdn": group.customers[0], "original_payment_id": request_id}
     acts: list[Awaitable[object]] = [trade.pay(_K.PAYMENT_KIND_PAY_REQUEST, **pay) for _ in range(2)]
@@ -138,7 +138,7 @@ async def _abroad(trade: Trader, group: TradingGroup) -> None:
         return
     promise: dict[str, Any] = {"quote": quote.quote, "quoted_minor": quote.payee_amount_minor}
     await trade.pay(_K.PAYMENT_KIND_REMITTANCE, amount_minor=wanted_minor, **wanted, **promise)
-    if trade.chance(0.2):  # a quote is good for what it names alone
+    if trade.chance(0.2):  # A quote must not be valid for another amount.
         await trade.pay(_K.PAYMENT_KIND_REMITTANCE, amount_minor=wanted_minor + 100, **wanted, **promise)
 
 

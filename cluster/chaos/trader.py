@@ -1,5 +1,7 @@
-"""One who makes payments during an ordeal: asks again with the same id until there is an answer, and now and then
-although there was one; answers the fraud check's questions, stops what was sent, and notes everything that was told."""
+"""Makes payments during a chaos run, answers step-up challenges, stops payments, and records every answer.
+
+It retries with the same ID until there is an answer, and sometimes even after one.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ _CHECK_IT, _YES, _NO = "9", "1", "2"
 
 
 class Trader:
-    """Makes payments as people do, and notes what was told of each attempt."""
+    """Makes payments as customers do, and records the answer to each attempt."""
 
     def __init__(self, client: Client, seed: int) -> None:
         self._client = client
@@ -36,9 +38,9 @@ class Trader:
         self._stopping = asyncio.Event()
         self.attempts: list[Attempt] = []
         self.stops: list[StopAttempt] = []
-        self._paid: dict[str, str] = {}  # by payer, the number of whom was paid last
+        self._paid: dict[str, str] = {}  # Each payer's most recent payee.
         self.done: list[tuple[str, str]] = []  # what was tried, and how it was answered
-        self.refused_calls: list[str] = []  # a mistake of ours, which there must not be
+        self.refused_calls: list[str] = []  # Invalid requests, which are bugs in the test.
 
     def stop(self) -> None:
         self._stopping.set()
@@ -53,7 +55,7 @@ class Trader:
         return self._random.choice(choices)
 
     async def pause(self, seconds: float) -> None:
-        """Ends at once when everything ends."""
+        """Wait for this long, or until the traffic is stopped."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stopping.wait(), seconds)
 
@@ -61,7 +63,7 @@ class Trader:
         self, kind: payments_pb2.PaymentKind.ValueType, *, secret: str = "", quoted_minor: int = 0,
         currency: str = "KES", payment_id: bytes = b"", **fields: Any,
     ) -> payments_pb2.Outcome | None:  # fmt: skip
-        """None = no answer."""
+        """Make a payment, answering any challenge. Return its outcome, or None if there was no answer."""
         payment = payments_pb2.Payment(payment_id=payment_id or new_id(), kind=kind, currency=currency, **fields)
         request = payments_pb2.MakePaymentRequest(payment=payment, pin=demo.DEMO_PIN, secret=secret)
         answer = await self._until_answered(request, quoted_minor)
@@ -81,7 +83,7 @@ class Trader:
     async def _meet_challenge(
         self, request: payments_pb2.MakePaymentRequest, challenge: payments_pb2.Outcome, quoted_minor: int
     ) -> payments_pb2.Outcome | None:
-        """Most answer rightly, some wrongly, some not at all; some twice at once, rightly and wrongly."""
+        """Answer a challenge: mostly correctly, sometimes wrongly or not at all, and sometimes twice at once."""
         payment = request.payment
         worth = self._random.choices(("right", "wrong", "yes", "wait", ""), (60, 10, 10, 5, 15))[0]
         if not worth:
@@ -134,7 +136,7 @@ class Trader:
         return outcome
 
     async def stop_payment(self, payer: str, payment_id: bytes, currency: str, *, by_payer: bool = True) -> str:
-        """The status of the stop; "" = no answer."""
+        """Try to stop a payment, and return the status, or "" if there was no answer."""
         number = int.from_bytes(payment_id, "big")
         request = payments_pb2.StopPaymentRequest(payer_msisdn=payer, currency=currency, payment_id=payment_id)
         for _ in range(TRIES_MAX):
@@ -157,7 +159,7 @@ class Trader:
         return None
 
     async def ask(self, group: TradingGroup) -> bytes:
-        """The id of a shop's request, which may not have been made."""
+        """Send a shop's request to pay and return its ID, even if the call failed."""
         request_id = new_id()
         with contextlib.suppress(KibubuError):
             await self._client.request_payment(
@@ -174,8 +176,10 @@ class Trader:
 
 
 def answer_to(question: int, worth: str, payee: str, paid_before: str) -> tuple[str, str]:
-    """The input for an answer of the wanted kind, and the kind it really is: if the right answer is unknown, the input
-    asks for an analyst's check."""
+    """Return the input for an answer of the wanted kind, and the kind that it really is.
+
+    If the right answer is unknown, the input asks for an analyst's check instead.
+    """
     about = payee if question == payments_pb2.QUESTION_RECEIVER_DIGITS else paid_before
     if worth == "wait" or (worth == "right" and _is_about_digits(question) and len(about) < 3):
         return _CHECK_IT, "wait"
@@ -183,7 +187,7 @@ def answer_to(question: int, worth: str, payee: str, paid_before: str) -> tuple[
         return (_NO, "right") if worth == "right" else (_YES, "yes")
     if worth == "right":
         return about[-3:], "right"
-    return "998" if payee.endswith("999") else "999", "wrong"  # no number of any street ends so
+    return "998" if payee.endswith("999") else "999", "wrong"  # No test phone number ends in these digits.
 
 
 def _is_about_digits(question: int) -> bool:

@@ -1,4 +1,4 @@
-"""Who trades during an ordeal: agents, shops and customers, in streets of their own, so that they trade at once."""
+"""Defines the agents, shops and customers of a chaos run, in separate groups that can trade concurrently."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class TradingGroup:
     shop_phone: str
     abroad: str
     senders: tuple[str, str]  # in Uganda, where a send may be stopped
-    is_challenged: bool  # the fraud check asks its customers before they pay
+    is_challenged: bool  # Whether its customers get step-up challenges.
 
 
 def groups() -> list[TradingGroup]:
@@ -41,7 +41,7 @@ def groups() -> list[TradingGroup]:
 
 
 def settle(caller: Caller) -> dict[str, int]:
-    """Makes everybody once; account numbers by handle."""
+    """Create all groups' accounts if needed, and return their account numbers by handle."""
     accounts = list(_SYSTEM)
     for group in groups():
         kinds = [(AccountKind.CUSTOMER, "msisdn", one, "") for one in group.customers]
@@ -53,7 +53,7 @@ def settle(caller: Caller) -> dict[str, int]:
         ]
         accounts += [_ugandan(group.abroad), *(_ugandan(one, OPENING_MINOR) for one in group.senders)]
     numbers = demo.create_accounts(caller, accounts)
-    return {handle: number for handle, number in numbers.items() if handle.isdecimal()}  # without the operator's
+    return {handle: number for handle, number in numbers.items() if handle.isdecimal()}  # Omit the system accounts.
 
 
 def _ugandan(msisdn: str, opening_minor: int = 0) -> DemoAccount:
@@ -64,5 +64,5 @@ def _ugandan(msisdn: str, opening_minor: int = 0) -> DemoAccount:
 
 
 def never_challenged() -> list[str]:
-    """Whom the fraud check asks nothing: customers of the other streets."""
+    """Return the phone numbers of the groups that get no step-up challenges."""
     return [one for group in groups() if not group.is_challenged for one in (*group.customers, *group.senders)]

@@ -1,7 +1,7 @@
-"""The load: transfers, linked pairs, reservations with what ends them, retries and reads, each noted in the history.
+"""Generates and records the raw ledger load: transfers, linked chains, reservations and their ends, retries and reads.
 
-What was not answered stays open until somebody asks. Clients think a little between two calls, so that the load is the
-same before, during and after a fault; without thinking, it is as much as the machine bears.
+An unanswered transfer stays open until it is looked up. Clients pause between calls, so that the load is the same
+before, during and after a fault. Without the pause, it is as high as the machine allows.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ BATCH = 4
 WORKERS = 8
 READERS = 2
 THINK_S = 0.02  # the default
-AMOUNT_MINOR_MAX = 2_000  # now and then more than an account has, so that refusals are in the load
-WAITING_MAX = 1_000  # reservations remembered for somebody to end
-AGAIN_SHARE = 0.05  # of batches that are sent a second time although they were answered
+AMOUNT_MINOR_MAX = 2_000  # Sometimes more than an account has, so that some transfers are refused.
+WAITING_MAX = 1_000  # Open reservations remembered for a later post or void.
+AGAIN_SHARE = 0.05  # The share of answered batches that are sent again.
 TIME_OUTS_S = (0, 0, 1, 2, 30)  # of reservations; 0 = none
-FORGOTTEN_SHARE = 0.4  # of reservations with a time limit, which nobody ends
-SCORED_SHARE = 0.5  # of batches whose transfers the fraud check looks at first; the others are an operator's own
+FORGOTTEN_SHARE = 0.4  # The share of reservations with a time-out that are left to expire.
+SCORED_SHARE = 0.5  # The share of batches that go through the fraud check.
 LINKED_SHARE, PENDING_SHARE, END_SHARE = 0.15, 0.1, 0.2
 
 
@@ -47,7 +47,7 @@ class Traffic:
         self._form = template(BATCH, amount_minor=1, ledger=LEDGER_KES, code=CODE_CHAOS)
         self._waiting: list[tuple[int, int, int, int]] = []  # id, debit, credit, amount
         self._stopping = asyncio.Event()
-        self.refused_calls: list[str] = []  # a client's mistake, which there must not be
+        self.refused_calls: list[str] = []  # Invalid requests, which are bugs in the test.
         self.started_ns = self.ended_ns = 0
 
     def description(self) -> str:
@@ -70,7 +70,7 @@ class Traffic:
             await asyncio.sleep(self._think_s * self._random.uniform(0.5, 1.5))
 
     async def _send(self, batch: Records) -> bool:
-        """True = answered."""
+        """Send a batch, record the result, and return whether it was answered."""
         rows = self._history.begin(batch)
         try:
             replies = await self._client.create_transfers(batch.tobytes())
@@ -88,7 +88,7 @@ class Traffic:
         return True
 
     async def _look(self) -> None:
-        """A reader asks for a few accounts at once; the answer must be of one moment for each of them."""
+        """Keep reading two random accounts at once, and record the answers for the linearizability check."""
         while not self._stopping.is_set():
             numbers = self._random.sample(self._accounts.tolist(), 2)
             invoked_ns = time.monotonic_ns()
@@ -110,7 +110,7 @@ class Traffic:
             batch["code"] = CODE_PRINCIPAL
         kind = self._random.random()
         if kind < LINKED_SHARE:
-            batch["flags"][:2] = LINKED  # the first three together or not at all
+            batch["flags"][:2] = LINKED  # Links the first three transfers.
         elif kind < LINKED_SHARE + PENDING_SHARE:
             batch["flags"][0] = PENDING
             batch["timeout_s"][0] = self._random.choice(TIME_OUTS_S)
@@ -120,7 +120,7 @@ class Traffic:
 
     def _end_one(self, batch: Records) -> None:
         number, debit, credit, amount_minor = self._waiting[self._random.randrange(len(self._waiting))]
-        if self._random.random() < 0.7:  # the others will be named a second time, and refused
+        if self._random.random() < 0.7:  # The others are ended a second time later, which must be refused.
             self._waiting.remove((number, debit, credit, amount_minor))
         batch["flags"][0] = self._random.choice((POST, VOID))
         batch["pending_id_hi"][0], batch["pending_id_lo"][0] = number >> 64, number & (1 << 64) - 1

@@ -1,6 +1,6 @@
-"""A small file system of its own for a node's data, in an image file: it can lose power, and it can be full.
+"""Puts a node's data on a small loop-mounted file system, which can be filled up or lose power.
 
-A power cut is the file system's shutdown ioctl without flushing its log: what was not synced really vanishes.
+A power cut is the file system's shutdown ioctl without a log flush, so unsynced data is really lost.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-SIZE_BYTES = 768 << 20  # sparse: only what is used takes room
+SIZE_BYTES = 768 << 20  # The image is sparse, so only used space counts.
 _SHUTDOWN = 0x8004587D  # EXT4_IOC_SHUTDOWN, the same number for XFS
 _WITHOUT_LOG_FLUSH = struct.pack("I", 2)
 _TIMEOUT_S = 60
@@ -24,7 +24,10 @@ _PIECE_BYTES = 1 << 20
 
 
 class VolumeError(Exception):
-    """The machine does not let a loop file system be made or mounted; the message has the command and its answer."""
+    """The machine does not allow creating or mounting a loop file system.
+
+    The message has the command and its output.
+    """
 
 
 def _run(*command: str) -> None:
@@ -55,7 +58,10 @@ class Volume:
         _run("mount", "-o", "loop", str(self._image), str(self.folder))
 
     def unmount(self) -> None:
-        """A killed process lets go of its files when its last thread has ended, so a busy folder is tried again."""
+        """Unmount the volume, retrying while it is busy.
+
+        A killed process holds its files until its last thread ends.
+        """
         end_s = time.monotonic() + _BUSY_S
         while True:
             try:
@@ -67,7 +73,7 @@ class Volume:
             time.sleep(0.05)
 
     def cut_power(self) -> None:
-        """From now on every write and sync fails; unmount and mount again to see what was on the disk."""
+        """Make every further write and sync fail. Unmount and mount again to see what reached the disk."""
         descriptor = os.open(self.folder, os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, _SHUTDOWN, _WITHOUT_LOG_FLUSH)
@@ -75,7 +81,7 @@ class Volume:
             os.close(descriptor)
 
     def fill(self) -> int:
-        """Takes all the room that is left; returns how many bytes that was."""
+        """Use up all free space, and return the number of bytes taken."""
         taken = 0
         descriptor = os.open(self.folder / _FILLER, os.O_CREAT | os.O_WRONLY, 0o600)
         try:
@@ -101,7 +107,7 @@ def _fill_with(descriptor: int, piece_bytes: int, offset: int) -> int:
 
 @contextmanager
 def open_volume(image: Path, folder: Path, kind: str = "ext4") -> Iterator[Volume]:
-    """Raises VolumeError when the machine forbids it."""
+    """Mount a new volume and delete it after the block. Raises VolumeError if the machine does not allow it."""
     volume = Volume(image, folder, kind)
     try:
         volume.create()

@@ -1,0 +1,1 @@
+"""Defines the subcommands of `kibubu`: their options, help texts and output."""

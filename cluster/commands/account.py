@@ -1,4 +1,4 @@
-"""`kibubu account`: registers people, and what an operator does with an account: tier, freezing, PIN, SIM swap."""
+"""Defines `kibubu account`, which registers customers and manages tiers, freezes, PINs and SIM swaps."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ def account() -> None:
 def register(msisdn: str, name: str, tier: int, currency: str) -> None:
     """Register an account for a phone number.
 
-    An account for the phone number MSISDN (254712000001). Its PIN comes with `kibubu account reset-pin`."""
+    MSISDN is the phone number, such as 254712000001. Give the account a PIN with `kibubu account reset-pin`.
+    """
     from cluster.operations.accounts import handle_of
     from cluster.operations.customers import open_account
 
@@ -67,7 +68,8 @@ def register(msisdn: str, name: str, tier: int, currency: str) -> None:
 def registration(account: str, currency: str) -> None:
     """Show a customer's ID record and any pending PIN reset.
 
-    The ID, who saw it, and a PIN reset that waits; also of a phone that has not chosen its first PIN yet."""
+    The record names who verified the ID. The command also works for a phone that has not chosen its first PIN yet.
+    """
     from cluster.operations.customers import registration_of
 
     with caller_as(OPERATOR) as caller:
@@ -83,7 +85,8 @@ def registration(account: str, currency: str) -> None:
 def record_id(account: str, number: str, born: str, kind: str, person: str) -> None:
     """Record or correct a customer's identity document.
 
-    The ID that a customer has shown, or its correction. It ends a PIN reset that waits; the tier stays."""
+    This cancels a pending PIN reset. It does not change the KYC tier.
+    """
     from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 
     from cluster.operations import proposals
@@ -110,7 +113,8 @@ def record_id(account: str, number: str, born: str, kind: str, person: str) -> N
 def show(account: str) -> None:
     """Show an account's state, tier and use of its limits.
 
-    State, tier, what was used of its limits, the last SIM swap."""
+    The time of the last SIM swap is shown too.
+    """
     from cluster.operations.accounts import find_account
     from node.ledger.columns import AccountFlag
 
@@ -185,7 +189,8 @@ def close(account: str, *, yes: bool) -> None:
 def free_number(account: str, *, yes: bool) -> None:
     """Detach a phone number from its account.
 
-    The phone number of ACCOUNT belongs to somebody else now: it may be registered again."""
+    Use this when the phone number of ACCOUNT has been given to somebody else. The number can then be registered again.
+    """
     from cluster.operations.accounts import AccountNameError, find_account, handle_of
 
     with caller_as(OPERATOR) as caller:
@@ -204,7 +209,8 @@ def free_number(account: str, *, yes: bool) -> None:
 def block(account: str, *, yes: bool) -> None:
     """Block outgoing payments until the PIN is reset.
 
-    As its owner could from any phone: nothing goes out until the PIN is reset."""
+    This is the same block that the account's owner can set from any phone.
+    """
     account = _confirmed(account, "This blocks {}: nothing goes out until its PIN is reset.", yes=yes)
     _update(account, "is blocked until its PIN is reset", block=True)
 
@@ -220,7 +226,8 @@ def block(account: str, *, yes: bool) -> None:
 def reset_pin(account: str, pin: str, person: str, *, yes: bool) -> None:
     """Set a temporary PIN.
 
-    A temporary PIN, good for nothing but choosing another; unlocks and wakes the account."""
+    The customer can use it only to choose a new PIN. This also unlocks the account and reactivates it if it is dormant.
+    """
     account = _confirmed(account, "This gives {} to whoever has its phone and this PIN.", person, yes=yes)
     _update(account, "has a temporary PIN", person, reset_pin=pin)
 
@@ -230,14 +237,18 @@ def reset_pin(account: str, pin: str, person: str, *, yes: bool) -> None:
 @click.option("--at", "at", type=_AT, help="When (UTC); now when left out.")
 @click.option("--never", is_flag=True, help="It was none.")
 def sim_swap(account: str, at: datetime | None, *, never: bool) -> None:
-    """Note that the number's SIM was changed: large payments are refused for a while."""
+    """Record that the number's SIM was replaced. Large payments are then refused for a while."""
     moment = at.replace(tzinfo=UTC) if at else datetime.now(UTC)
     done = "has no recorded SIM swap" if never else f"has a SIM swap recorded for {moment:%Y-%m-%d %H:%M:%S} UTC"
     _update(account, done, set_sim_swap_time_ns=0 if never else int(moment.timestamp()) * 10**9)
 
 
 def _confirmed(account: str, plan: str, person: str = OPERATOR, *, yes: bool) -> str:
-    """Names the account that was shown by its number, since its phone may be somebody else's after the answer."""
+    """Ask for confirmation at a terminal, and return the name by which to look up the account.
+
+    After a prompt this is the account number, because the phone number may move to another account while the prompt
+    waits.
+    """
     from cluster.operations.accounts import find_account
 
     if not will_ask(yes=yes):
@@ -270,7 +281,7 @@ def _update_flags(account: str, done: str, *, add: AccountFlag | int = 0, remove
         except KibubuError as error:
             if "change: missing" not in str(error):
                 raise
-            # The leader is still of the release before, which takes all flags at once.
+            # The leader runs an earlier release, which can only set all flags at once.
             settable = found.flags & ~int(AccountFlag.PIN_TEMPORARY)
             _send(caller, found, account, done, set_flags=(settable | int(add)) & ~int(remove))
 
@@ -283,7 +294,7 @@ def _update(account: str, done: str, person: str = OPERATOR, **change: Any) -> N
 
 
 def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **change: Any) -> None:
-    """`done` says what holds for the account once the change is applied, as in "is frozen"."""
+    """Apply a change to an account and print the result. `done` describes the new state, such as "is frozen"."""
     from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
     from cluster.operations import proposals

@@ -1,4 +1,4 @@
-"""`kibubu api`: the commands about businesses that connect by HTTP."""
+"""Defines `kibubu api`, the commands for businesses that use the HTTP APIs."""
 
 from __future__ import annotations
 

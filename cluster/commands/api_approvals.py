@@ -1,4 +1,4 @@
-"""`kibubu api approval`: an operator as the second person of a business."""
+"""Defines `kibubu api approval`, with which an operator acts as a business's second approver."""
 
 from __future__ import annotations
 
@@ -62,7 +62,9 @@ def _waiting(caller: Caller, business: str = "") -> Iterator[operations.Operatio
 def approve(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
     """Approve a pending payment.
 
-    It goes ahead. Not by who holds the key that asked for it, or has made its secret."""
+    The payment then goes ahead. The approver must not be the holder of the API key that requested the payment, or the
+    person who created that key's secret.
+    """
     from kibubu.business.v1 import operations_pb2 as operations
 
     _decide(operation_id, operations.DECISION_APPROVE, person, "approved", yes=yes)
@@ -75,7 +77,8 @@ def approve(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
 def reject(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
     """Reject a pending payment.
 
-    It fails, and the business gets its callback."""
+    The payment fails, and the business receives a callback.
+    """
     from kibubu.business.v1 import operations_pb2 as operations
 
     _decide(operation_id, operations.DECISION_REJECT, person, "rejected", yes=yes)

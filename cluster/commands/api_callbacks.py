@@ -1,4 +1,4 @@
-"""`kibubu api callback`: a business's deliveries and signing secrets, for whoever helps it."""
+"""Defines `kibubu api callback`, with which support staff manage a business's webhook deliveries and secrets."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ _Call = Callable[..., Any]
 def callback() -> None:
     """Inspect and resend callbacks, and manage their secrets.
 
-    What a business was sent and has answered, and the secret that signs it."""
+    A callback (webhook) is a signed HTTP request that Kibubu sends to a business.
+    """
 
 
 @callback.command("list")
@@ -61,9 +62,7 @@ def list_deliveries(business: str, since: str | None, state: str | None, currenc
 @IN_CURRENCY
 @AS
 def show(business: str, number: int, currency: str, person: str) -> None:
-    """Show a delivery and its attempts.
-
-    One delivery with its attempts, newest first."""
+    """Show a delivery and its attempts, newest first."""
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     with _calls(person, business) as call:
@@ -93,7 +92,7 @@ def show(business: str, number: int, currency: str, person: str) -> None:
 def resend(
     business: str, number: int | None, since: str | None, state: str | None, currency: str, person: str, *, yes: bool
 ) -> None:
-    """Send one delivery again, or all --since a moment."""
+    """Resend one delivery, or all deliveries since a given time."""
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     if bool(number) == bool(since) or (number and state):
@@ -113,7 +112,7 @@ def resend(
 @click.argument("url")
 @AS
 def switch_on(business: str, url: str, person: str) -> None:
-    """Call an address again that has answered 410."""
+    """Re-enable a callback URL that answered 410 Gone."""
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     with _calls(person, business) as call:
@@ -131,9 +130,10 @@ def switch_on(business: str, url: str, person: str) -> None:
 @AS
 @YES
 def secret(business: str, overlap_hours: int | None, currency: str, person: str, *, rotate: bool, yes: bool) -> None:
-    """Show or change the secrets that sign callbacks.
+    """Show or rotate the secrets that sign callbacks.
 
-    The secrets that sign the callbacks of BUSINESS, the current one first."""
+    The current secret of BUSINESS is listed first.
+    """
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     if overlap_hours is not None and not rotate:
@@ -204,5 +204,5 @@ def _time(time_ns: int, currency: str) -> str:
 
 
 def _printable(text: str) -> str:
-    """A receiver's answer must not steer the operator's terminal."""
+    """Escape unprintable characters, so that a receiver's response cannot control the operator's terminal."""
     return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)

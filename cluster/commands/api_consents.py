@@ -1,4 +1,4 @@
-"""`kibubu api consent`: an operator lists and cancels the mandates, links and codes of a business."""
+"""Defines `kibubu api consent`, which lists and cancels a business's mandates, links and authorisation codes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 
 @click.group()
 def consent() -> None:
-    """The mandates, links and authorisation codes that customers have given a business."""
+    """List and cancel customers' consents to a business.
+
+    A consent is a mandate, an account link or an authorisation code.
+    """
 
 
 @consent.command("list")
@@ -27,7 +30,7 @@ def consent() -> None:
 @click.option("--ended", is_flag=True, help="Also list those that were declined, cancelled, used up or have expired.")
 @AS
 def list_consents(business: str, person: str, *, ended: bool) -> None:
-    """List the active, paused and requested consents of BUSINESS."""
+    """List a business's active, paused and requested consents."""
     from kibubu.business.v1.accounts_pb2 import ListBusinessConsentsRequest
     from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
     from kibubu.consents.v1 import consents_pb2 as pb

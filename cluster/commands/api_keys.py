@@ -1,4 +1,4 @@
-"""`kibubu api key` and `kibubu api account`: who may do what through the HTTP APIs."""
+"""Defines `kibubu api key`, `account` and `validation`, which control access to the HTTP APIs."""
 
 from __future__ import annotations
 
@@ -63,7 +63,8 @@ def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
 def keys() -> None:
     """Manage businesses' API keys.
 
-    A business's credentials: an id and a secret, for OAuth 2.0, Basic authentication or X-API-Key."""
+    A key is an ID and a secret, used for OAuth 2.0, Basic authentication or the X-API-Key header.
+    """
 
 
 @keys.command()
@@ -72,7 +73,8 @@ def keys() -> None:
 def create(business: str, person: str, **terms: Any) -> None:
     """Create an API key for a business.
 
-    A new key of BUSINESS (a short name, as mama-mboga). Its secret is shown this once."""
+    BUSINESS is a short name, such as mama-mboga. The key's secret is shown only once.
+    """
     from kibubu.business.v1.keys_pb2 import Key
 
     key = Key(key_id=str(uuid.uuid4()), business=business)
@@ -100,7 +102,9 @@ def list_keys(business: str, *, withdrawn: bool) -> None:
 def change(key_id: str, person: str, **terms: Any) -> None:
     """Change an API key's accounts or rights.
 
-    What is named is replaced (all accounts, all rights); the rest stays."""
+    Each option that you give replaces that setting as a whole: one --account replaces all accounts. Other settings
+    stay.
+    """
     from cluster.operations import api_keys
 
     with caller_as(person) as caller:
@@ -134,7 +138,7 @@ def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
 @AS
 @YES
 def withdraw(key_id: str, person: str, *, yes: bool) -> None:
-    """Ends the key and its tokens, at once and for ever. It never needs a second operator."""
+    """Revoke an API key and its tokens, immediately and permanently. This never needs a second approver."""
     from cluster.operations import api_keys
 
     with caller_as(person) as caller:
@@ -175,9 +179,10 @@ def business_account(name: str, approval_above: str, business: str, currency: st
 @IN_CURRENCY
 @AS
 def validation(name: str, state: str, currency: str, person: str) -> None:
-    """Switch validation on or off for a till or paybill (NAME as paybill:888880).
+    """Switch payment validation on or off for a till or paybill.
 
-    While it is on, the business's registered validation URL is asked before each incoming payment.
+    NAME is the account, such as paybill:888880. While validation is on, Kibubu calls the business's registered
+    validation URL before each incoming payment.
     """
     from cluster.operations import api_keys
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def line_to_paste(layout: Layout) -> str:
-    """Asks the demo's first customer for KES 150, and shows the callback."""
+    """Return a shell command that asks the first demo customer for KES 150 and then shows the callback."""
     from cluster.setup import demo, sandbox
 
     push = {

@@ -1,4 +1,4 @@
-"""`kibubu approvals`: one list of all requests that need a second approver."""
+"""Defines `kibubu approvals`, one list of all requests that need a second approver."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`kibubu archive`: old history in files of its own."""
+"""Defines `kibubu archive`, which moves old history out of the ledger into Parquet files."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _END_OF_TIME_NS = (1 << 63) - 1
 
 @click.group(short_help="Move old history into Parquet files, and check them.")
 def archive() -> None:
-    """Move old history into Parquet files, where it takes less room and stays readable."""
+    """Move old history into Parquet files, where it takes less disk space and stays readable."""
 
 
 @archive.command()
@@ -31,7 +31,8 @@ def archive() -> None:
 def status(person: str) -> None:
     """Show the state of each node's archive.
 
-    How much each node has moved, and what its scrubber has found wrong with the files."""
+    This shows how much each node has archived, and any damage that its background check (the scrubber) has found.
+    """
     with _archives(person) as archives:
         _report(archives.node_ids, archives.state)
 
@@ -39,7 +40,7 @@ def status(person: str) -> None:
 @archive.command(short_help="Check every archive file on every node.")
 @AS
 def check(person: str) -> None:
-    """Read every file on every node, and name those that are missing, damaged or foreign."""
+    """Read every archive file on every node, and list those that are missing, damaged or foreign."""
     with _archives(person) as archives:
         _report(archives.node_ids, archives.check)
 
@@ -50,7 +51,7 @@ def check(person: str) -> None:
 @confirmation.YES
 @AS
 def move(before: datetime | None, everything: bool, yes: bool, person: str) -> None:
-    """Move history into the archive, node after node, while payments go on. May be interrupted and repeated."""
+    """Move history into the archive, one node at a time, while payments continue. You can interrupt and repeat it."""
     if everything == (before is not None):
         raise click.UsageError("give either --before DAY or --all")
     what = f"the history before {day_of('--before', before)} (UTC)" if before else "all history up to now"
@@ -76,7 +77,7 @@ def _archives(person: str) -> Iterator[Archives]:
 
 
 def _report(node_ids: list[str], ask: Callable[[str], Archive]) -> None:
-    """A node that fails does not keep the others from being asked."""
+    """Call `ask` for each node and print the results. If one node fails, the others are still asked."""
     from cluster.operations.archive import lines_of
     from kibubu_client.errors import KibubuError
 

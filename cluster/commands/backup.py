@@ -1,4 +1,4 @@
-"""Backups of the local cluster. Hosts have theirs by timer (backups.py)."""
+"""Defines `kibubu backup` and `restore` for the local cluster. Hosts use scheduled backups instead (backups.py)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ _GENERATION = re.compile(r"--generation \S+")
 @click.option("--node", type=click.Choice(NODE_IDS), default=NODE_IDS[0], show_default=True, help="Whose ledger.")
 @click.option("--check", is_flag=True, help="Take none: read through the one that is in FOLDER.")
 def backup(folder: Path, node: str, *, check: bool) -> None:
-    """Copy a node's ledger into FOLDER, a new one: without the last seconds while it runs, all of it when stopped."""
+    """Copy a node's ledger into FOLDER, which must be new.
+
+    The backup of a running node lacks the last few seconds. The backup of a stopped node is complete.
+    """
     if check:
         summary = _node_backup("check", folder)
     else:
@@ -36,14 +39,14 @@ def backup(folder: Path, node: str, *, check: bool) -> None:
 
 
 def _end_of(folder: Path) -> dict[str, Any]:
-    """Backups of release 0.1.0 have no manifest."""
+    """Return the log position and time at which a backup ends; empty for backups of 0.1.0, which have no manifest."""
     path = folder / "manifest.json"
     manifest = json.loads(path.read_bytes()) if path.exists() else None
     return {"position": manifest["position"], "end_time_ns": manifest["timestamp_ns"]} if manifest else {}
 
 
 def _cluster_position(layout: Layout) -> int:
-    """How far the nodes that run are, 0 = none does."""
+    """Return the highest committed log position of the running nodes, or 0 if none is running."""
     from kibubu_admin.calls import operator_caller
     from kibubu_admin.nodes import processes
     from kibubu_admin.nodes.health import node_status
@@ -60,8 +63,11 @@ def _cluster_position(layout: Layout) -> int:
 @_FOLDER
 @confirmation.YES
 def restore(folder: Path, *, yes: bool) -> None:
-    """Have every node begin with the ledger in FOLDER, at the next `up`; their data is moved aside. Until all of it is
-    ready, everything stays as it is; whatever breaks off, call it again."""
+    """Restore every node from the backup in FOLDER, ready for the next `kibubu up`.
+
+    The nodes' present data is moved aside, but only once all restored copies are ready. If the command is interrupted,
+    run it again.
+    """
     from kibubu_admin.nodes import processes
 
     layout = _layout()
@@ -74,7 +80,7 @@ def restore(folder: Path, *, yes: bool) -> None:
     confirmation.confirm(f"This replaces the ledger of {', '.join(NODE_IDS)}.", yes=yes, scripts_go_on=True)
     ready = {node: layout.data_dir(node).with_name(f"{node}.restored") for node in NODE_IDS}
     try:
-        generation: list[str] = []  # that the first node begins, and the others go on with
+        generation: list[str] = []  # The first node starts a new generation, and the others join it.
         for node, made in progress.counted("restoring", ready.items(), len(ready)):
             shutil.rmtree(made, ignore_errors=True)
             lines = _of_node(layout, node, "restore", folder, "--into", str(made), *generation)
@@ -92,7 +98,7 @@ def restore(folder: Path, *, yes: bool) -> None:
 
 
 def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:
-    """Replaces the data of all nodes or of none; returns where the old data went."""
+    """Replace the data folders of all nodes or of none, and return where the old data was moved."""
     kept: list[Path] = []
     with ExitStack() as undo:
         for node, made in ready.items():

@@ -1,4 +1,4 @@
-"""The store of a host's timed backups."""
+"""Defines `kibubu backups`, which manages the repository of a host's scheduled backups."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def backups() -> None:
 
 @backups.command(short_help="Create the backup repository.")
 def init() -> None:
-    """Make the repository that /etc/kibubu/backup.env names: once, at one host."""
+    """Create the repository that /etc/kibubu/backup.env names. Run this once, on one host."""
     from cluster.operations.backups import call_as_node
 
     call_as_node("init")
@@ -27,9 +27,10 @@ def init() -> None:
 
 @backups.command("list")
 def list_copies() -> None:
-    """List the verified copies.
+    """List the verified copies, most recent ledger first.
 
-    The copies that were checked by restoring them, the youngest ledger first."""
+    A copy counts as verified once a test restore of it has succeeded.
+    """
     from rich.console import Group
     from rich.table import Table
 
@@ -90,7 +91,7 @@ def repair(*, yes: bool) -> None:
 @click.option("--join", is_flag=True, help="At the other hosts: take the copy that the first one has restored.")
 @confirmation.YES
 def restore(copy: str | None, *, join: bool, yes: bool) -> None:
-    """Have this host's node begin with COPY, an id or `latest`; its data is moved aside. Stop all nodes first."""
+    """Restore this host's node from COPY, an ID or `latest`. Its present data is moved aside. Stop all nodes first."""
     from cluster.operations.backups import call_as_node
 
     if join == (copy is not None):

@@ -1,4 +1,4 @@
-"""`kibubu statement`, `balance`, `trial-balance`, `receipt`: what the books say, on the screen or as a file."""
+"""Defines `kibubu statement`, `balance`, `trial-balance` and `receipt`, which report from the ledger."""
 
 from __future__ import annotations
 
@@ -36,9 +36,10 @@ def statement(
     account: str, limit: int, from_day: datetime | None, to_day: datetime | None, csv_file: Path | None,
     pdf_file: Path | None, *, for_customer: bool,
 ) -> None:  # fmt: skip
-    """List an account's transfers.
+    """List an account's transfers, newest first.
 
-    The transfers of ACCOUNT (a phone number, till:..., #number), newest first. Days are those of its country."""
+    ACCOUNT is a phone number, till:... or #number. Dates are in the time zone of the account's country.
+    """
     from cluster.operations import statements
     from cluster.operations.statements import StatementOptions
     from kibubu_admin.reports.statement_files import TooLongError
@@ -62,9 +63,10 @@ def statement(
 @click.argument("account")
 @click.option("--at", "moment", help="At the beginning of this moment, as 2026-11-24 or '2026-11-24 17:30'.")
 def balance(account: str, moment: str | None) -> None:
-    """Show an account's balance.
+    """Show an account's balance and available balance.
 
-    What ACCOUNT has, and what of it is free; or what it had."""
+    With --at, show the balance at an earlier time.
+    """
     from cluster.operations.accounts import find_account
     from kibubu_admin.reports import books, display_names
 
@@ -94,7 +96,8 @@ def balance(account: str, moment: str | None) -> None:
 def trial_balance(day: datetime | None) -> None:
     """Show the trial balance of every ledger.
 
-    Debits and credits of every ledger by kind of account; they must be equal, and are shown to be."""
+    Debits and credits are summed by kind of account. The command fails if their totals differ.
+    """
     from kibubu_admin.reports import books
 
     chosen = day_of("--day", day)
@@ -114,7 +117,7 @@ def _row_fields(row: books.TrialRow) -> dict[str, Any]:
 
 
 def _print_ledger(ledger: int, rows: list[books.TrialRow], day: date | None) -> bool:
-    """False = it does not balance."""
+    """Print one ledger's trial balance, and return whether its debits equal its credits."""
     from rich.table import Table
 
     when = f"end of {day:%d/%m/%Y}" if day else "now"

@@ -1,4 +1,4 @@
-"""`kibubu bulk`: one person submits a file, another approves it, and then it is paid, once, whatever happens."""
+"""Defines `kibubu bulk`: one person submits a file of payments, another approves it, and each row is paid once."""
 
 from __future__ import annotations
 
@@ -42,8 +42,9 @@ _AGAINST = click.option("--against", multiple=True, help="Compare with this batc
 def bulk() -> None:
     """Submit, review and approve bulk payments.
 
-    Many payments from one business: submitted by one person, approved by another."""
-    collect_seldom()  # a batch is a million objects, and no garbage
+    A batch holds many payments from one business. One person submits it, and another approves it.
+    """
+    collect_seldom()  # A batch can create a million long-lived objects, so garbage collection would waste time.
 
 
 @bulk.command()
@@ -95,7 +96,7 @@ def submit(
 
 
 def _check(submission: Submission, file: Path, errors: Path | None) -> None:
-    """Before the first page is stored, since that uses up the batch's id. Raises TableError."""
+    """Validate the rows, or raise TableError. This must precede the first upload, which uses up the batch's ID."""
     from kibubu_tables.problems import TableError
 
     table = submission.salaries.table
@@ -115,7 +116,8 @@ def _check(submission: Submission, file: Path, errors: Path | None) -> None:
 def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | None, person: str) -> None:
     """Review a batch before deciding it.
 
-    Names, sums, and what differs from last month. Nothing is decided."""
+    This shows names, totals and the differences from last month. It changes nothing.
+    """
     from cluster.commands import bulk_views as views
     from kibubu_admin.bulk import batches
 
@@ -160,7 +162,9 @@ def approve(
 ) -> None:
     """Approve and pay a batch.
 
-    By somebody else than who submitted it: shows its review, asks, and pays it."""
+    The command shows the review, asks for confirmation and pays. The approver must not be the person who submitted the
+    batch.
+    """
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
@@ -173,7 +177,7 @@ def approve(
             _reviewed(caller, batch, against, shown)
             if not yes and document_preview.somebody_is_there():
                 ask_to(f"approve {money(batch.currency, batch.total_minor)}")
-        if pay_again is None:  # a script may pay the same wages every week, and nobody is there to say so
+        if pay_again is None:  # A script may pay the same wages every week, and cannot confirm that.
             pay_again = not (batch.corrects or document_preview.somebody_is_there())
         views.print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
@@ -217,7 +221,7 @@ def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_rep
 @AS
 @YES
 def resume(batch_id: str, person: str, *, every: bool, yes: bool) -> None:
-    """Pay what is not paid yet, also what was refused. As often as you like: each row is paid once."""
+    """Pay the unpaid rows of a batch, including refused ones. This is safe to repeat: each row is paid once."""
     from cluster.commands import bulk_views as views
     from kibubu_admin.bulk import batches
 
@@ -256,9 +260,7 @@ def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
 @click.option("--errors", type=_NEW_FILE, help="Write what was refused as a CSV to mend and submit: each is paid once.")
 @click.option("--unpaid", type=_NEW_FILE, help="The same as a plain list, whose rows are not tied to these.")
 def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) -> None:
-    """Show a batch and the result of each row.
-
-    The batch, its progress, and what became of each row."""
+    """Show a batch, its progress and the result of each row."""
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
@@ -276,7 +278,7 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
             output.result(rows=[views.row_fields(one) for one in rows])
         else:
             views.print_rows(batch, rows[:shown])
-        refused = [one for one in rows if batches.is_refused(one)]  # what was not tried yet is left to `resume`
+        refused = [one for one in rows if batches.is_refused(one)]  # Rows not tried yet are left to `resume`.
         if errors is not None:
             views.write_errors(errors, batch, refused)
             output.result(f"{len(refused):,} rows in {errors}", errors_file=errors)

@@ -1,4 +1,7 @@
-"""A batch on the screen and in files. Names and references are other people's text: never markup, never a formula."""
+"""Prints batches and writes them to files.
+
+Names and references are untrusted text, so they are never interpreted as terminal markup or spreadsheet formulas.
+"""
 
 from __future__ import annotations
 

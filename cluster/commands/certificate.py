@@ -1,4 +1,4 @@
-"""`kibubu certificate`: what to do when one was stolen, or its owner has left."""
+"""Defines `kibubu certificate`, which renews certificates and revokes those that are stolen or no longer needed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def certificate() -> None:
 @confirmation.YES
 @AS
 def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
-    """Have every node refuse a certificate, as edge/edge or analyst/amina, from now on."""
+    """Revoke a certificate, such as edge/edge or analyst/amina. Every node refuses it from now on."""
     from cluster.operations import revoked_certificates
     from kibubu_admin.access.certificates import SERVER_ROLES, tls_paths
 
@@ -45,7 +45,7 @@ def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
 
 @certificate.command(short_help="Renew the authority's and all processes' certificates.")
 def renew() -> None:
-    """Put off the end of the authority and of all processes' certificates, while they run."""
+    """Extend the validity of the certificate authority (CA) and of all processes' certificates, without downtime."""
     from cluster.setup import api_edge
     from cluster.setup.config_files import CERTIFIED
     from kibubu_admin.access.certificates import ensure_certificates, renew_authority

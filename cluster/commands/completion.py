@@ -1,4 +1,4 @@
-"""`kibubu completion`: the script by which a shell completes commands, options and their values."""
+"""Defines `kibubu completion`, which prints a shell's tab completion script."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`kibubu console`: who may use the web console."""
+"""Defines `kibubu console`, which manages the users of the web console."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from kibubu_admin.vocabulary import CONSOLE_ROLES, RIGHT_NAMES
 def console() -> None:
     """Manage the users of the web console.
 
-    The people of the web console: care, analysts, finance, operations, businesses."""
+    Users are customer care, analysts, finance, operations and the staff of businesses.
+    """
 
 
 @console.command(short_help="Invite a user, or reset a user's login.")
@@ -32,8 +33,10 @@ def console() -> None:
 def invite(
     name: str, role: str, business: str, accounts: Sequence[str], rights: Sequence[str], currency: str, person: str
 ) -> None:
-    """Prints an invitation, with which NAME chooses a password and a second factor. It is kept nowhere else. For
-    somebody who has forgotten these, it ends the former ones."""
+    """Print an invitation code, with which NAME chooses a password and a second factor.
+
+    The code is stored nowhere. Inviting an existing user again invalidates their password and second factor.
+    """
     from kibubu.business.v1.keys_pb2 import Key
 
     from cluster.commands.api_keys import key_account
@@ -62,7 +65,7 @@ def invite(
 @AS
 @YES
 def remove(name: str, person: str, *, yes: bool) -> None:
-    """Ends the logins of NAME, and has the nodes refuse the certificate."""
+    """End the logins of NAME and revoke their certificate."""
     from cluster.operations import console_users
     from kibubu_admin.access.console_users import ConsoleUserError
 
@@ -75,9 +78,7 @@ def remove(name: str, person: str, *, yes: bool) -> None:
 
 @console.command("people")
 def list_people() -> None:
-    """List the users and their roles.
-
-    Everybody who was invited, and the role of each."""
+    """List the users and their roles."""
     from kibubu_admin.access.console_users import ConsoleUserError, read_people
 
     with cluster_errors(ConsoleUserError):

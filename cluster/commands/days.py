@@ -1,4 +1,4 @@
-"""Days and moments on the command line. They name no zone: the account's country has the clock."""
+"""Parses dates and times on the command line. They carry no time zone; that of the account's country applies."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from datetime import date, datetime
 
 import click
 
-DAY_MIN, DAY_MAX = date(1970, 1, 2), date(2261, 12, 31)  # the ledger counts nanoseconds since 1970 in 63 bits
+DAY_MIN, DAY_MAX = date(1970, 1, 2), date(2261, 12, 31)  # The ledger stores nanoseconds since 1970 in 63 bits.
 DAY = click.DateTime(["%Y-%m-%d"])
 
 

@@ -1,4 +1,4 @@
-"""`kibubu tariff` and `kibubu document`: what all nodes have agreed on, and the prices that follow from it."""
+"""Defines `kibubu tariff` and `kibubu document`, which manage the configuration stored in the ledger."""
 
 from __future__ import annotations
 
@@ -91,7 +91,10 @@ def tariff() -> None:
 @ACCEPT_UNUSUAL
 @as_saved
 def load(file: Path, saved: Saved, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
-    """Put the tariff in FILE (TOML or a table) in force from its effective_date on; until then the old one stays."""
+    """Load the tariff in FILE (TOML or a table).
+
+    It takes effect on its effective_date; until then the old one applies.
+    """
     _put("tariff", "", file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
 
 
@@ -139,7 +142,8 @@ def _priced(priced: config_pb2.TariffTable, currency: Currency) -> Table:
 def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
     """Quote the fee of a payment.
 
-    What a payment of AMOUNT costs: KIND is send_money, pay_bill, cash_out, ..."""
+    KIND is the kind of payment, such as send_money, pay_bill or cash_out.
+    """
     from kibubu.config.v1 import config_pb2
 
     money = CURRENCIES[currency]
@@ -171,7 +175,8 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
 def document() -> None:
     """Manage the configuration documents in the ledger.
 
-    Configuration in the log: tariffs, tiers, rates and whatever else all nodes agree on."""
+    Documents hold tariffs, KYC tiers, exchange rates and the other configuration that all nodes share.
+    """
 
 
 @document.command()
@@ -217,7 +222,8 @@ def show_document(kind: str, key: str, version: int | None) -> None:
 def list_documents(kind: str, key: str) -> None:
     """List documents or their versions.
 
-    What is in force of a KIND; with KEY, all versions of it."""
+    This lists the current documents of KIND or, with KEY, all versions of one document.
+    """
     from kibubu.config.v1 import config_pb2
     from rich.table import Table
 

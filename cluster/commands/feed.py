@@ -1,4 +1,4 @@
-"""`kibubu feed`: what was committed, an event a line."""
+"""Defines `kibubu feed`, which prints the change feed, one event per line."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ _NameOf = Callable[[int], str] | None
 def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
     """Print the change feed as JSON lines.
 
-    The change feed as JSON, a line for each event: what was committed, in order, once."""
+    Each committed event is printed once, in order.
+    """
     import asyncio
 
     from kibubu_admin.reports import display_names
@@ -69,7 +70,7 @@ async def _print_feed(position: int, name_of: _NameOf, *, follow: bool, payments
 
 
 def _names(event: Event, name_of: _NameOf) -> dict[str, str]:
-    """A payment's event has its names already."""
+    """Return the kind, parties and currency of a transfer event. A payment event already includes its names."""
     from kibubu_admin.reports import display_names
 
     if name_of is None or not event.HasField("transfer"):

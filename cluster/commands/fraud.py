@@ -1,4 +1,4 @@
-"""`kibubu fraud`: the model's commands and the analyst's. Their parts are imported when they run."""
+"""Defines `kibubu fraud`, the commands for fraud analysts and for managing the model."""
 
 from __future__ import annotations
 
@@ -26,7 +26,8 @@ from kibubu_admin.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
 def fraud() -> None:
     """Review held payments, and manage the fraud model.
 
-    The fraud check: what is held, labels, costs, and the model: simulate, train, evaluate, take into use."""
+    These commands also manage labels and thresholds, and simulate, train, evaluate and deploy models.
+    """
 
 
 @fraud.command()
@@ -46,7 +47,8 @@ def queue(*, size: int) -> None:
 def show(*, payment: bytes) -> None:
     """Show a held payment and why it is held.
 
-    A held payment: why it is held, and what both accounts did before."""
+    The earlier activity of both accounts is shown too.
+    """
     from cluster.fraud import review
 
     with caller_as(OPERATOR) as caller:
@@ -60,7 +62,7 @@ def show(*, payment: bytes) -> None:
 @click.option("--comment", default="", help="Why, in a few words; kept in the ledger.")
 @YES
 def release(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
-    """Let a held payment go where it was sent."""
+    """Release a held payment, so that the payee receives the money."""
     _decide(payment, person, comment, release=True, yes=yes)
 
 
@@ -70,7 +72,7 @@ def release(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
 @click.option("--comment", default="", help="Why, in a few words; kept in the ledger.")
 @YES
 def refuse(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
-    """Leave a held payment's money with the payer."""
+    """Reject a held payment, so that the money stays with the payer."""
     _decide(payment, person, comment, release=False, yes=yes)
 
 
@@ -92,8 +94,9 @@ def _decide(payment: bytes, person: str, comment: str, *, release: bool, yes: bo
 def analyst(*, name: str, remove: bool, yes: bool) -> None:
     """Create a token login for a fraud analyst.
 
-    A login by token alone to the console's held payments, and a certificate that it opens: prints a new token,
-    which is kept nowhere else; an older one ends. `kibubu console invite` makes logins with a second factor."""
+    The token alone gives access to the console's held payments. It is printed once, is stored nowhere, and replaces the
+    analyst's previous token. For a login with a second factor, use `kibubu console invite`.
+    """
     from cluster.host.plan_state import CARRY, require_plan_folder
     from cluster.operations import revoked_certificates
     from kibubu_admin.access.analyst_tokens import new_token, remove_analyst
@@ -135,7 +138,7 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
 @AUTHOR
 @AS
 def label_payment(*, payment: bytes, verdict: str, source: str, comment: str, author: str, person: str) -> None:
-    """Say what a payment turned out to be, whatever was decided at the time."""
+    """Record whether a payment turned out to be fraudulent or honest, regardless of the decision at the time."""
     from cluster.operations import labels
 
     with caller_as(person) as caller:
@@ -154,7 +157,8 @@ def label_payment(*, payment: bytes, verdict: str, source: str, comment: str, au
 def list_labels(*, mature_days: int, file: str) -> None:
     """List the labels of payments.
 
-    What payments turned out to be: analysts' verdicts, and what was said later."""
+    Labels come from analysts' verdicts and from later reports.
+    """
     from cluster.operations import labels
 
     until_ns = time.time_ns() - mature_days * labels.DAY_NS if mature_days else 0
@@ -173,13 +177,14 @@ def list_labels(*, mature_days: int, file: str) -> None:
 def thresholds() -> None:
     """Show or change the fraud check's thresholds.
 
-    Costs and thresholds of the fraud check: the same on every node, every version kept."""
+    All nodes use the same costs and thresholds, and every version is kept.
+    """
 
 
 def _sidecars() -> tuple[str, ...]:
     try:
         return existing_layout().fraud_addresses
-    except LayoutError:  # a cluster's file need not name any
+    except LayoutError:  # A cluster file does not have to list any sidecar.
         return ()
 
 
@@ -198,7 +203,10 @@ def show_thresholds() -> None:
 @AS
 @YES
 def set_thresholds(*, changes: tuple[str, ...], author: str, person: str, yes: bool) -> None:
-    """Change some, as NAME=VALUE; the others stay. From the next payment on, on every node."""
+    """Change thresholds, given as NAME=VALUE. The others stay.
+
+    The change applies from the next payment, on every node.
+    """
     from cluster.fraud import thresholds as settings
 
     with caller_as(person) as caller:

@@ -1,4 +1,4 @@
-"""`kibubu fraud model`, `mode` and `impact`: from a model that watches to one of the operator's own that decides."""
+"""Defines `kibubu fraud model`, `mode` and `impact`, which deploy a model and report its effect on customers."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ def change_model(
 ) -> None:
     """Show or change the model in use.
 
-    Which models the running sidecar has; take another into use, at once and after its checks."""
+    Without options, this lists the models of the running sidecars. A new model is checked and then takes effect
+    immediately.
+    """
     from cluster.fraud import models
     from cluster.host.plan_state import CARRY
 
@@ -70,7 +72,9 @@ def change_model(
 def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> None:
     """Show or set whether the model decides or only watches.
 
-    Whether the model only watches, as in a new cluster, or decides; without a word, which it does."""
+    In a new cluster the model only watches: it scores payments but stops none. Without an argument, this shows the
+    current mode.
+    """
     from cluster.operations import fraud_mode
 
     with caller_as(person) as caller:
@@ -89,7 +93,9 @@ def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> Non
 def show_impact(*, days: int, size: int, history: Path) -> None:
     """Report how the fraud check affects honest customers.
 
-    Honest customers whom the check met or would have met, by group, and the newest such payments."""
+    This counts, by group, the honest customers whose payments the check interrupted or would have interrupted, and
+    lists the newest such payments.
+    """
     from cluster.fraud.history import ClusterLog
     from fraud.commands import read_ledger
     from fraud.ledger.impact import impact_of
@@ -105,7 +111,7 @@ def show_impact(*, days: int, size: int, history: Path) -> None:
 
 
 def print_tables(tables: list[list[list[str]]], width: int) -> None:
-    """Each has its header first."""
+    """Print tables whose first row is the header."""
     from rich.table import Table
 
     for header, *rows in tables:

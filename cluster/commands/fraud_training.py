@@ -1,4 +1,4 @@
-"""`kibubu fraud simulate`, `train`, `evaluate`, `bands` and `trial`: making a model, and judging it."""
+"""Defines `kibubu fraud simulate`, `train`, `evaluate`, `bands` and `trial`, which train and evaluate models."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ def evaluate_model(
 ) -> None:
     """Compare the model with rules and other models.
 
-    The model against rules alone, logistic regression and LightGBM, on the same days: a table and an HTML report."""
+    The model, the rules alone, logistic regression and LightGBM are tested on the same days. The result is a table and
+    an HTML report.
+    """
     from fraud.commands import evaluate
 
     with expected(ValueError, OSError):
@@ -50,7 +52,9 @@ def evaluate_model(
 def choose_band(*, data: Path | None, customers: int, days: int, seed: int, model: Path | None) -> None:
     """Estimate the reach and savings of step-up challenges.
 
-    Whom questions would reach, and what they would save, by cost and least probability: * are the defaults."""
+    The table shows who would be challenged and what would be saved, for several costs and minimum probabilities. An
+    asterisk marks the defaults.
+    """
     from fraud import commands
 
     with expected(ValueError, OSError):
@@ -68,7 +72,9 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
 def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
     """Test the fraud check against simulated thieves.
 
-    What thieves who know the rules get away with, and whom the check meets among honest people, in one town."""
+    In one simulated population, this measures how much thieves who know the rules can steal, and how many honest
+    customers the check interrupts.
+    """
     from fraud.commands import try_models
     from fraud.model import FIRST, SHIPPED
 
@@ -87,7 +93,9 @@ def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | N
 def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None:
     """Generate simulated payments for training.
 
-    A town of mobile-money users with thieves and swindlers in it, as Parquet for `train` and `evaluate`."""
+    This simulates a population of mobile-money users that includes thieves and swindlers, and writes a Parquet file for
+    `train` and `evaluate`.
+    """
     from fraud.commands import simulate_to
 
     with expected(ValueError, OSError), progress.bar("simulating") as bar:
@@ -130,9 +138,10 @@ def train_model(
     label_maturity_days: float,
     history: Path,
 ) -> None:
-    """Learn from the earlier time, report on the later, write the model with its card.
+    """Train on the earlier part of a history, evaluate on the later part, and write the model and its model card.
 
-    Without --data the history is simulated; the defaults make the shipped model again."""
+    Without --data the history is simulated. The defaults reproduce the shipped model.
+    """
     from fraud.commands import Search, train_kibubu, train_paysim
 
     search = Search(trials, tune_minutes)

@@ -1,4 +1,4 @@
-"""`kibubu host`: an operator's cluster on machines of its own."""
+"""Defines `kibubu host`, which installs and manages a cluster on the operator's own machines."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _report(made: GeneratedFiles) -> None:
 @PLAN
 @click.option("--new", "is_new", is_flag=True, help="The cluster does not exist yet: make its authority and PIN key.")
 def make(plan_file: Path, *, is_new: bool) -> None:
-    """Make certificates, a bundle for each host and a folder for each of the staff, beside PLAN."""
+    """Create certificates, a bundle for each host and a folder for each staff member, in the folder of PLAN."""
     from cluster.host import generation
     from cluster.host.plan import read_plan
 
@@ -57,7 +57,7 @@ def make(plan_file: Path, *, is_new: bool) -> None:
 @click.argument("answers", metavar="CERTIFICATE...", type=_FILE, nargs=-1, required=True)
 @click.option("--authority", type=_FILE, help="The certificates to trust, up to their root; needed the first time.")
 def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -> None:
-    """Check and take in what your own authority has signed, and make the bundles."""
+    """Check and import the certificates that your own certificate authority (CA) has signed, and create the bundles."""
     from cluster.host import generation, signing_requests
     from cluster.host.plan import read_plan
 
@@ -75,8 +75,9 @@ def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -
 def install(file: BinaryIO, root: Path, *, overwrite: bool) -> None:
     """Install a bundle on this host.
 
-    On a host: make users, folders and units, and put BUNDLE's files in place (- reads it from standard input).
-    It starts and stops nothing."""
+    This creates users, folders and systemd units, and installs the files of BUNDLE (- reads it from standard input). It
+    does not start or stop any service.
+    """
     from cluster.host import installing
     from cluster.host.bundle import installed, unpack
 
@@ -94,7 +95,9 @@ def install(file: BinaryIO, root: Path, *, overwrite: bool) -> None:
 def check(root: Path) -> None:
     """Check this host's setup.
 
-    On a host: check clock, disk, names, ports, certificates, modes and settings, and say what to do."""
+    This checks the clock, disk, host names, ports, certificates, file modes and settings, and explains how to fix each
+    problem.
+    """
     from cluster.host import checking
     from cluster.host.findings import PROBLEM
 
@@ -112,7 +115,10 @@ def check(root: Path) -> None:
 )  # fmt: skip
 @AS
 def begin(wait_s: int, person: str) -> None:
-    """Begin the cluster of --cluster, once in its life: its nodes get their votes, its ledger the system accounts."""
+    """Initialise the cluster named by --cluster. Run this only once.
+
+    It allows the new nodes to vote and creates the system accounts.
+    """
     from cluster.host import bootstrap
     from cluster.setup.first_accounts import SeedError
 
@@ -131,7 +137,7 @@ def begin(wait_s: int, person: str) -> None:
 @confirmation.YES
 @AS
 def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
-    """Withdraw the certificates of a lost HOST, and make a bundle for the machine that takes its place."""
+    """Revoke the certificates of a lost HOST, and create a bundle for the machine that replaces it."""
     from cluster.host import generation, replacing
     from cluster.host.plan import read_plan
     from kibubu_admin.calls import operator_caller
@@ -152,8 +158,9 @@ def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
 def use(version: str, root: Path) -> None:
     """Switch this host to another installed release.
 
-    On a host: have the services run /opt/kibubu/VERSION from their next start on, if it can read their settings
-    and the ledger."""
+    The services run /opt/kibubu/VERSION from their next start. The command first checks that this release can read
+    their settings and the ledger.
+    """
     from cluster.host import releases
 
     with cluster_errors():

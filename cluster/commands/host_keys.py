@@ -1,4 +1,4 @@
-"""`kibubu host keys`, `authority` and `pin-key`: changing what a running cluster trusts, host by host."""
+"""Defines `kibubu host keys`, `ca` and `pin-key`, which rotate a running cluster's keys one host at a time."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _INSTALL = "install the bundles, host by host"
 @click.option("--check", is_flag=True, help="Fail unless all use the authorities and the PIN key of PLAN's folder.")
 @_WAIT
 def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
-    """Show the authorities and PIN keys that each running process uses."""
+    """Show the certificate authorities (CAs) and PIN keys that each running process uses."""
     from cluster.host.keys import described, differences
     from cluster.host.keys_in_use import look, require
     from cluster.host.plan import read_plan
@@ -49,7 +49,7 @@ def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
 @_WAIT
 @confirmation.YES
 def pin_key(plan_file: Path, wait_s: int, *, yes: bool) -> None:
-    """Give the PIN key a successor, which comes into force once every node has it. All PINs stay right."""
+    """Add a new PIN key, which takes effect once every node has it. All existing PINs remain valid."""
     from cluster.host.keys import add_pin_key
 
     with _bundling(plan_file, f"keep a new copy of this folder; {_INSTALL}") as plan:
@@ -60,16 +60,17 @@ def pin_key(plan_file: Path, wait_s: int, *, yes: bool) -> None:
 
 @click.group(short_help="Replace the certificate authority without downtime.")
 def authority() -> None:
-    """Change the certificate authority while payments go on: begin, staff, hosts, drop."""
+    """Replace the certificate authority (CA) while payments continue. The steps are begin, staff, hosts and drop."""
 
 
 @authority.command()
 @_PLAN
 @click.option("--authority", "outside", type=_FILE, help="The certificates of an outside one, up to their root.")
 def begin(plan_file: Path, outside: Path | None) -> None:
-    """Create the new authority (step 1).
+    """Create the new CA (step 1).
 
-    Step 1: make a new authority, and bundles that trust both."""
+    The new bundles trust both the old CA and the new one.
+    """
     from cluster.host import ca_rotation
 
     with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority staff`") as plan:
@@ -85,7 +86,8 @@ def _later_step(function: Callable[..., None]) -> click.Command:
 def staff(plan_file: Path, **options: Any) -> None:
     """Issue new staff certificates (step 2).
 
-    Step 2: new certificates for the staff, once every process trusts both."""
+    Every process must already trust both CAs.
+    """
     next_step = "each person takes their folder of staff/ and says `kibubu status`; `kibubu host authority hosts`"
     with _bundling(plan_file, next_step) as plan:
         _report(_change(plan, **options).certify_staff())
@@ -95,7 +97,8 @@ def staff(plan_file: Path, **options: Any) -> None:
 def hosts(plan_file: Path, **options: Any) -> None:
     """Issue new process and analyst certificates (step 3).
 
-    Step 3: new certificates for processes and analysts, once all other callers have used theirs."""
+    All other callers must already have used their new certificates.
+    """
     with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority drop`") as plan:
         _report(_change(plan, **options).certify_hosts())
 
@@ -103,9 +106,10 @@ def hosts(plan_file: Path, **options: Any) -> None:
 @_later_step
 @confirmation.YES
 def drop(plan_file: Path, *, yes: bool, **options: Any) -> None:
-    """Stop trusting the old authority (step 4).
+    """Stop trusting the old CA (step 4).
 
-    Step 4: make bundles that trust only the new authority, once nobody needs the old one."""
+    The new bundles trust only the new CA. Nobody may still depend on the old one.
+    """
     warning = "With these bundles, every certificate of the old authority is refused."
     with _bundling(plan_file, f"{_INSTALL}; hand out the staff's folders again; keep a new copy of this one") as plan:
         _change(plan, **options).drop(lambda: confirmation.confirm(warning, yes=yes))
@@ -128,7 +132,7 @@ def _change(plan: Plan, without: tuple[str, ...], wait_s: int, person: str) -> C
 
 @contextlib.contextmanager
 def _bundling(plan_file: Path, next_step: str) -> Iterator[Plan]:
-    """Makes the bundles once the step is done."""
+    """Yield the plan for one rotation step, then rebuild the bundles and print the next step."""
     from cluster.host.generation import make
     from cluster.host.plan import read_plan
 

@@ -1,4 +1,4 @@
-"""`kibubu account import` and `kibubu fraud import-labels`: many at once from a table, as often as you like."""
+"""Defines `kibubu account import` and `kibubu fraud import-labels`, which import tables and are safe to repeat."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster as a whole: starting and stopping it and its nodes."""
+"""Defines the commands that start, stop, pause and restart a cluster and its nodes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _layout() -> Layout:
 @click.option("--prometheus/--no-prometheus", default=True, help="Start Prometheus too, and Grafana if there is one.")
 @click.option("--empty", is_flag=True, help="A new ledger gets system accounts alone: no customers, no money.")
 def up(*, prometheus: bool, empty: bool) -> None:
-    """Start everything, wait until it is healthy, seed the demo customers. Twice changes nothing."""
+    """Start all processes, wait until they are healthy, and create the demo customers. This is safe to repeat."""
     from cluster.operations import fraud_mode, grafana, lifecycle
     from cluster.setup import demo
     from kibubu_admin.calls import operator_caller
@@ -108,7 +108,7 @@ def _print_demo(layout: Layout) -> None:
 
 @click.command(short_help="Stop the local cluster.")
 def down() -> None:
-    """Stop what `up` started, and nothing else."""
+    """Stop the processes that `kibubu up` started."""
     from cluster.operations import lifecycle
 
     with _clear_errors():
@@ -120,7 +120,7 @@ def down() -> None:
 @_NODE
 @YES
 def kill(node: str, *, yes: bool) -> None:
-    """Kill a node with -9, as a power cut would."""
+    """Kill a node with SIGKILL, to simulate a crash."""
     from kibubu_admin.nodes import processes
 
     _confirm_outage(node, yes=yes)
@@ -131,7 +131,7 @@ def kill(node: str, *, yes: bool) -> None:
 @_NODE
 @YES
 def pause(node: str, *, yes: bool) -> None:
-    """Stop a node's process where it is (SIGSTOP)."""
+    """Suspend a node's process with SIGSTOP."""
     from kibubu_admin.nodes import processes
 
     _confirm_outage(node, yes=yes)
@@ -141,14 +141,14 @@ def pause(node: str, *, yes: bool) -> None:
 @click.command(short_help="Resume a suspended node.")
 @_NODE
 def resume(node: str) -> None:
-    """Let a paused node go on."""
+    """Resume a node that `kibubu pause` suspended."""
     from kibubu_admin.nodes import processes
 
     _act(processes.resume, node, "resumed")
 
 
 def _confirm_outage(node: str, *, yes: bool) -> None:
-    """A cluster bears the loss of one node, so only the second is dangerous."""
+    """Ask for confirmation if another node is already down. A cluster survives the loss of one node, but not two."""
     from kibubu_admin.nodes import processes
 
     files = {name: _layout().pid_file(name) for name in NODE_IDS}
@@ -182,7 +182,7 @@ def start(node: str) -> None:
 )
 @click.argument("nodes", nargs=-1)
 def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
-    """Restart nodes without a failed request: a leader hands its lead over first."""
+    """Restart nodes without failing a request. A leader first transfers its leadership to another node."""
     from kibubu_admin.nodes import rolling_restart
 
     if rolling == bool(nodes):

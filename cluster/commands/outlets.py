@@ -1,4 +1,4 @@
-"""`kibubu account open`: agents, through whom money comes in, and the tills and pay bills that take it."""
+"""Defines `kibubu account open`, which opens accounts for agents, tills and pay bills."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ from kibubu_admin.vocabulary import COMMAND_DONE
 def open_outlet(kind: str, number: str, name: str, phone: str, pin: str, currency: str, person: str) -> None:
     """Open an account for an agent, a till or a pay bill.
 
-    An account for an agent, a till or a pay bill, with the NUMBER that customers type."""
+    NUMBER is the number that customers type to reach it.
+    """
     from cluster.operations import customers
 
     if not (number.isascii() and number.isdecimal()):

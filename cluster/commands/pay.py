@@ -1,4 +1,4 @@
-"""`kibubu pay`: any kind of payment as a person makes it, with the PIN. `kibubu reversal`: what operators do."""
+"""Defines `kibubu pay`, which makes a payment with the payer's PIN, and the commands that stop or reverse payments."""
 
 from __future__ import annotations
 
@@ -37,10 +37,11 @@ def pay(
 ) -> None:  # fmt: skip
     """Quote and make a payment.
 
-    PAYER (a number, agent:..., till:..., paybill:...) pays AMOUNT to PAYEE: a quote, then the payment.
+    PAYER (a phone number, agent:..., till:... or paybill:...) pays AMOUNT to PAYEE.
 
-    What is reversed, refunded, redeemed or asked for has its payee and amount from there; leave them out. Only to
-    redeem a voucher, give the receiver's number as PAYEE if the nodes have `vouchers.needs_number`."""
+    With --original, omit PAYEE and AMOUNT: they come from the original payment or request. The exception is redeeming a
+    voucher on nodes with `vouchers.needs_number`, where PAYEE is the receiver's phone number.
+    """
     from cluster.operations import payments
     from kibubu_admin.ids import new_id
 
@@ -61,7 +62,7 @@ def pay(
 
 
 def _ask(question: str) -> str:
-    output.result(question_text=question)  # a script that cannot answer now comes again with --id and --answer
+    output.result(question_text=question)  # A script can answer later, with --id and --answer.
     with progress.paused():
         return str(click.prompt(question))
 
@@ -73,7 +74,8 @@ def _ask(question: str) -> str:
 def stop_payment(payer: str, payment: str, currency: str) -> None:
     """Cancel a payment that is still waiting.
 
-    PAYER (a number) takes back a send that waits: PAYMENT is its receipt or id."""
+    PAYER is the sender's phone number. PAYMENT is the receipt or ID of the pending payment.
+    """
     from cluster.operations import payments
 
     with caller_as("operator") as caller:
@@ -86,7 +88,7 @@ def stop_payment(payer: str, payment: str, currency: str) -> None:
 @IN_CURRENCY
 @AS
 def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None:
-    """Refuse what BUSINESS (till:..., paybill:..., agent:...) pays twice within MINUTES; 0 ends the rule."""
+    """Refuse duplicate payments by BUSINESS (till:..., paybill:... or agent:...) within MINUTES. 0 removes the rule."""
     from cluster.operations import payments
     from kibubu_admin.ids import new_id
 
@@ -103,7 +105,8 @@ def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None
 def reversal() -> None:
     """Propose and decide reversals of payments.
 
-    Payments that are to be taken back: the money is reserved until somebody decides."""
+    The money stays reserved until the reversal is approved or rejected.
+    """
 
 
 @reversal.command("list")
@@ -118,14 +121,16 @@ def list_(person: str) -> None:
 
 @reversal.command()
 @click.argument("original")
-@click.argument("amount_minor", metavar="[AMOUNT]", default="")  # as typed, for its currency is the payment's
+@click.argument("amount_minor", metavar="[AMOUNT]", default="")  # Parsed later, in the payment's currency.
 @click.option("--return-fee", is_flag=True, help="The payer's fee as well, where all of it goes back.")
 @click.option("--id", "payment_id", type=ID, help="32 hex digits: ask again for what is unknown under the same id.")
 @AS
 def propose(original: str, amount_minor: str, payment_id: bytes | None, person: str, *, return_fee: bool) -> None:
     """Propose a reversal.
 
-    Of the payment with the receipt or id ORIGINAL, AMOUNT or all that is left; another person decides."""
+    ORIGINAL is the payment's receipt or ID. Without AMOUNT, everything not yet reversed is proposed. Another person
+    must approve it.
+    """
     from cluster.operations import payments
     from kibubu_admin.ids import new_id
 
@@ -141,7 +146,9 @@ def propose(original: str, amount_minor: str, payment_id: bytes | None, person: 
 def approve(payment: str, person: str, *, yes: bool) -> None:
     """Approve a reversal.
 
-    The payer gets the money back. PAYMENT is the reversal's receipt, or the original's; not by who proposed it."""
+    The payer gets the money back. PAYMENT is the receipt of the reversal or of the original payment. The approver must
+    not be the person who proposed it.
+    """
     _decide(payment, person, release=True, yes=yes)
 
 
@@ -152,7 +159,8 @@ def approve(payment: str, person: str, *, yes: bool) -> None:
 def refuse(payment: str, person: str, *, yes: bool) -> None:
     """Reject a reversal.
 
-    The money stays with the receiver. PAYMENT is the reversal's receipt, or the original's."""
+    The money stays with the receiver. PAYMENT is the receipt of the reversal or of the original payment.
+    """
     _decide(payment, person, release=False, yes=yes)
 
 

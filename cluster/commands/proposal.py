@@ -1,4 +1,4 @@
-"""`kibubu proposal`: changes that need a second person, who approves or rejects them."""
+"""Defines `kibubu proposal`, which lists, approves and rejects changes under maker-checker control."""
 
 from __future__ import annotations
 
@@ -48,7 +48,9 @@ def show(proposal_id: str) -> None:
 def approve(proposal_id: str, person: str, *, yes: bool) -> None:
     """Approve a proposal.
 
-    Shows it; then it happens, at once and once. Not by who proposed it."""
+    The command shows the change and then applies it immediately, exactly once. The approver must not be the person who
+    proposed it.
+    """
     from cluster.operations import proposals
 
     with caller_as(person) as caller:

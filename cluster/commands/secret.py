@@ -1,6 +1,7 @@
-"""PINs and other secrets of the command line: from a prompt, a variable of the environment, or a line of standard input
-(`-`). As an argument they work as well; others on the machine can then read them in the list of processes until the
-command has started, which overwrites them there."""
+"""Reads PINs and other secrets from a prompt, an environment variable, standard input (`-`) or an argument.
+
+Other users of the machine can see an argument in the process list until the command has started and overwritten it.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +13,8 @@ import click
 
 FROM_INPUT = "-"
 HOW = "- reads a line of standard input. As an argument, others on this machine may see it for a moment."
-_ARGUMENTS_AT = 48 - 3  # of /proc/self/stat: where they begin in memory; the third field is the first behind the name
+# The index of arg_start in /proc/self/stat, counted from the third field, which follows the process name.
+_ARGUMENTS_AT = 48 - 3
 
 
 class _Secret(click.ParamType[str]):
@@ -32,7 +34,7 @@ SECRET = _Secret()
 
 
 def hide(secret: str) -> bool:
-    """Overwrite it among this process's arguments, as others see them; False = this platform has no way."""
+    """Overwrite the secret in this process's visible arguments. Return False if the platform does not allow that."""
     import ctypes
 
     try:

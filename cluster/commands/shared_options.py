@@ -1,5 +1,4 @@
-"""What commands share that ask a cluster: as whom (the name in an operator's certificate, made when it is missing), in
-which currency, what an amount and an id look like, and that an expected error is one line."""
+"""Provides the options, parameter types and connection helpers shared by the commands that call a cluster."""
 
 from __future__ import annotations
 
@@ -31,7 +30,7 @@ AUTHOR = click.option("--author", default="", help="Older nodes write it down; n
 
 
 class _Amount(click.ParamType[int]):
-    """Whole units of the command's IN_CURRENCY; it gets its amount_minor. Refused before anything is asked or sent."""
+    """An amount in major units of the command's --currency, converted to minor units before any prompt or call."""
 
     name = "amount"
 
@@ -44,7 +43,7 @@ class _Amount(click.ParamType[int]):
 
 
 class _Id(click.ParamType[bytes]):
-    """32 hexadecimal digits; a command gets the 16 bytes."""
+    """An ID of 32 hexadecimal digits, converted to 16 bytes."""
 
     name = "id"
 
@@ -68,7 +67,7 @@ AMOUNT, ID = _Amount(), _Id()
 IN_CURRENCY = click.option(
     "--currency", type=click.Choice(list(CURRENCIES)), default=_home_currency,
     show_default=f"the cluster's; {CURRENCY} in a local one",
-    is_eager=True,  # an amount is read in it
+    is_eager=True,  # Needed first, to parse amounts.
 )  # fmt: skip
 
 
@@ -82,7 +81,7 @@ def cluster_errors(*more: type[Exception]) -> contextlib.AbstractContextManager[
 
 @contextlib.contextmanager
 def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
-    """An expected error, or one of `more`, is one line and not a traceback."""
+    """Yield a connection as this person. Expected errors, and those in `more`, become one-line messages."""
     if not _NAME.fullmatch(person):
         raise click.ClickException(f"--as: 1 to 20 small letters, digits and -, is {person!r}")
     with cluster_errors(*more), _connect(person) as caller:
@@ -91,7 +90,7 @@ def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
 
 @contextlib.contextmanager
 def usual_caller(*more: type[Exception]) -> Iterator[Caller]:
-    """With the operator's certificate as it is, so it needs neither the authority's key nor a writable home."""
+    """Yield a connection with the default operator certificate. This needs neither the CA's key nor a writable home."""
     with cluster_errors(*more), _connect(None) as caller:
         yield caller
 

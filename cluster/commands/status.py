@@ -1,4 +1,4 @@
-"""`kibubu status` and `verify`: whether a cluster is well, and whether its books are right."""
+"""Defines `kibubu status`, which checks a cluster's health, and `kibubu verify`, which checks its ledger."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ _PASSES_S = 1.0  # `status` does not report trouble that ends within this time
 def status(*, check: bool) -> None:
     """Show the health of the nodes and the other processes.
 
-    Role, term, positions, lag, hash, transfers a second and storage of each node; which other processes run; whether
-    payments succeed."""
+    For each node this shows the role, term, log positions, lag, hash, transfers per second and storage. It also shows
+    which other processes are running and whether payments succeed.
+    """
     from cluster.operations import inspection
     from kibubu_admin.nodes import processes
     from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes

@@ -1,4 +1,4 @@
-"""What commands share that are brought a table: how it was saved, and what happens to its wrong lines."""
+"""Provides the options and error handling shared by the commands that read a table (CSV or .xlsx)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _MARKS = {"point": ".", "comma": ","}
 
 
 def as_saved(command: Callable[..., None]) -> Callable[..., None]:
-    """Three options, which the command gets as `saved`."""
+    """Add --sheet, --decimal-mark and --encoding to a command, which receives them together as `saved`."""
 
     @click.option("--sheet", default="", help="Of a workbook in which several have the columns.")
     @click.option("--decimal-mark", type=click.Choice(list(_MARKS)), help="Where the file does not show it.")
@@ -39,7 +39,7 @@ def as_saved(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def check_lines(table: Table, file: Path, errors: Path | None) -> None:
-    """Before anything is changed. Without --errors, one wrong line stops all. Raises TableError."""
+    """Raise TableError if any line is invalid and --errors was not given. Call this before changing anything."""
     from kibubu_tables.problems import TableError, quoted
 
     if errors is not None and errors.exists() and errors.samefile(file):
@@ -55,7 +55,7 @@ def check_lines(table: Table, file: Path, errors: Path | None) -> None:
 
 
 def hand_back(table: Table, errors: Path | None, added: Mapping[Column, Callable[[Line], str]]) -> None:
-    """The wrong lines, if there are any. Raises TableError where there is no file for them."""
+    """Write any invalid lines to the --errors file, or raise TableError if that option was not given."""
     from kibubu_admin.atomic_file import whole_file
 
     output.result(wrong_lines=sorted(table.refused()))
@@ -63,7 +63,7 @@ def hand_back(table: Table, errors: Path | None, added: Mapping[Column, Callable
         table.check()
         return
     click.echo(table.error(), err=True)
-    # Excel takes a file for UTF-8 only where it has the mark.
+    # Excel reads a file as UTF-8 only if it has a byte order mark.
     with whole_file(errors) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
         table.write_errors(file, added)
     output.result(

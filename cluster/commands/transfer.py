@@ -1,4 +1,4 @@
-"""`kibubu transfer`: an operator moves money by hand."""
+"""Defines `kibubu transfer`, with which an operator moves money manually."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kibubu_client.currencies import currency_of_ledger
 @click.command(short_help="Move money directly between two accounts.")
 @click.argument("debit")
 @click.argument("credit")
-@click.argument("amount_minor", metavar="AMOUNT")  # as typed, for its currency is that of DEBIT
+@click.argument("amount_minor", metavar="AMOUNT")  # Parsed later, in the currency of DEBIT.
 @click.option("--id", "transfer_id", type=ID, help="32 hex digits: send again what is unknown under the same id.")
 @AS
 @YES

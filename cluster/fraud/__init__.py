@@ -1,1 +1,1 @@
-"""What the `kibubu fraud` commands do with a running cluster: models, thresholds and reviews."""
+"""Implements the `kibubu fraud` commands that act on a running cluster: models, thresholds and reviews."""

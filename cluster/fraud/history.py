@@ -1,4 +1,4 @@
-"""What `kibubu fraud train --data ledger` reads of a running cluster: the log from a position on, accounts, labels."""
+"""Reads a running cluster's log, accounts and labels for `kibubu fraud train --data ledger`."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from kibubu_admin.calls import Caller
 from kibubu_client.attempts import MAYBE_HAPPENED
 from kibubu_client.errors import KibubuError
 
-LOOKUPS_MAX = 1_000  # in a call
-PAGE_TIMEOUT_S = 60.0  # for a whole stream of pages
-STREAM_POSITIONS = 20_000  # asked for in one stream
-ATTEMPTS_MAX = 30  # without a single page
+LOOKUPS_MAX = 1_000  # Accounts per call.
+PAGE_TIMEOUT_S = 60.0  # For a whole stream of pages.
+STREAM_POSITIONS = 20_000  # Log positions requested in one stream.
+ATTEMPTS_MAX = 30  # Consecutive attempts that return no page.
 PAUSE_S = 0.5
 
 
 class ClusterLog:
-    """Reads go to any node that answers; what was read is named by its position, so another node goes on."""
+    """Reads the log from any node that answers. If a node fails, another continues from the same position."""
 
     def __init__(self, caller: Caller, addresses: tuple[str, ...]) -> None:
         self._caller, self._addresses = caller, addresses
@@ -32,7 +32,7 @@ class ClusterLog:
         self.last_position = max(int(status.applied_position) for status in statuses)
 
     def _statuses(self) -> Iterator[admin_pb2.GetStatusResponse]:
-        """Of the nodes that answer. Raises KibubuError when none does."""
+        """Yield the status of each node that answers. Raises KibubuError if none does."""
         problems: list[KibubuError] = []
         for address in self._addresses:
             try:
@@ -46,7 +46,10 @@ class ClusterLog:
             raise problems[0]
 
     def pages(self, first: int) -> Iterator[list[LogEntry]]:
-        """Entries from `first` up to what was applied at the start. Raises KibubuError if no node answers in time."""
+        """Yield pages of entries from `first` up to `last_position`.
+
+        Raises KibubuError if no node provides them in time.
+        """
         failures = 0
         while first <= self.last_position:
             address, began = self._addresses[failures % len(self._addresses)], first
@@ -55,7 +58,7 @@ class ClusterLog:
                     first, failures = page[-1].position + 1, 0
                     yield page
                 if first == began:
-                    failures += 1  # this node is not so far yet
+                    failures += 1  # This node has not applied that position yet.
                     if failures >= ATTEMPTS_MAX:
                         raise KibubuError(f"no node has position {first}, which one had applied")
                     time.sleep(PAUSE_S)
@@ -95,5 +98,5 @@ class ClusterLog:
                     )
 
     def labels(self) -> dict[bytes, bool]:
-        """By payment id, whether it is fraud; the newest label counts."""
+        """Return whether each labelled payment is fraud, by payment ID. The newest label counts."""
         return {one.payment_id: one.is_fraud for one in labels.labels(self._caller, 0)}

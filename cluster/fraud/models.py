@@ -1,4 +1,4 @@
-"""The sidecar's models, over its own service: which are loaded, another into use or the shadow, the last one back."""
+"""Manages the fraud sidecars' models over gRPC: lists, loads and rolls back models, and sets a shadow model."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from kibubu_admin.layout import Layout
 from kibubu_client.channels import COMMAND_TO_SIDECAR
 from kibubu_client.errors import KibubuError
 
-TRIAL_ROWS = 512  # in a call, so that no payment waits long behind it
-LOAD_TIMEOUT_S = 60.0  # a model is read, checked and measured first
+TRIAL_ROWS = 512  # Rows per call; few enough that live payments are not delayed.
+LOAD_TIMEOUT_S = 60.0  # The sidecar first reads, checks and times the model.
 
 
 def _ask(caller: Caller, address: str, request: Any, timeout_s: float = DEADLINE_S) -> Any:
@@ -29,7 +29,7 @@ def _ask(caller: Caller, address: str, request: Any, timeout_s: float = DEADLINE
 
 
 def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -> None:
-    """Into every sidecar. Raises KibubuError at the first that lacks the model, or whose checks it does not pass."""
+    """Load a model into every sidecar. Raises KibubuError at the first sidecar that cannot find it or rejects it."""
     require_plan_folder(layout)
     place = folder.resolve() if layout.is_local else offer(layout.home, folder)
     request = fraud_pb2.LoadModelRequest(model_dir=str(place), as_challenger=as_challenger)
@@ -46,7 +46,7 @@ def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -
 
 
 def roll_back(caller: Caller, layout: Layout) -> None:
-    """Raises KibubuError when there is no model to go back to."""
+    """Return every sidecar to its previous model. Raises KibubuError if there is none."""
     require_plan_folder(layout)
     for address in layout.fraud_addresses:
         _ask(caller, address, fraud_pb2.RollBackModelRequest())
@@ -57,14 +57,14 @@ def champion(caller: Caller, address: str) -> str:
 
 
 def card_costs(caller: Caller, address: str) -> dict[str, float]:
-    """Of the model in use; a sidecar of release 0.1.0 names none. Raises KibubuError."""
+    """Return the costs in the current model's card; empty for a sidecar of release 0.1.0. Raises KibubuError."""
     model = _ask(caller, address, fraud_pb2.GetModelRequest())
     names = model.costs.DESCRIPTOR.fields_by_name if model.HasField("costs") else ()
     return {name: getattr(model.costs, name) for name in names}
 
 
 def probabilities(caller: Caller, address: str, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
-    """By the sidecar itself: the folder of its model may have been overwritten since."""
+    """Score rows with the sidecar's current model. Its folder cannot be used, because it may have been overwritten."""
     model, packed = _ask(caller, address, fraud_pb2.GetModelRequest()), bytearray()
     for first in range(0, len(rows), TRIAL_ROWS):
         part = rows[first : first + TRIAL_ROWS, : len(model.feature_names)]
@@ -76,7 +76,7 @@ def probabilities(caller: Caller, address: str, rows: npt.NDArray[np.float32]) -
 
 
 def keep(layout: Layout, folder: Path, sha256: str) -> None:
-    """A copy in the cluster's home, which the next training does not overwrite."""
+    """Copy a model into the cluster's home, where the next training does not overwrite it."""
     copy = layout.own_fraud_model.with_name(sha256)
     copy.mkdir(parents=True, exist_ok=True)
     for name in ("model.cbm", "card.json") if not copy.samefile(folder) else ():
@@ -84,7 +84,7 @@ def keep(layout: Layout, folder: Path, sha256: str) -> None:
 
 
 def start_with_champion(caller: Caller, layout: Layout) -> None:
-    """The sidecar's next start takes the model in use if it was kept, else the configured one."""
+    """Make the sidecar restart with its current model if a copy was kept, and otherwise with the configured one."""
     link, sha256 = layout.own_fraud_model, champion(caller, layout.fraud_address)
     if link.parent.exists():
         link.unlink(missing_ok=True)
@@ -95,7 +95,7 @@ def start_with_champion(caller: Caller, layout: Layout) -> None:
 
 
 def describe(caller: Caller, address: str) -> Report:
-    """One line a model."""
+    """Return a report with one line for each model that the sidecar has loaded."""
     answer = _ask(caller, address, fraud_pb2.GetModelRequest())
     lines = [
         f"champion {answer.model_sha256[:8]}, {len(answer.feature_names)} features; a payment of 1,000 is held from a "

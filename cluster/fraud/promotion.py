@@ -1,4 +1,4 @@
-"""What `kibubu fraud model --use` does: a model is compared with the one in use before it takes its place."""
+"""Implements `kibubu fraud model --use`, which compares a model with the current one before deploying it."""
 
 from __future__ import annotations
 
@@ -20,18 +20,21 @@ from kibubu_admin.progress import Say
 from kibubu_client.errors import KibubuError
 from node.ledger.features import FIRST_FEATURE_COUNT
 
-MATURITY_DAYS = 30.0  # for a model whose card does not say
+MATURITY_DAYS = 30.0  # The default if the model's card gives none.
 
 
 def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, say: Say) -> None:
-    """Raises KibubuError. A model that was not learned from a ledger may be used where there is nothing to compare it
-    on; it ends no watching."""
+    """Deploy the model if it beats the current one, and then switch from watch mode to decide mode. Raises KibubuError.
+
+    A model that was not trained on a ledger is deployed without a comparison if there is too little data for one. The
+    mode then stays as it is.
+    """
     try:
         model = load_apart(folder)
     except ModelError as error:
         raise KibubuError(f"model_dir: {error}") from error
     if model.sha256 == models.champion(caller, layout.fraud_address):
-        models.load(caller, layout, folder, as_challenger=False)  # its card may have other costs
+        models.load(caller, layout, folder, as_challenger=False)  # Its card may have different costs.
         return
     if model.feature_count == FIRST_FEATURE_COUNT:
         say("not compared: a model of release 0.1.0 does not say which payments it has learned from")

@@ -1,4 +1,4 @@
-"""What the review commands show: a queue, one held payment with the recent life of both accounts, a verdict."""
+"""Lists held payments, shows one with both accounts' recent activity, and records an analyst's verdict."""
 
 from __future__ import annotations
 
@@ -85,7 +85,10 @@ def show(caller: Caller, payment_id: bytes) -> Report:
 def decide(
     caller: Caller, payment_id: bytes, verdict: review_pb2.Verdict.ValueType, analyst: str, comment: str = ""
 ) -> Report:
-    """One line that says what became of it. Raises KibubuError when it was decided otherwise before."""
+    """Record an analyst's verdict and report the result.
+
+    Raises KibubuError if the payment was already decided otherwise.
+    """
     answer = caller.leader(
         lambda channel: review_pb2_grpc.ReviewServiceStub(channel).DecideHeldPayment,
         review_pb2.DecideHeldPaymentRequest(payment_id=payment_id, verdict=verdict, analyst=analyst, comment=comment),
@@ -105,7 +108,10 @@ def decide(
 def _account(
     role: str, party: review_pb2.Party, history: list[review_pb2.HistoryItem], currency: str
 ) -> RenderableType:
-    """`currency`: where an older node does not say the account's own."""
+    """Render one party and its recent transfers.
+
+    `currency` applies if an older node does not report the account's own.
+    """
     letters = party.currency or currency
     text = currency_of(letters).plain
     table = Table("when", "amount", "with", "balance after", title_justify="left")
@@ -125,7 +131,7 @@ def _account(
 
 
 def spark(values: list[int]) -> str:
-    """A line of bars, one a value."""
+    """Return a sparkline with one bar for each value."""
     if not values:
         return ""
     most = max(max(values), 1)

@@ -1,6 +1,7 @@
-"""What `kibubu fraud thresholds` does: reads the document of thresholds, changes a few of its numbers, writes it back.
+"""Implements `kibubu fraud thresholds`, which reads the thresholds document, changes some values and stores it.
 
-The version that was read is the one that is replaced: of two who change it at once, one is told to look again."""
+Only the version that was read is replaced. If two people change it at once, one of them gets an error.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +25,9 @@ from node.ledger.fraud_costs import FIRST_COSTS, Costs
 KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
 TWO_PERSON_ABOVE_MINOR = 5_000_000
-WORDS = {"challenge_yes": "refuse", "challenge_wrong": "hold"}  # what follows from an answer: hold or refuse
+WORDS = {"challenge_yes": "refuse", "challenge_wrong": "hold"}  # The action after each answer: hold or refuse.
 LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "auto", "challenge_spares_h": 24}
-"""Written only where they differ from these defaults, since nodes of release 0.1.0 cannot read them."""
+"""These are written only if they differ from their defaults, because nodes of release 0.1.0 cannot read them."""
 
 
 def show(caller: Caller, sidecars: Sequence[str] = ()) -> Report:
@@ -41,7 +42,10 @@ def show(caller: Caller, sidecars: Sequence[str] = ()) -> Report:
 
 
 def change(caller: Caller, changes: Sequence[str], author: str, sidecars: Sequence[str] = ()) -> Report:
-    """One line that says what is in force now. Raises KibubuError with name and rule."""
+    """Apply NAME=VALUE changes and report the new version.
+
+    Raises KibubuError, naming the setting and the broken rule.
+    """
     version, table, _ = _read(caller, sidecars)
     for one in changes:
         name, equals, text = one.partition("=")
@@ -72,7 +76,7 @@ def change(caller: Caller, changes: Sequence[str], author: str, sidecars: Sequen
 
 
 def _read(caller: Caller, sidecars: Sequence[str]) -> tuple[int, dict[str, float | str], str]:
-    """(version, table with the defaults filled in, author); version 0 = never set."""
+    """Return the version (0 if never set), the thresholds with defaults filled in, and the author."""
     request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request)
     table: dict[str, float | str] = {**asdict(Costs()), TWO_PERSON: TWO_PERSON_ABOVE_MINOR, **WORDS, **LATER}
@@ -84,7 +88,7 @@ def _read(caller: Caller, sidecars: Sequence[str]) -> tuple[int, dict[str, float
 
 
 def _costs_in_use(caller: Caller, sidecars: Sequence[str]) -> dict[str, float]:
-    """The first document takes the place of the model's card, and must not change what nobody named."""
+    """Return the current model's costs. The first document overrides them, so it must start from the same values."""
     for address in sidecars:
         with contextlib.suppress(KibubuError):  # a cluster may run without a sidecar
             return FIRST_COSTS | models.card_costs(caller, address)

@@ -1,1 +1,1 @@
-"""What the benchmarks and the chaos runs share. No command for operators imports it."""
+"""Provides the helpers that benchmarks and chaos runs share. No operator command imports this package."""

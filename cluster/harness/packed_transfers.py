@@ -1,4 +1,4 @@
-"""Batches of packed transfers, built column by column for the load generators."""
+"""Builds batches of packed transfers with NumPy, for the load generators."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ import numpy.typing as npt
 
 from kibubu_client.records import TRANSFER, Records
 
-_MILLISECONDS_SHIFT = 16  # high word of a ULID: 48 bits of milliseconds, then 16 of its 80 other bits
+_MILLISECONDS_SHIFT = 16  # A ULID's high word is 48 bits of milliseconds and then 16 other bits.
 
 
 class IdSource:
-    """Unique, time-ordered ids of one generator: clock, its mark, then a counter that never repeats."""
+    """Generates unique, time-ordered IDs from the clock, a random mark of this generator, and a counter."""
 
     def __init__(self) -> None:
         self._mark = secrets.randbits(16)
-        self._low = secrets.randbits(31) << 32  # room for four thousand million ids behind it
+        self._low = secrets.randbits(31) << 32  # Leaves space for four billion IDs.
         self._lock = threading.Lock()
 
     def take(self, count: int) -> tuple[int, npt.NDArray[np.uint64]]:
-        """(high word, low words) of the next `count` ids."""
+        """Return the shared high word and the low words of the next `count` IDs."""
         with self._lock:
             low = self._low
             self._low += count
@@ -35,7 +35,7 @@ class IdSource:
 def fresh_batch(
     template: Records, ids: IdSource, debit: npt.NDArray[np.uint64], credit: npt.NDArray[np.uint64]
 ) -> Records:
-    """A copy of the template with new ids and these accounts."""
+    """Return a copy of the template with new IDs and the given accounts."""
     batch = template.copy()
     high, low = ids.take(len(batch))
     batch["id_hi"] = high
@@ -54,5 +54,5 @@ def template(count: int, *, amount_minor: int, ledger: int, code: int) -> Record
 
 
 def id_bytes(record: Any) -> bytes:
-    """The id of one record as the friendly calls want it: 16 bytes, big-endian."""
+    """Return a packed record's ID as 16 big-endian bytes, the form that the unpacked RPCs take."""
     return (int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(16, "big")

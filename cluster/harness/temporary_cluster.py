@@ -1,6 +1,6 @@
-"""A cluster of its own for a measurement or an ordeal, so that neither touches the operator's data.
+"""Runs a temporary cluster for a benchmark or a chaos run, so that neither touches the operator's data.
 
-It lives in the state folder and not in /tmp, which may be memory: what is measured must be synced to the real disk.
+Its files are in the home folder, because /tmp may be in memory and measurements must include real disk syncs.
 """
 
 from __future__ import annotations

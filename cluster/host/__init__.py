@@ -1,1 +1,1 @@
-"""`kibubu host`: from one plan to a cluster on an operator's own machines."""
+"""Implements `kibubu host`, which turns one plan file into a cluster on the operator's own machines."""

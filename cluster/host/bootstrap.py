@@ -1,8 +1,7 @@
-"""`kibubu host begin`: nodes that have never had a ledger get their votes, and the ledger its system accounts.
+"""Implements `kibubu host begin`, which lets new nodes vote and creates the ledger's system accounts.
 
-Every node must first give a ticket, which only one without a ledger does (node/service/servicers/bootstrap.py). The
-tickets are
-written down before any is used, so a beginning that broke off goes on where it was.
+Every node must first issue a ticket, which only a node without a ledger does (node/service/servicers/bootstrap.py). The
+tickets are saved before any is used, so an interrupted initialisation can be resumed.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ SECOND_APPROVER = b'transfers = ["issue", "other"]\n'
 
 
 def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
-    """Raises HostError, KibubuError or SeedError."""
+    """Initialise a new cluster, or resume an interrupted initialisation. Raises HostError, KibubuError or SeedError."""
     record = read_record(layout.home)
     if record.has_begun:
         raise HostError(
@@ -45,7 +44,7 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
         record.tickets = {node_id: _ticket_of(layout, caller, node_id) for node_id in layout.node_ids}
         write_record(layout.home, record)
     for node_id, ticket in record.tickets.items():
-        with suppress(KibubuError):  # one that was restarted meanwhile joins the others; what is left shows below
+        with suppress(KibubuError):  # A node restarted meanwhile joins the others. Other problems are reported below.
             _call(layout, caller, node_id, ticket)
     if left := wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S, say):
         raise HostError(f"{'; '.join(map(str, left))}; the same command goes on from here")
@@ -57,7 +56,10 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
 
 
 def _require_second_approver(caller: Caller, author: str) -> str:
-    """Issuing is included, because one operator could otherwise let a customer's account owe and then debit it."""
+    """Enable maker-checker for manual transfers.
+
+    Issuing is included, because one operator could otherwise give a customer's account an overdraft and then debit it.
+    """
     request = config_pb2.PutDocumentRequest(
         request_id=fixed_id("second approver"), kind="two_persons", body=SECOND_APPROVER, author=author,
         replaces_version=0,

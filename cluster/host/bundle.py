@@ -1,4 +1,4 @@
-"""A bundle: all files of one host as a tar archive, with a manifest that the host keeps once it has installed them."""
+"""Packs and unpacks bundles: tar archives of one host's files, with a manifest that the host keeps once installed."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ _OURS = re.compile(
 class Manifest(msgspec.Struct, frozen=True):
     version: Literal[1]
     cluster_id: str
-    origin: str  # random, of the folder that made it: another folder may have other keys
+    origin: str  # A random ID of the plan folder; another folder may have other keys.
     host: str
-    addresses: dict[str, str]  # of all hosts, by their names
-    clocks: dict[str, str]  # the metrics of the other hosts' nodes, whose answers carry their time
+    addresses: dict[str, str]  # The addresses of all hosts, by name.
+    clocks: dict[str, str]  # The other nodes' metrics addresses, whose responses carry their time.
     services: list[str]
-    digests: dict[str, str]  # by path
+    digests: dict[str, str]  # Each file's SHA-256, by path.
     create_time_ns: int = 0
 
     def own_services(self) -> list[Service]:
@@ -65,7 +65,7 @@ def pack(bundle: Bundle) -> bytes:
 
 
 def unpack(packed: bytes) -> Bundle:
-    """Raises HostError."""
+    """Return the bundle in an archive. Raises HostError if it is damaged or contains an unexpected path."""
     try:
         with tarfile.open(fileobj=io.BytesIO(packed), mode="r:") as archive:
             files = {ROOT / one.name: packed[one.offset_data : one.offset_data + one.size] for one in archive}
@@ -81,7 +81,7 @@ def unpack(packed: bytes) -> Bundle:
 
 
 def installed(root: Path) -> Manifest | None:
-    """Raises HostError."""
+    """Return the installed bundle's manifest, or None if no bundle is installed. Raises HostError if it is damaged."""
     path = under(root, MANIFEST)
     try:
         return msgspec.json.decode(path.read_bytes(), type=Manifest)

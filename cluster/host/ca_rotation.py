@@ -1,7 +1,8 @@
-"""`kibubu host authority`: another authority in four steps. All trust both; the staff get new certificates; the hosts
-do; the old one is dropped. The staff come first because their new folders are what lets them trust the hosts' new ones.
+"""Implements `kibubu host ca`, which replaces the certificate authority (CA) in four steps.
 
-A step may be repeated, and is refused while it would cut somebody off. `successor.crt` marks a change under way.
+First everybody trusts both CAs, then the staff get new certificates, then the hosts do, and finally the old CA is
+dropped. The staff come first because they need their new folders to trust the hosts' new certificates. A step can be
+repeated, and is refused while it would cut somebody off. `successor.crt` marks a rotation in progress.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def is_under_way(plan: Plan) -> bool:
 
 
 def begin(plan: Plan, outside: Path | None) -> list[str]:
-    """Has the folder trust a successor too, and returns its ids. Raises HostError."""
+    """Add a new CA to the folder's trusted CAs, and return its IDs. Raises HostError."""
     if (outside is None) != (plan.file.authority == OWN):
         raise HostError(f'--authority: must be given exactly where the plan says authority = "{EXTERNAL}"')
     folder = plan.certificates
@@ -87,8 +88,11 @@ def _people_in(keys: Path) -> list[_Holder]:
 
 
 class CaRotation:
-    """The steps after `begin`. `withdrawn`: by ROLE/NAME, from when on certificates are good. `without`: the hosts and
-    callers that may be cut off. Each method raises HostError."""
+    """Performs the steps of a CA rotation after `begin`. Every method can raise HostError.
+
+    `withdrawn` maps each revoked ROLE/NAME to the time from which its certificates are valid. `without` names the hosts
+    and callers that may lose access.
+    """
 
     def __init__(
         self, plan: Plan, withdrawn: Mapping[str, datetime.datetime], without: Collection[str] = (), wait_s: float = 0
@@ -114,7 +118,7 @@ class CaRotation:
         return self._certify([one for one in self._planned if one.role == OPERATOR])
 
     def certify_hosts(self) -> list[str]:
-        """With them the console's people, whose certificates lie on its host."""
+        """Issue new certificates to the processes and the console's users, and return their holders."""
         self._require(self._distrusting, self._callers_behind)
         return self._certify([*self._planned, *(self._people if self._plan.file.authority == OWN else ())])
 
@@ -128,7 +132,10 @@ class CaRotation:
             (self._folder / _SUCCESSOR).unlink()
 
     def _certify(self, holders: list[_Holder]) -> list[str]:
-        """No new certificate begins before its holder's former one, so that every withdrawal keeps its meaning."""
+        """Issue or request a new certificate for each holder that lacks one, and return those holders.
+
+        A new certificate never starts earlier than the one it replaces, so existing revocations keep their meaning.
+        """
         if (key := self._folder / _SUCCESSOR_KEY).exists():
             key.replace(self._folder / "ca.key")
         waiting = [one for one in holders if not self._is_new(one)]
@@ -170,7 +177,9 @@ class CaRotation:
         ]
 
     def _callers_behind(self, found: list[KeysInUse]) -> list[str]:
-        """The staff, and whoever else has called since both are trusted, until they call with a new certificate."""
+        """List the callers that have not yet used a new certificate: the staff, and any others seen during the
+        rotation.
+        """
         calls = {call for one in found for call in one.callers}
         known = map(str, (*self._planned, *self._people, *self._withdrawn, *self._without))
         strangers = {caller for caller, _ in calls} - set(map(caller_id, known))

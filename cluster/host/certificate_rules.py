@@ -1,4 +1,4 @@
-"""What a certificate must say for a role, and whether a given one does: for requests, their answers, and the check."""
+"""Defines what a certificate must contain for each role, and checks certificates against those rules."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ def ends_soon(certificate: x509.Certificate) -> bool:
 
 
 def broken_rule(chain: Certificates, trusted: Certificates, role: str, name: str) -> str:
-    """Of a certificate that is followed by its intermediate authorities; empty = it is good."""
+    """Return the first rule that a certificate breaks, or "". `chain` is the certificate and then its intermediate
+    CAs.
+    """
     own, wanted = chain[0], names_for(role, name)
     if not _is_current(own):
         return f"is valid only from {own.not_valid_before_utc:%F %R} to {own.not_valid_after_utc:%F %R} UTC"

@@ -1,4 +1,4 @@
-"""`kibubu host check`: whether this host can run what its bundle brought, before the start or while it runs."""
+"""Implements `kibubu host check`, which checks whether this host can run its bundle, before or after the start."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _MAKE = "run `kibubu host make`, and install this host's bundle"
 
 
 def check(root: Path = ROOT) -> list[Finding]:
-    """Raises HostError where there is nothing to check."""
+    """Run all checks and return the findings. Raises HostError if no bundle is installed or the user is not root."""
     manifest = installed(root)
     if manifest is None:
         raise HostError("no bundle is installed here: `kibubu host install BUNDLE`")
@@ -49,7 +49,7 @@ def check(root: Path = ROOT) -> list[Finding]:
 def _ports(services: list[Service], root: Path) -> Iterator[Finding]:
     for service in services:
         for address in releases.configuration_of(service, root).get("listen", {}).values():
-            with suppress(ValueError):  # the service's own reader reports it
+            with suppress(ValueError):  # The service's own configuration check reports a bad address.
                 yield from machine.port(service, str(address))
 
 

@@ -1,4 +1,4 @@
-"""What `kibubu host check` reports."""
+"""Defines the findings that `kibubu host check` reports."""
 
 from __future__ import annotations
 

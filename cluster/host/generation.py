@@ -1,4 +1,4 @@
-"""`kibubu host make`: keys, certificates, bundles and the staff's files from a plan. Twice changes nothing."""
+"""Implements `kibubu host make`, which creates keys, certificates, bundles and staff folders. It is idempotent."""
 
 from __future__ import annotations
 
@@ -29,14 +29,17 @@ from kibubu_admin.remote_layout import read_cluster_file
 @dataclass(slots=True)
 class GeneratedFiles:
     written: list[Path] = field(default_factory=list)
-    requests: list[Path] = field(default_factory=list)  # that wait for the operator's authority
-    unplanned: list[str] = field(default_factory=list)  # ROLE/NAME of certificates that the plan no longer names
+    requests: list[Path] = field(default_factory=list)  # Signing requests for the operator's own CA.
+    unplanned: list[str] = field(default_factory=list)  # The ROLE/NAME of certificates that are no longer in the plan.
 
 
 def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
-    """`is_new`: authority and PIN key may be made. Raises HostError, CertificateError or OSError."""
+    """Generate all files of a plan. `is_new` allows creating the CA and the PIN key.
+
+    Raises HostError, CertificateError or OSError.
+    """
     for host, service in plan.processes():
-        configuration(plan, host, service)  # a mistake in the plan is found before anything is written
+        configuration(plan, host, service)  # Find mistakes in the plan before anything is written.
     with alone(plan.folder):
         record, made = _bring_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan))
         if plan.file.authority == OWN:
@@ -51,7 +54,10 @@ def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
 
 
 def _to_keep_good(plan: Plan) -> list[tuple[str, str]]:
-    """While the authority changes, its steps say when a certificate is replaced."""
+    """Return the certificates to issue or renew.
+
+    During a CA rotation, only missing ones: its steps replace the others.
+    """
     if not is_under_way(plan):
         return plan.certified
     return [one for one in plan.certified if not tls_paths(plan.certificates, *one).cert.exists()]
@@ -83,7 +89,9 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
 
 
 def _unplanned(plan: Plan) -> list[str]:
-    """Compared with the cluster's file, so each is named once."""
+    """Return the certificates that are in the previous cluster file but not in the plan, so each is reported only
+    once.
+    """
     if not plan.cluster_file.exists():
         return []
     before = read_cluster_file(plan.cluster_file).certified
@@ -114,7 +122,7 @@ def _packed(plan: Plan, host: str, record: PlanState) -> bytes:
 
 
 def _of_staff(plan: Plan) -> dict[Path, bytes]:
-    """Each person's folder holds no other person's key."""
+    """Return the cluster file and each staff member's folder, which holds no other person's key."""
     certified = [f"{role}/{name}" for role, name in plan.certified]
     files = {plan.cluster_file: _cluster_file(plan, plan.file.staff[0], plan.certificates.name, certified)}
     for person in plan.file.staff:

@@ -1,4 +1,4 @@
-"""`kibubu host install`: puts a bundle's files in place, each in one step, since running services read them anew."""
+"""Implements `kibubu host install`. Each file is replaced atomically, because running services reload their files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
 
 
 def install(bundle: Bundle, root: Path = ROOT, *, overwrite: bool = False) -> list[Path]:
-    """Returns what it changed. Under another root than / no user is made. Raises HostError or OSError."""
+    """Install a bundle and return the changed paths.
+
+    Users are created only if `root` is /. Raises HostError or OSError.
+    """
     if root == ROOT and os.geteuid() != 0:
         raise HostError("only root can install a bundle; --root FOLDER unpacks it elsewhere")
     before = installed(root)
@@ -42,7 +45,7 @@ def install(bundle: Bundle, root: Path = ROOT, *, overwrite: bool = False) -> li
 
 
 def next_steps(changed: Sequence[Path], manifest: Manifest) -> list[str]:
-    """Commands that bring the changes into force. Certificates and the PIN key need none."""
+    """Return the commands that put the changes into effect. Certificates and the PIN key are reloaded automatically."""
     steps = ["systemctl daemon-reload"] if any(path.parent == UNITS for path in changed) else []
     for service in SERVICES.values():
         read_at_start = (service.config_file, UNITS / f"{service.user}.service", service.etc / "session.key")
@@ -58,7 +61,7 @@ def service_of(path: Path) -> Service | None:
 def belongs_to(path: Path, user: str) -> bool:
     try:
         return path.owner() == user
-    except FileNotFoundError:  # its service has just removed it
+    except FileNotFoundError:  # Its service has just removed it.
         return True
     except KeyError:
         return False
@@ -69,7 +72,7 @@ def holds_foreign_files(folder: Path, user: str) -> bool:
 
 
 def _refuse_other_users(manifest: Manifest) -> None:
-    """A service that was set up by hand under another user would lose its folder while it runs."""
+    """Refuse to take over a data folder with another user's files, since their running service would lose access."""
     for service in manifest.own_services():
         if holds_foreign_files(service.data, service.user):
             raise HostError(
@@ -113,12 +116,12 @@ def _refuse_losses(bundle: Bundle, before: Manifest | None, root: Path) -> None:
 
 
 def _put(root: Path, path: Path, content: bytes) -> bool:
-    """Mends owner and mode too; True if the content changed."""
+    """Write a file atomically, and correct its owner and mode. Return whether the content changed."""
     target, service = under(root, path), service_of(path)
     for folder in reversed(target.parents):
         if not folder.exists():
             folder.mkdir()
-            folder.chmod(0o755)  # whatever the umask is; a service's own folder keeps others out
+            folder.chmod(0o755)  # Regardless of the umask. Each service's own folder restricts access.
     differs = not target.exists() or target.read_bytes() != content
     written = target.with_name(f".{target.name}.new") if differs else target
     if differs:

@@ -1,4 +1,4 @@
-"""`kibubu host keys` and `pin-key`: the plan's folder against what the processes use, and the PIN key's successor."""
+"""Implements `kibubu host keys` and `pin-key`: compares the keys in use with the plan's, and rotates the PIN key."""
 
 from __future__ import annotations
 
@@ -24,15 +24,18 @@ def described(one: KeysInUse) -> str:
 
 
 def differences(plan: Plan) -> list[str]:
-    """A line for each process that does not use the folder's authorities and PIN key."""
+    """Return a line for each process that does not use the plan folder's CAs and PIN key."""
     newest = _pin_keys(plan)[-1]
     found = ((one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest)) for one in look(plan))
     return [f"{one} {difference}" for one, difference in found if difference]
 
 
 def add_pin_key(plan: Plan, wait_s: float) -> str:
-    """Returns the successor's fingerprint. Raises HostError. The nodes must use the folder's newest key: a successor
-    that is made in an old copy of the folder would lack one, and a node with its bundle would not start again."""
+    """Add a new PIN key and return its fingerprint. Raises HostError.
+
+    The nodes must be using the folder's newest key. An outdated copy of the folder would lack a key, and a node given
+    its bundle would not start again.
+    """
     with alone(plan.pin_key_file.parent):
         keys, successor = _pin_keys(plan), secrets.token_bytes(PIN_KEY_BYTES)
 

@@ -1,5 +1,7 @@
-"""Which authorities and PIN keys the running processes have, by their metrics. A file on a host proves nothing: its
-process may have refused it."""
+"""Reads from their metrics which CAs and PIN keys the running processes use.
+
+The files on a host prove nothing, because a process may have refused to load them.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +26,12 @@ class KeysInUse:
     host: str
     service: str
     role: str
-    failure: str = ""  # why nothing is known of it
-    authorities: dict[str, bool] = field(default_factory=dict)  # that it trusts: whether each signed its certificate
-    pin_keys: dict[str, bool] = field(default_factory=dict)  # that it holds: whether each is in force
-    refused_settings: tuple[str, ...] = ()  # whose files it has not taken up
-    callers: tuple[tuple[str, str], ...] = ()  # each one's id and authority
+    failure: str = ""  # Why the process could not be examined.
+    # For each trusted CA: whether it signed this certificate.
+    authorities: dict[str, bool] = field(default_factory=dict)
+    pin_keys: dict[str, bool] = field(default_factory=dict)  # For each PIN key held: whether it is in force.
+    refused_settings: tuple[str, ...] = ()  # The settings whose files it refused to load.
+    callers: tuple[tuple[str, str], ...] = ()  # Each caller's ID and CA.
 
     def __str__(self) -> str:
         return f"{self.service} on {self.host}"
@@ -45,14 +48,14 @@ class KeysInUse:
 
 
 def look(plan: Plan, without: Collection[str] = ()) -> list[KeysInUse]:
-    """Of every process that has a certificate, but for the hosts in `without`."""
+    """Return the keys in use by every process that has a certificate, except on the hosts in `without`."""
     processes = [(host, one.name, one.role) for host, one in plan.processes() if one.role and host not in without]
     with ThreadPoolExecutor(len(processes) or 1) as threads:
         return list(threads.map(lambda one: _of_process(plan, *one), processes))
 
 
 def require(find_obstacles: Callable[[], list[str]], wait_s: float, advice: str) -> None:
-    """Raises HostError unless there are none within that time: a process needs a second to take up its files."""
+    """Wait until there are no obstacles, or raise HostError after `wait_s`. Processes take a second to reload files."""
     end_s = time.monotonic() + wait_s
     while obstacles := find_obstacles():
         if time.monotonic() >= end_s:

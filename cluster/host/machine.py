@@ -1,4 +1,4 @@
-"""The checks of the machine itself: its clock, its disk, the names that it resolves and its ports."""
+"""Checks the machine itself: its clock, disk, host name resolution and ports."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from kibubu_process.addresses import is_loopback
 from kibubu_process.settings import host_and_port
 
 CLOCK_APART_S_MAX = 2.0
-SYNC_MS_GOOD = 10.0  # each payment waits for a sync on two hosts
-SYNC_MS_MAX = 350.0  # the shortest silence after which nodes elect another leader
-ROOM_BYTES_GOOD = 40 << 30  # a month at a million payments a day
+SYNC_MS_GOOD = 10.0  # Each payment waits for a sync on two hosts.
+SYNC_MS_MAX = 350.0  # The shortest stall after which nodes elect another leader.
+ROOM_BYTES_GOOD = 40 << 30  # Enough for a month at a million payments a day.
 RESERVE_MIB_DEFAULT = 512
 _SYNCS, _SYNC_BYTES = 21, 4_096
 _TIME_ERROR, _TIMEX_BYTES = 5, 512  # adjtimex(2)
@@ -35,7 +35,7 @@ _SET_CLOCK = "run chrony or systemd-timesyncd on every host: `timedatectl set-nt
 
 
 def is_synchronised() -> bool:
-    """Asks the kernel, whichever daemon sets the clock. A request of zeros changes nothing."""
+    """Return whether the kernel reports a synchronised clock, whichever daemon sets it. The call changes nothing."""
     return ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES)) not in (-1, _TIME_ERROR)
 
 
@@ -51,7 +51,7 @@ def clock(manifest: Manifest) -> list[Finding]:
 
 
 def _apart_s(address: str) -> float:
-    """The least difference that explains the answer, whose date has whole seconds; 0 while that node does not run."""
+    """Return a lower bound on the clock difference to a node, from its HTTP Date header; 0 if it does not answer."""
     before_s = time.time()
     answer = metrics_at(address)
     try:

@@ -1,4 +1,4 @@
-"""Fraud models reach the sidecars' hosts in the bundles, each in a folder that is named after its content."""
+"""Delivers fraud models to the sidecars' hosts in the bundles, each in a folder named after its content hash."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _OFFERED = Path("models/offered")
 
 
 def place_of(model: Path) -> str:
-    """Within the sidecar's folder on a host."""
+    """Return the model's path relative to the sidecar's folder on a host."""
     digest = hashlib.sha256(b"".join((model / name).read_bytes() for name in _FILES))
     return f"models/{digest.hexdigest()[:_NAME_DIGITS]}"
 
@@ -26,7 +26,7 @@ def in_use(home: Path) -> Path:
 
 
 def offer(home: Path, model: Path) -> Path:
-    """Has the next bundles carry the model, and returns where a host then has it."""
+    """Include the model in the next bundles, and return the path that it will have on a host."""
     on_host = SERVICES["fraud"].etc / place_of(model)
     copy = home / _OFFERED / on_host.name
     copy.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""The plan: the one file in which an operator's engineer names the hosts, their services and the own settings."""
+"""Reads the plan: the one file that lists a cluster's hosts, their services and the operator's settings."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import CustomerCare, Text, host_and_port, one_of
 
 OWN, EXTERNAL = "own", "external"
-ALL = "all"  # in place of a service's name
+ALL = "all"  # Used instead of a service's name, for settings of all services.
 NODE_COUNTS = (3, 5)
 _FROM_THE_PLAN = (
     "node_id", "cluster_id", "data_dir", "peers", "nodes", "tls", "pin.key_file", "sessions.key_file", "analysts_file",
@@ -53,7 +53,7 @@ class PlanFile(Table, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    folder: Path  # holds the plan and all that is made from it, laid out as a local cluster's home
+    folder: Path  # Holds the plan and everything generated from it, laid out like a local cluster's home.
     file: PlanFile
 
     @property
@@ -86,19 +86,19 @@ class Plan:
 
     @property
     def certified(self) -> list[tuple[str, str]]:
-        """Role and name of every certificate."""
+        """Return the role and name of every certificate that the plan needs."""
         of_hosts = [(service.role, host) for host, service in self.processes() if service.role]
         return [*of_hosts, *((OPERATOR, person) for person in dict.fromkeys(self.file.staff))]
 
     def own_settings(self, host: str, service_name: str) -> Values:
-        """The narrower table wins."""
+        """Return the operator's settings for a service on a host. More specific tables override general ones."""
         values: Values = {}
         for tables in (self.file.settings, self.file.hosts[host].settings):
             values |= flattened(tables.get(ALL, {})) | flattened(tables.get(service_name, {}))
         return values
 
     def address(self, host: str, service_name: str, listener: str) -> str:
-        """Where other machines reach that key of the service's table `listen`."""
+        """Return the address at which other machines reach one listener of a service."""
         own = self.own_settings(host, service_name).get(f"listen.{listener}")
         port = host_and_port(own)[1] if own else SERVICES[service_name].ports[listener]
         return f"{self.file.hosts[host].address}:{port}"
@@ -108,7 +108,7 @@ class Plan:
 
 
 def read_plan(path: Path) -> Plan:
-    """Raises HostError."""
+    """Read and validate a plan file. Raises HostError."""
     try:
         with reading(path, PlanFile) as file:
             plan = Plan(path.absolute().parent, file)
@@ -148,7 +148,7 @@ def _check_settings(tables: dict[str, dict[str, Any]], place: str) -> None:
 
 
 def _broken_rule(service_name: str, key: str, value: Any) -> str:
-    """Other values are judged by the service's own reader, in `kibubu host check`."""
+    """Return the rule that a setting breaks, or "". Most values are validated later, by `kibubu host check`."""
     if any(is_within(key, table) for table in _FROM_THE_PLAN):
         return "follows from the plan, and cannot be set"
     is_unsafe = (key.endswith(".open") and value) or (key, value) == ("airtime.provider", "simulated")

@@ -1,4 +1,4 @@
-"""What a plan's folder remembers of its cluster, so that keys are made once and the cluster begins once."""
+"""Stores a cluster's state in the plan's folder, so that keys are created and the cluster is initialised only once."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ CARRY = "run `kibubu host make`, and install the bundles"
 
 class PlanState(msgspec.Struct):
     version: Literal[1] = 1
-    origin: str = ""  # random; every bundle carries it
+    origin: str = ""  # A random ID that every bundle carries.
     cluster_id: str = ""
     nodes: list[str] = msgspec.field(default_factory=list)
-    tickets: dict[str, bytes] = msgspec.field(default_factory=dict)  # of a beginning that is under way, by node
+    tickets: dict[str, bytes] = msgspec.field(default_factory=dict)  # Each node's ticket, during initialisation.
     has_begun: bool = False
-    has_safe_defaults: bool = False  # made after release 0.2.0, so no program relies on that release's defaults
+    has_safe_defaults: bool = False  # Created after release 0.2.0, so no program relies on that release's defaults.
 
 
 def read_record(folder: Path) -> PlanState:
-    """Raises HostError."""
+    """Return the folder's saved state, or an empty state. Raises HostError if the file is damaged."""
     try:
         return msgspec.json.decode((folder / RECORD).read_bytes(), type=PlanState)
     except FileNotFoundError:
@@ -36,7 +36,7 @@ def read_record(folder: Path) -> PlanState:
 
 
 def require_plan_folder(layout: Layout) -> None:
-    """For what reaches other machines in the bundles. Raises HostError."""
+    """Raise HostError if a remote layout is not the plan's own folder, which commands that change bundles require."""
     if not layout.is_local and not read_record(layout.home).origin:
         raise HostError("--cluster: must be the cluster.toml beside the plan, since this changes the hosts' bundles")
 
@@ -46,7 +46,7 @@ def write_record(folder: Path, record: PlanState) -> None:
 
 
 def put(path: Path, content: bytes, mode: int = 0o600) -> bool:
-    """Writes the file unless it has this content; True if it did."""
+    """Write the file unless it already has this content. Return whether it was written."""
     if path.exists() and path.read_bytes() == content:
         return False
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -1,5 +1,8 @@
-"""`python -m cluster.host.ready`: a container's probe. It ends with 0 once this host's node counts towards a majority,
-for only then may the next node be taken away. It reads metrics, so it needs no certificate."""
+"""Implements a container's readiness probe, `python -m cluster.host.ready`.
+
+It exits with 0 once this host's node counts towards a majority, because only then is it safe to stop the next node. It
+reads metrics, so it needs no certificate.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,13 @@ from cluster.host.releases import configuration_of, metrics_at
 from cluster.host.services import NODE, ROOT
 from kibubu_admin.layout import LOOPBACK
 
-CATCH_UP_S = 0.5  # a follower hears a moment later what is committed
+CATCH_UP_S = 0.5  # A follower learns of a commit slightly later than the leader.
 LEADS, VOTES = 'kibubu_raft_role{role="leader"}', "kibubu_raft_voter"
 COMMITTED, APPLIED = "kibubu_raft_commit_position", "kibubu_raft_applied_position"
 
 
 def why_not_ready(own: str, others: Iterable[str]) -> str:
-    """Of the nodes with these addresses of metrics; empty = ready."""
+    """Return why this node is not ready, or "" if it is. The arguments are the nodes' metrics addresses."""
     if not (values := _values(own)):
         return "the node does not answer"
     if not values[VOTES]:

@@ -1,5 +1,7 @@
-"""The releases in /opt/kibubu: whether one can run this host's services, and `kibubu host use`, which makes it the
-current one. A release is asked in a process of its own, by names that every release since 0.1.0 has."""
+"""Checks whether a release in /opt/kibubu can run this host's services, and implements `kibubu host use`.
+
+The check runs in that release's own Python, and uses only names that every release since 0.1.0 has.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +35,10 @@ print(json.dumps([refusals, NEWEST]))
 
 
 def examine(release: Path, services: Sequence[Service], root: Path) -> tuple[dict[str, str], int]:
-    """Why it refuses a service's configuration, by service, and the newest version of the ledger's rules that it
-    knows. Raises HostError."""
+    """Return a release's error for each configuration that it refuses, and the newest ledger rules that it supports.
+
+    Raises HostError if the release does not run.
+    """
     files = [(one.name, one.config_module, str(under(root, one.config_file))) for one in services]
     python = release / "bin" / "python"
     try:
@@ -46,7 +50,7 @@ def examine(release: Path, services: Sequence[Service], root: Path) -> tuple[dic
 
 
 def use(version: str, root: Path = ROOT) -> str:
-    """Moves the link, and returns a warning if there is one. Raises HostError, and then has changed nothing."""
+    """Point /opt/kibubu/current at a release, and return a warning or "". On HostError, nothing has changed."""
     link = under(root, PROGRAM)
     versions = sorted(path.name for path in link.parent.glob("[!.]*") if path != link)
     if version not in versions:
@@ -71,7 +75,7 @@ def use(version: str, root: Path = ROOT) -> str:
 
 
 def configuration_of(service: Service, root: Path) -> dict[str, Any]:
-    """Empty where the file cannot be read, which `examine` reports."""
+    """Return a service's configuration, or an empty one if the file is unreadable, which `examine` reports."""
     try:
         return tomllib.loads(under(root, service.config_file).read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -79,7 +83,7 @@ def configuration_of(service: Service, root: Path) -> dict[str, Any]:
 
 
 def metrics_at(address: str) -> tuple[str, str] | None:
-    """The page and its Date header, never through a proxy; None = no answer."""
+    """Return a metrics page and its Date header, or None if there is no answer. No proxy is used."""
     try:
         with closing(http.client.HTTPConnection(address, timeout=ANSWER_S_MAX)) as connection:
             connection.request("GET", "/metrics")
@@ -94,4 +98,4 @@ def _rules_in_force(root: Path) -> int | None:
     if not address or (answer := metrics_at(address)) is None:
         return None
     found = re.search(r"^kibubu_rules_version (\d+)", answer[0], re.MULTILINE)
-    return int(found[1]) if found else 1  # release 0.1.0 has no such metric, and only the first rules
+    return int(found[1]) if found else 1  # Release 0.1.0 lacks this metric and has only version 1.

@@ -1,4 +1,6 @@
-"""`kibubu host replace`: whoever finds a lost host's disk must not pass for that host."""
+"""Implements `kibubu host replace`, which revokes a lost host's certificates so that its disk is useless to a
+finder.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,10 @@ from kibubu_admin.progress import Say
 
 
 def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:
-    """Raises HostError. Withdrawing the wrong host's certificates while another is lost would stop all payments."""
+    """Raise HostError if the host is unknown or its node still answers.
+
+    Revoking a healthy host's certificates while another host is lost would stop all payments.
+    """
     if host not in plan.file.hosts:
         raise HostError(f"HOST: must be one of {', '.join(plan.file.hosts)}, is {host!r}")
     if host in plan.hosts_of("node") and node_status(caller, plan.address(host, "node", "api")) is not None:
@@ -20,7 +25,10 @@ def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:
 
 
 def withdraw_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -> None:
-    """The plan's own authority issues the new certificates at once; for another, `make` writes requests."""
+    """Revoke all certificates of a host.
+
+    The plan's own CA reissues them now; for an external CA, `make` writes requests.
+    """
     for service in plan.services_of(host):
         paths = tls_paths(plan.certificates, service.role, host)
         if not paths.cert.exists():

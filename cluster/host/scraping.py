@@ -1,4 +1,4 @@
-"""Prometheus' files for a plan: what to scrape, the alert rules, and Grafana's dashboard."""
+"""Generates a plan's monitoring files: Prometheus's scrape targets and alert rules, and the Grafana dashboard."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a service finds in its folder of /etc/kibubu: its configuration, and no secret but those that it needs."""
+"""Generates each service's folder in /etc/kibubu: its configuration, and only the secrets that it needs."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _SESSION_KEY, _ANALYSTS, _PEOPLE = "session.key", "analysts.json", "people.json"
 
 
 def files_of(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
-    """By their names in the service's folder."""
+    """Return the contents of a service's files, by their names in its folder."""
     return configuration(plan, host, service) | {
         name: path.read_bytes() for name, path in _sources(plan, host, service).items()
     }
 
 
 def configuration(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
-    """The file, and the operator's own files that it names by relative paths. Raises HostError."""
+    """Return a service's configuration file, and the files that it names by relative path. Raises HostError."""
     own, files = plan.own_settings(host, service.name), {}
     for key, value in own.items():
         setting = setting_for(service.name, key)
@@ -44,7 +44,10 @@ def configuration(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
 
 
 def _listeners(plan: Plan, host: str, service: Service, own: Values) -> Values:
-    """HTTP carries PINs and secrets, so other machines reach it only once the plan says how it is encrypted."""
+    """Return the listen addresses.
+
+    HTTP carries PINs and secrets, so it stays on loopback until the plan sets up TLS.
+    """
     address = plan.file.hosts[host].listen or plan.file.hosts[host].address
     is_encrypted = own.get("behind_tls") or "https.cert" in own
     return {

@@ -1,4 +1,4 @@
-"""The services that a host can run, and where a host keeps their program, configuration and data."""
+"""Defines the services that a host can run, and the locations of their program, configuration and data."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ class Service:
     title: str
     module: str
     config_module: str
-    role: str  # in its certificate; empty = it has none
-    job: str  # in Prometheus
-    ports: Mapping[str, int]  # by their keys in the table `listen`
-    needs: tuple[str, ...] = ()  # settings that only the operator knows
+    role: str  # The role in its certificate; empty if it has no certificate.
+    job: str  # Its Prometheus job.
+    ports: Mapping[str, int]  # Default ports, by key in the `listen` table.
+    needs: tuple[str, ...] = ()  # Settings that the operator must provide.
 
     @property
     def user(self) -> str:
-        """Also the name of its group and its unit."""
+        """Return the service's user name, which is also the name of its group and its systemd unit."""
         return f"kibubu-{self.name}"
 
     @property
@@ -71,5 +71,5 @@ NODE = SERVICES["node"]
 
 
 def under(root: Path, path: Path) -> Path:
-    """Where a host's path is when the host's file system is the folder `root`."""
+    """Return the location of a host's absolute path when the host's file system is the folder `root`."""
     return root / path.relative_to(ROOT)

@@ -1,7 +1,7 @@
-"""What each service's settings mean, and a configuration file that says so above every value.
+"""Describes each service's settings, and writes configuration files with an explanation above every value.
 
-settings.json is made from the services' own declarations, as docs/reference/configuration.md is, because the
-machine that makes the files need not have the services' libraries.
+settings.json is generated from the services' own declarations, like docs/reference/configuration.md, because the
+machine that writes the files may not have the services' libraries.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from cluster.host.services import Service
 
-Values = dict[str, Any]  # by dotted key
+Values = dict[str, Any]  # Keyed by dotted name.
 _WIDTH = 118
 
 
@@ -28,7 +28,10 @@ class Setting(NamedTuple):
     meaning: str
 
     def covers(self, key: str) -> bool:
-        """NAME stands for any name, and a setting that holds something "for each" has keys of the operator's."""
+        """Return whether this setting matches a key.
+
+        NAME matches any name, and a "for each" setting matches any subkey.
+        """
         pattern = re.escape(self.key).replace("NAME", r"[\w-]+") + r"\.[\w-]+" * (" for each " in self.rule)
         return re.fullmatch(pattern, key, re.ASCII) is not None
 
@@ -55,7 +58,7 @@ def is_within(key: str, table: str) -> bool:
 
 
 def explained(service: Service, host: str, values: Values) -> str:
-    """The values, and as comments the defaults of all other settings."""
+    """Return a TOML file with these values, and with the defaults of all other settings as comments."""
     own, defaults, left = [], [], dict(values)
     for setting in settings_of(service.name):
         comment = _comment(f"{setting.meaning} ({setting.rule})")
@@ -79,7 +82,7 @@ def _comment(text: str) -> str:
 
 
 def _toml(value: Any) -> str:
-    """On one line, which tomli_w does not offer. JSON's texts, numbers and truth values are TOML's too."""
+    """Format a TOML value on one line, which tomli_w cannot do. JSON strings, numbers and booleans are valid TOML."""
     if isinstance(value, list):
         return f"[{', '.join(map(_toml, value))}]"
     if isinstance(value, dict):

@@ -1,6 +1,6 @@
-"""Certificates from an authority that the operator has already: signing requests go out, and its answers come in.
+"""Writes certificate signing requests for the operator's own CA, and imports the signed certificates.
 
-A request's key waits apart from the one in use, so a certificate that is being renewed works until its answer is here.
+A request's key is stored apart from the key in use, so the old certificate works until the new one is imported.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from kibubu_admin.access.certificates import tls_paths
 
 
 def write(plan: Plan) -> list[Path]:
-    """Requests each certificate that is missing or ends soon; returns all requests that wait."""
+    """Write a request for each certificate that is missing or expires soon, and return all pending requests."""
     with alone(plan.certificates):
         for role, name in plan.certified:
             cert = tls_paths(plan.certificates, role, name).cert
@@ -33,7 +33,10 @@ def write(plan: Plan) -> list[Path]:
 
 
 def request(plan: Plan, role: str, name: str) -> None:
-    """A request that was moved away may be with the authority, so it is written again for the same key."""
+    """Write a signing request.
+
+    A missing request file is rewritten for the same key, since the CA may already have it.
+    """
     key_file, request_file = _waiting_key(plan, role, name), _request_file(plan, role, name)
     if not key_file.exists():
         request_file.unlink(missing_ok=True)
@@ -56,7 +59,7 @@ def request(plan: Plan, role: str, name: str) -> None:
 
 
 def accept(plan: Plan, answers: Sequence[Path], authority: Path | None) -> list[str]:
-    """Takes all answers or none, and returns their ROLE/NAME. Raises HostError."""
+    """Import all the signed certificates or none, and return their ROLE/NAME. Raises HostError."""
     if plan.file.authority != EXTERNAL:
         raise HostError(f'authority: must be "{EXTERNAL}" in a plan that takes answers')
     ca = plan.certificates / "ca.crt"
@@ -90,7 +93,7 @@ def _check_kept(plan: Plan, kept: list[tuple[str, str]], trusted: list[x509.Cert
 
 
 def _owner_of(plan: Plan, certificate: x509.Certificate, path: Path) -> tuple[tuple[str, str], Path]:
-    """Known by its key, whatever the file is called."""
+    """Return a certificate's (role, name) and key file, found by its public key and not by the file name."""
     for owner in plan.certified:
         for key in (_waiting_key(plan, *owner), tls_paths(plan.certificates, *owner).key):
             if key.exists() and load_pem_private_key(key.read_bytes(), None).public_key() == certificate.public_key():

@@ -1,4 +1,4 @@
-"""What systemd needs of a host: a unit and a user for each service, their folders, and the timer of backups."""
+"""Generates a host's systemd files: a unit, a user and folders for each service, and the backup timer."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from cluster.host.services import DATA, ETC, NODE, PROGRAM, UNITS, Service
 SYSUSERS = Path("/etc/sysusers.d/kibubu.conf")
 TMPFILES = Path("/etc/tmpfiles.d/kibubu.conf")
 _HEAD = "# Made by `kibubu host make`. Changes of your own belong in a drop-in: `systemctl edit`.\n"
-# From inside its folder Python knows the release's own path, so a running service imports nothing of the next one when
-# `host use` moves the link.
+# Started inside its folder, Python resolves the release's real path. A running service therefore imports nothing from
+# the next release when `host use` moves the link.
 _PYTHON = f"/usr/bin/env -C {PROGRAM} bin/python"
 _SANDBOX = """\
 UMask=0077

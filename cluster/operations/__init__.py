@@ -1,0 +1,1 @@
+"""Implements the operations behind the `kibubu` commands, apart from their options and help."""

@@ -1,5 +1,8 @@
-"""Finds accounts as people name them: a phone number as at home or in full, `till:123456`, `system:KES/fees`, or `#12`
-for number 12."""
+"""Finds an account by its name on the command line.
+
+A name is a national or international phone number, a handle such as `till:123456` or `system:KES/fees`, or an account
+number such as `#12`.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +20,11 @@ HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")
 
 
 class AccountNameError(Exception):
-    """No account has this name, or it is not the form of a name."""
+    """The account name is malformed, or no account has it."""
 
 
 def handle_of(name: str, currency: str = HOME_CURRENCY) -> ledger_pb2.Handle:
-    """A phone number in its national form is of the currency's country."""
+    """Parse an account name into a handle. A national phone number is read in the currency's country."""
     key, colon, value = name.partition(":")
     key, value = (key.strip().lower(), value.strip()) if colon else ("msisdn", name)
     if key not in HANDLE_KEYS:
@@ -37,15 +40,17 @@ def _in_full(number: str, currency: str) -> str:
     except MsisdnError as error:
         digits = number.replace(" ", "").replace("-", "").removeprefix("+")
         if digits.isascii() and digits.isdecimal() and 7 <= len(digits) <= 15:
-            return digits  # an account stays within reach when its number's range is withdrawn
+            return digits  # Keep an account reachable even if its number range is no longer valid.
         raise AccountNameError(
             f"{number}: write a phone number (0712000001) or key:value (till:123456); {error}"
         ) from error
 
 
 def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
-    """Of an owner's accounts in several currencies, that in the cluster's, else the first in CURRENCIES. Raises
-    AccountNameError when there is none."""
+    """Return the account with this name, or raise AccountNameError.
+
+    If the owner has accounts in several currencies, the cluster's currency wins, and then the order of CURRENCIES.
+    """
     if name.startswith("#"):
         if not (name[1:].isascii() and name[1:].isdecimal()):
             raise AccountNameError(f"{name}: an account number is digits after the #")
@@ -53,7 +58,8 @@ def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
     else:
         currency = home_currency()
         at_home = handle_of(name, currency)
-        is_national = at_home.key == "msisdn" and at_home.value.startswith("0")  # no number at home
+        # Not a valid number in the home country.
+        is_national = at_home.key == "msisdn" and at_home.value.startswith("0")
         found = [] if is_national else _having(caller, dict.fromkeys((currency, *CURRENCIES), at_home))
         found = found or _abroad(caller, name, at_home)
     if not found:
@@ -62,7 +68,7 @@ def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
 
 
 def _abroad(caller: Caller, name: str, at_home: ledger_pb2.Handle) -> list[ledger_pb2.Account]:
-    """A national form that is nobody's at home is somebody's in one other country, or else it must be said which."""
+    """Look up a national phone number in the other countries. Raises AccountNameError if it matches more than one."""
     readings = {}
     for letters in CURRENCIES:
         with suppress(AccountNameError):

@@ -1,4 +1,4 @@
-"""The API keys of businesses: an operator's calls, and how a key is shown."""
+"""Manages businesses' API keys through the leader, and formats them for display."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ REPEATS = {name.removeprefix("REPEATS_").lower(): value for name, value in keys_
 
 
 def new_secret() -> str:
-    """128 random bits as 32 hexadecimal digits, a form that every provider's client libraries take."""
+    """Return 128 random bits as 32 hexadecimal digits, a form that every provider's client libraries accept."""
     return secrets.token_hex(16)
 
 
@@ -57,7 +57,7 @@ def put_account(caller: Caller, account: KeyAccount, business: str = "") -> keys
 
 
 def set_validation(caller: Caller, account: KeyAccount, *, is_on: bool) -> str:
-    """Returns the business that owns the account."""
+    """Switch payment validation on or off for an account, and return the business that owns it."""
     request = keys_pb2.SetValidationRequest(account=account, is_on=is_on)
     return caller.leader(lambda channel: KeysServiceStub(channel).SetValidation, request).business
 

@@ -1,4 +1,4 @@
-"""`kibubu archive`: every node keeps an archive of its own, and each is asked in turn."""
+"""Implements `kibubu archive`. Each node keeps its own archive, so the nodes are called one at a time."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CHECKED_BYTES_PER_S_MIN = 1 << 20
 
 
 class Archives:
-    """`addresses`: by node id. Everything raises KibubuError."""
+    """Calls the archive RPCs of the nodes at `addresses`, keyed by node ID. Every method can raise KibubuError."""
 
     def __init__(self, caller: Caller, addresses: Mapping[str, str]) -> None:
         self._caller, self._addresses = caller, addresses
@@ -33,7 +33,10 @@ class Archives:
             return self._get(node_id, admin_pb2.GetArchiveRequest(check=True), timeout_s)
 
     def common_position(self) -> int:
-        """One that all nodes have applied. All must answer: only nodes that are asked the same write the same files."""
+        """Return a log position that all nodes have applied.
+
+        Every node must answer, because nodes write identical files only if they receive identical requests.
+        """
         positions = []
         for node_id in self.node_ids:
             self.state(node_id)  # An older release refuses this, before any node has moved anything.

@@ -18,7 +18,7 @@ _Accounts = Mapping[int, ledger_pb2.Account]
 
 
 def listed(caller: Caller, request: audit_pb2.ListAuditRecordsRequest, limit: int, clock: Clock) -> Report:
-    """Returns one page. It exceeds `limit` only to keep the records of its last log entry together."""
+    """Return one page of audit records. It exceeds `limit` only to keep the records of its last log entry together."""
     records: list[audit_pb2.AuditRecord] = []
     while len(records) < limit:
         request.page_size = min(limit - len(records), _RECORDS_IN_CALL_MAX)
@@ -66,5 +66,5 @@ def _described(change: audit_pb2.Change, accounts: _Accounts) -> str:
 
 
 def _printable(line: str) -> str:
-    """Names and reasons come from the people being audited, so they must not control the terminal or add lines."""
+    """Escape control characters. Audited people choose names and reasons, so these must not control the terminal."""
     return "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in line)

@@ -1,4 +1,4 @@
-"""Calls a host's backup program as its timer does: as the node's user, with the store's variables."""
+"""Runs a host's backup program the way its timer does: as the node's user, with the variables in backup.env."""
 
 from __future__ import annotations
 
@@ -52,7 +52,10 @@ def failure_of(done: subprocess.CompletedProcess[str]) -> str:
 
 
 def variables_in(path: Path) -> dict[str, str]:
-    """Of systemd's forms only those that a shell reads alike: a password must never be understood in two ways."""
+    """Parse an environment file.
+
+    Only syntax that systemd and a shell read alike is allowed, so no password is ambiguous.
+    """
     try:
         lines = path.read_text(encoding="utf-8").splitlines()
     except (OSError, ValueError) as error:

@@ -1,4 +1,4 @@
-"""The HTTP server of `kibubu api listen`."""
+"""Implements the HTTP server of `kibubu api listen`."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from kibubu_admin.layout import LOOPBACK
 
 BODY_BYTES_MAX = 1 << 20
 CLOCK_SKEW_S_MAX = 300
-_ACCEPTED = b'{"ResultCode": "0", "ResultDesc": "Accepted"}'  # which also says yes to a validation
+_ACCEPTED = b'{"ResultCode": "0", "ResultDesc": "Accepted"}'  # This response also accepts a validation request.
 
 
 class Listener(HTTPServer):
     def __init__(self, port: int, read_secrets: Callable[[], Sequence[str]]) -> None:
         super().__init__((LOOPBACK, port), _Handler)
-        self.read_secrets = read_secrets  # for each callback anew, since they may be changed meanwhile
+        self.read_secrets = read_secrets  # Called for each callback, since secrets may be rotated.
         self.verified = 0
 
 
@@ -53,7 +53,7 @@ class _Handler(BaseHTTPRequestHandler):
     do_PUT = do_POST  # noqa: N815
 
     def log_message(self, *_: object, **__: object) -> None:
-        """Each callback has its own line already."""
+        """Suppress the access log, because each callback is printed already."""
 
 
 def _number(headers: Message, name: str) -> int:

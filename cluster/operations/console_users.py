@@ -1,4 +1,4 @@
-"""What `kibubu console` does with people: inviting and removing them, and the demo's five."""
+"""Implements `kibubu console`: invites and removes users, and creates the demo's five logins."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DEMO_BUSINESS = "mama-mboga"
 
 
 def invite(layout: Layout, name: str, role: str, token: str, *, is_demo: bool = False) -> None:
-    """Of the operator's staff. Raises PeopleError and CertificateError."""
+    """Add or re-invite a member of the operator's staff. Raises ConsoleUserError or CertificateError."""
     former = console_users.read_people(layout.people_file).get(name)
     if former is not None and former.role != role:
         raise ConsoleUserError(f"NAME: {name} has the role {former.role}; remove them first")
@@ -29,8 +29,11 @@ def invite(layout: Layout, name: str, role: str, token: str, *, is_demo: bool = 
 def invite_to_business(
     layout: Layout, caller: Caller, name: str, token: str, key: Key, *, is_demo: bool = False
 ) -> str:
-    """`key`: business, accounts and rights. Returns the proposal, where the key waits for another person. Raises
-    KibubuError too, and then nobody has this name any more."""
+    """Add or re-invite a business's user, with the business, accounts and rights in `key`.
+
+    Returns the proposal ID if the key needs a second approver. If storing the key fails, the user is removed and the
+    error (such as KibubuError) is raised.
+    """
     path, former = layout.people_file, console_users.read_people(layout.people_file).get(name)
     if former is not None and former.business != key.business:
         raise ConsoleUserError(f"NAME: {name} is of {former.business or 'the staff'}; remove them first")
@@ -54,8 +57,10 @@ def invite_to_business(
 
 
 def remove(layout: Layout, caller: Caller, name: str) -> None:
-    """The ledger first: until it has refused the certificate, the command can be said again. Raises PeopleError and
-    KibubuError."""
+    """Revoke a user's certificate and API key, then remove the user. Raises ConsoleUserError or KibubuError.
+
+    The user is removed last, so that a failed command can be repeated.
+    """
     person = console_users.read_people(layout.people_file).get(name)
     if person is None:
         raise ConsoleUserError(f"NAME: nobody is called {name!r}")
@@ -72,7 +77,10 @@ def _withdraw_key(caller: Caller, person: ConsoleUser) -> None:
 
 
 def seed_demo(layout: Layout, caller: Caller) -> None:
-    """Once: each is called as the role is. The password is this cluster's own, since its ledger may come into use."""
+    """Create one demo login named after each role, once.
+
+    The password is random, because the cluster may come into real use.
+    """
     if layout.demo_password_file.exists():
         return
     password, taken = "-".join(secrets.token_hex(2) for _ in range(4)), console_users.read_people(layout.people_file)
@@ -87,7 +95,7 @@ def seed_demo(layout: Layout, caller: Caller) -> None:
 
 
 def demo_logins(layout: Layout) -> tuple[list[str], str]:
-    """Names and their password."""
+    """Return the names of the demo logins and their shared password."""
     names = [name for name, person in console_users.read_people(layout.people_file).items() if person.is_demo]
     has_password = layout.demo_password_file.exists()
     return (names, layout.demo_password_file.read_text(encoding="utf-8")) if names and has_password else ([], "")

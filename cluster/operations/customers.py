@@ -1,4 +1,4 @@
-"""Opens a customer's account, and tells a registration in lines for the operator."""
+"""Opens accounts for customers and outlets, and formats a customer's registration for display."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ from node.ledger.statuses import CommandStatus
 
 
 def open_account(caller: Caller, msisdn: str, name: str, tier: int, currency: str) -> ledger_pb2.CommandResult:
-    """Said again, it is the same account. The request's id follows from the number, so the ids that its earlier holders
-    have used are passed over."""
+    """Open a customer's account. Repeating the call returns the same account.
+
+    The request ID is derived from the phone number. IDs that earlier holders of the number have used are skipped.
+    """
     handle = ledger_pb2.Handle(key="msisdn", value=msisdn, ledger=CURRENCIES[currency].number)
     new = ledger_pb2.NewAccount(
         ledger=handle.ledger, kind=int(AccountKind.CUSTOMER), flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name,
@@ -39,7 +41,7 @@ def open_account(caller: Caller, msisdn: str, name: str, tier: int, currency: st
 def open_outlet(
     caller: Caller, kind: str, number: str, name: str, phone: str, pin: str, currency: str
 ) -> ledger_pb2.CommandResult:
-    """`kind`: agent, till or paybill. The ledger gives a number one account, whatever the request's id."""
+    """Open an agent, till or paybill account. The ledger allows one account per number, whatever the request ID."""
     handles = [ledger_pb2.Handle(key=kind, value=number)]
     handles += [handle_of(f"msisdn:{phone}", currency)] if phone else []
     new = ledger_pb2.NewAccount(
@@ -61,7 +63,10 @@ def _is_outdated(caller: Caller, result: ledger_pb2.CommandResult, handle: ledge
 
 
 def registration_of(caller: Caller, name: str, currency: str) -> Report:
-    """`name`: a phone number, which needs no account yet, or #12. Raises AccountNameError."""
+    """Report the registration of a phone number, which needs no account yet, or of `#number`.
+
+    Raises AccountNameError.
+    """
     if name.startswith("#"):
         account = find_account(caller, name)
         currency = BY_NUMBER.get(account.ledger, CURRENCIES[currency]).letters

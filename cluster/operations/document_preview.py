@@ -1,4 +1,4 @@
-"""What a new version of a document would change, shown before it is put; and what is said of it afterwards."""
+"""Previews what a new version of a document would change, and describes the result once it is stored."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from kibubu_client.errors import KibubuError
 
 
 def somebody_is_there() -> bool:
-    """Whether a person can be prompted. A script is not: it goes on, unless the leader refuses."""
+    """Return whether a person can be prompted. A script is not prompted, and continues unless the leader refuses."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def confirm(caller: Caller, request: config_pb2.PutDocumentRequest, *, yes: bool) -> None:
-    """Shows what changes and asks, unless `yes`. From then on the request replaces only the version that was shown."""
+    """Show the changes and ask for confirmation, unless `yes`. The request then replaces only the version shown."""
     wanted = config_pb2.PreviewDocumentRequest(kind=request.kind, key=request.key, body=request.body)
     try:
         found = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PreviewDocument, wanted)
@@ -45,7 +45,7 @@ def _show(found: config_pb2.PreviewDocumentResponse) -> None:
 
 
 def result_line(kind: str, answer: config_pb2.PutDocumentResponse) -> str:
-    """The line to print after a document was put."""
+    """Return the line to print after a document was stored."""
     version = f"{kind} {answer.key} version {answer.version}"
     if answer.superseded_by:
         return f"{version} is kept, but {answer.superseded_by} is in force in its place, position {answer.position}"

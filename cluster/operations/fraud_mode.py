@@ -1,4 +1,4 @@
-"""Whether the fraud model decides or only watches: a document of the ledger."""
+"""Reads and sets the ledger document that says whether the fraud model decides or only watches."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def read(caller: Caller) -> str:
 
 
 def change(caller: Caller, mode: str, author: str) -> Report:
-    """One line that says what is in force now. Raises KibubuError."""
+    """Set the mode, or propose the change if it needs approval, and report the result. Raises KibubuError."""
     request = config_pb2.PutDocumentRequest(
         request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=f'mode = "{mode}"\n'.encode(), author=author
     )

@@ -1,4 +1,4 @@
-"""Starts Grafana beside a local cluster, where it is installed or apt offers it. No cluster fails for lack of it."""
+"""Starts Grafana for a local cluster, if it is installed or available from apt. The cluster also runs without it."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import answers_http, listens, wait_healthy
 from kibubu_admin.progress import Say
 
-START_S_MAX = 60.0  # its first start makes its database
-OF_PACKAGES = "/usr/share/grafana/bin/grafana"  # what they put on the PATH is a script that adds the system's settings
+START_S_MAX = 60.0  # The first start creates Grafana's database.
+# The packaged command on the PATH is a script that adds system-wide settings.
+OF_PACKAGES = "/usr/share/grafana/bin/grafana"
 
 
 def up(layout: Layout, say: Say) -> str:
-    """The dashboard's address, or why there is none."""
+    """Start Grafana if needed, and return the dashboard's URL or the reason why there is none."""
     if not _runs(layout, GRAFANA) and (problem := _start(layout, say)):
         return f"left out: {problem}"
     return f"http://{layout.grafana_address}/d/kibubu"
@@ -62,6 +63,6 @@ def _installed() -> Path | None:
 
 
 def _its_folder(program: Path) -> Path:
-    """With its pages and defaults: beside bin/ in Grafana's own builds, under share/ in others."""
+    """Return Grafana's home path: the parent of bin/ in Grafana's own builds, and share/grafana in others."""
     prefix = program.parent.parent
     return prefix if (prefix / "conf" / "defaults.ini").exists() else prefix / "share" / GRAFANA

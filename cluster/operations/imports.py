@@ -1,5 +1,7 @@
-"""Accounts and fraud labels from a table: first held against the ledger, then written. What is there already is passed
-over, so a table that was cut off halfway is simply sent again."""
+"""Imports accounts and fraud labels from a table, after checking them against the ledger.
+
+Existing entries are skipped, so an interrupted import can simply be repeated.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,10 @@ Customers = Sequence[tuple[Line, Customer]]
 
 
 def without_account(caller: Caller, table: Table, customers: Customers) -> tuple[Customers, int]:
-    """Those whose account can be opened, and how many have theirs. The others become problems of the table."""
+    """Return the customers who need an account, and the number who already have one.
+
+    Conflicts go into `table.problems`.
+    """
     tiers = {(one["number"], one["currency"]) for one in _document(caller, "tiers", "tiers").get("tier", ())}
     new, there = [], 0
     for page in _pages("checking numbers", customers):
@@ -50,7 +55,7 @@ def without_account(caller: Caller, table: Table, customers: Customers) -> tuple
 
 
 def open_accounts(caller: Caller, table: Table, customers: Customers) -> int:
-    """How many were opened. The ledger gives a number one account, whatever the request's id."""
+    """Open the accounts and return how many were opened. The ledger allows one per number, whatever the request ID."""
     opened = 0
     for page in _pages("opening accounts", customers):
         request = ledger_pb2.CreateAccountsRequest(accounts=[_new_account(one) for _, one in page])
@@ -83,7 +88,9 @@ def _new_account(customer: Customer) -> ledger_pb2.NewAccount:
 
 
 def labels_by_payment(caller: Caller, table: Table, read: Sequence[tuple[Line, Label]]) -> dict[bytes, Label]:
-    """Doubles are found by the payment itself: one line may have its id, another its receipt."""
+    """Return the valid labels by payment ID. Duplicates are found even if one line gives the ID and another the
+    receipt.
+    """
     found = [
         (line, _payment_id(caller, one.payment), one)
         for line, one in progress.counted("finding payments", read, len(read))
@@ -97,7 +104,7 @@ def labels_by_payment(caller: Caller, table: Table, read: Sequence[tuple[Line, L
 
 
 def _payment_id(caller: Caller, named: str) -> bytes:
-    """Empty = there is none."""
+    """Return the ID of the payment with this ID or receipt, or b"" if there is none."""
     is_id = len(named) == 2 * ID_BYTES
     request = payments_pb2.LookupPaymentRequest(
         payment_id=bytes.fromhex(named) if is_id else b"", receipt="" if is_id else named
@@ -109,11 +116,14 @@ def _payment_id(caller: Caller, named: str) -> bytes:
     except KibubuError as error:
         if "receipt:" not in str(error):
             raise
-        return b""  # no receipt that could ever have been given
+        return b""  # The receipt is malformed.
 
 
 def put_labels(caller: Caller, by_payment: Mapping[bytes, Label], author: str) -> Iterator[Report]:
-    """A line for each. The same label is not put again: it would be young again, and wait anew to count as mature."""
+    """Store each label and yield a report.
+
+    An unchanged label is skipped, because storing it would reset its maturity.
+    """
     for payment_id, one in progress.counted("labelling", by_payment.items(), len(by_payment)):
         before = _document(caller, labels.KIND, payment_id.hex())
         if before == {"label": one.label, "source": one.source, "comment": one.comment}:

@@ -1,4 +1,4 @@
-"""`kibubu status` and `kibubu verify`: what the nodes are, and whether their books are right and the same."""
+"""Implements `kibubu status` and `kibubu verify`, which report the nodes' state and check and compare their ledgers."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from kibubu_admin.nodes.diagnosis import has_not_begun
 from kibubu_admin.nodes.health import node_status
 from kibubu_client.errors import KibubuError
 
-VERIFY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 50e-6, 500e-6  # some ten times what it takes
-CATCH_UP_S = 10.0  # a node that was just started has applied nothing yet; one that was away for long is not waited for
+VERIFY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 50e-6, 500e-6  # About ten times the usual duration.
+CATCH_UP_S = 10.0  # Enough for a node that has just started, but not for one that is far behind.
 _POLL_S = 0.05
 _HASH_DIGITS = 12
 
@@ -60,7 +60,7 @@ def status_table(layout: Layout, found: Statuses) -> Table:
 
 
 def payments_line(found: Statuses) -> str:
-    """Whether payments succeed, as the leader tells it and the others' disks allow."""
+    """Return a line that says whether payments succeed, based on the leader's report and the nodes' free disk space."""
     answering = {node_id: status for node_id, status in found.items() if status is not None}
     short = [node_id for node_id, status in answering.items() if status.storage not in ("", "ok")]
     leaders = [node_id for node_id, status in answering.items() if status.role == "leader"]
@@ -83,13 +83,13 @@ def _why_nobody_leads(found: Statuses, short: list[str]) -> str:
         return "no node answers"
     if has_not_begun(found):
         return "no node has a ledger"
-    if 2 * len(short) > len(found):  # none of them can write down that it leads
+    if 2 * len(short) > len(found):  # Too few nodes can write to disk for an election.
         return f"no node leads, for the disks are nearly full ({', '.join(short)})"
     return "no node leads" + (f"; {', '.join(silent)}: no answer" if silent else "")
 
 
 def services_line(layout: Layout) -> str:
-    """The processes that are no nodes."""
+    """Return a line that shows which processes other than the nodes are running."""
     if not layout.is_local:
         return "other services: Prometheus watches them, and `systemctl status 'kibubu-*'` shows a host's"
     others = [name for name in layout.services if name not in layout.node_ids]
@@ -99,7 +99,10 @@ def services_line(layout: Layout) -> str:
 
 @dataclass(slots=True)
 class Verification:
-    """`say` gets each line as soon as it is known: a node with millions of accounts takes minutes."""
+    """The result of `verify`.
+
+    Each line goes to `say` immediately, because a node with millions of accounts takes minutes.
+    """
 
     say: Callable[[str], None] = lambda line: None
     lines: list[str] = field(default_factory=list)
@@ -118,8 +121,10 @@ class Verification:
 def verify(
     layout: Layout, caller: Caller, say: Callable[[str], None] = lambda line: None, *, together: bool = False
 ) -> Verification:
-    """Each node recomputes its books; then the nodes' hashes are compared at a position that all of them have. That
-    slows a node down, so they go one by one, unless nobody pays and they may go `together`."""
+    """Have each node recompute its ledger, then compare the nodes' hashes at a position that all have applied.
+
+    Verifying slows a node down, so the nodes run one at a time. Set `together` only when there is no traffic.
+    """
     verdict = Verification(say)
     wait_for_followers(layout, caller)
     answers = verdict.answers
@@ -156,7 +161,7 @@ def _verified(caller: Caller, address: str) -> _Verified:
 
 
 def _in_threads(ask: Callable[[str], _Verified], addresses: list[str]) -> Iterator[_Verified]:
-    """In their order, each as soon as it is there."""
+    """Call all addresses in parallel, and yield the answers in the order of the addresses."""
     threads = ThreadPoolExecutor(len(addresses))
     answers = threads.map(ask, addresses)
     threads.shutdown(wait=False)
@@ -164,7 +169,7 @@ def _in_threads(ask: Callable[[str], _Verified], addresses: list[str]) -> Iterat
 
 
 def wait_for_followers(layout: Layout, caller: Caller) -> None:
-    """Until every node that answers has applied what was committed when this began."""
+    """Wait up to CATCH_UP_S until every reachable node has applied what was committed when the wait began."""
     committed, end_s = 0, time.monotonic() + CATCH_UP_S
     while time.monotonic() < end_s:
         found = [node_status(caller, layout.api_address(node_id)) for node_id in layout.node_ids]
@@ -177,7 +182,10 @@ def wait_for_followers(layout: Layout, caller: Caller) -> None:
 def with_history(
     answers: dict[str, admin_pb2.VerifyResponse], verdict: Verification
 ) -> dict[str, admin_pb2.VerifyResponse]:
-    """Of nodes that have applied something. Others have no chain, and to ask for position 0 means "as of now"."""
+    """Return the answers of nodes that have applied any entry.
+
+    The others have no hash chain, and position 0 means "now".
+    """
     empty = [node_id for node_id, answer in answers.items() if not answer.position]
     if len(empty) < len(answers):
         verdict.problems += [f"{node_id}: has applied nothing yet, so nothing of it is proven" for node_id in empty]

@@ -1,4 +1,4 @@
-"""What `kibubu fraud label` and `labels` do: say what a payment turned out to be, and list what was said, as CSV."""
+"""Implements `kibubu fraud label` and `labels`, which label payments as fraudulent or honest and export the labels."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ COLUMNS = (
 
 
 def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: str, author: str) -> Report:
-    """One line that says what is known now. Raises KibubuError."""
+    """Store a payment's label, or propose it if it needs approval, and report the result. Raises KibubuError."""
     looked_up = caller.leader(
         lambda channel: payments_pb2_grpc.PaymentsServiceStub(channel).LookupPayment,
         payments_pb2.LookupPaymentRequest(payment_id=payment_id),
@@ -67,7 +67,7 @@ def labels(caller: Caller, until_ns: int) -> Iterator[review_pb2.Label]:
 
 
 def write_csv(found: Iterable[review_pb2.Label], file: TextIO) -> int:
-    """Returns how many."""
+    """Write the labels as CSV and return their number."""
     writer, count = csv.writer(file), 0
     writer.writerow(COLUMNS)
     for one in found:

@@ -1,4 +1,4 @@
-"""Brings a whole cluster up and down. Up twice changes nothing; down stops only what up started."""
+"""Starts and stops a whole local cluster. `up` is idempotent, and `down` stops only what `up` started."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from kibubu_client.errors import KibubuError
 
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
-WELL_TIMEOUT_S = 10.0  # the cluster works by then, so a node's remaining trouble is only reported
+WELL_TIMEOUT_S = 10.0  # The cluster already works by then, so remaining problems are only reported.
 
 
 def up(
@@ -40,18 +40,21 @@ def up(
     seed: bool = True,
     empty: bool = False,
 ) -> None:
-    """`with_sms`: also what no payment waits for, the texts and the console. `empty`: see `begin_ledger`.
-    `with_api`: the API edge, and in a demo its sandbox; None = as `with_sms`."""
+    """Start all processes of a local cluster, wait until they are healthy, and seed the ledger.
+
+    `with_sms` also starts the SMS outbox and the console, which payments do not depend on. `with_api` starts the API
+    edge and a demo's sandbox; None means the same as `with_sms`. For `empty`, see `begin_ledger`.
+    """
     if advice := extras.lacking(*extras.OF_LOCAL_CLUSTER):
         raise ClusterError(advice)
     is_new_demo = seed and not empty and not layout.data_dir(NODE_IDS[0]).exists()
     if not running(layout):
-        with contextlib.suppress(CertificateError):  # there is none yet, or its key is kept elsewhere
+        with contextlib.suppress(CertificateError):  # There is no CA yet, or its key is kept elsewhere.
             renew_authority(layout.certificates)
     prepare(layout)
     prometheus = with_prometheus and _prometheus_program(say) is not None
     left_out = ({PROMETHEUS} if not prometheus else set()) | ({SMS, REVIEW} if not with_sms else set())
-    # Only the ledger knows whether it has a sandbox. The edge starts beside the nodes with what is likely.
+    # Only the ledger records whether it has a sandbox. The edge starts together with the nodes, using a best guess.
     with_api = with_sms if with_api is None else with_api
     if not (with_api and _prepare_api_edge(layout, say, with_sandbox=is_new_demo or api_edge.has_sandbox(layout))):
         left_out.add(API)
@@ -75,8 +78,11 @@ def up(
 
 
 def begin_ledger(caller: Caller, *, empty: bool) -> None:
-    """The accounts that are there from the start. One that began empty, without the demo's people, stays so: an
-    operator's ledger must not get customers whose PIN everybody knows by a later `kibubu up`."""
+    """Create the initial accounts.
+
+    A ledger that started without demo customers never gets them, because a later `kibubu up` must not add accounts with
+    a publicly known PIN to a real ledger.
+    """
     has_begun, has_demo = system_accounts.are_there(caller), demo.is_there(caller)
     if not has_begun and not has_demo:
         fraud_mode.change(caller, fraud_mode.WATCH if empty else fraud_mode.DECIDE, OPERATOR)
@@ -94,7 +100,10 @@ def _begin_demo_logins(layout: Layout, caller: Caller, say: Say) -> None:
 
 
 def _prepare_api_edge(layout: Layout, say: Say, *, with_sandbox: bool) -> bool:
-    """Stops one that runs with another configuration. False where the authority's key is kept elsewhere."""
+    """Write the API edge's configuration, and stop the edge if it changed.
+
+    Return False if no certificate can be issued.
+    """
     try:
         if api_edge.prepare(layout, with_sandbox=with_sandbox):
             processes.stop(layout.pid_file(API))
@@ -112,7 +121,10 @@ def _finish_api_edge(layout: Layout, caller: Caller, say: Say, *, seed: bool) ->
 
 
 def begin_sandbox(caller: Caller, say: Say) -> bool:
-    """Whether the ledger has one now. A cluster that cannot get it, as one of older nodes, comes up without."""
+    """Seed the sandbox of a demo ledger, and return whether it exists.
+
+    A failure, as with older nodes, is only reported.
+    """
     if not demo.is_there(caller):
         return False
     try:
@@ -125,8 +137,11 @@ def begin_sandbox(caller: Caller, say: Say) -> bool:
 
 
 def _demand_roles_once_proved(layout: Layout, say: Say) -> None:
-    """A cluster of release 0.1.0 has certificates that do not name the server's role. `prepare` has put new ones in
-    their place; a process of that release shows them from its next start on, any other one at once."""
+    """Make clients verify server roles, once every server presents a certificate that names its role.
+
+    Certificates of release 0.1.0 lack the role, and `prepare` has replaced them. A process of that release presents the
+    new one after a restart; later releases do so immediately.
+    """
     if roles_are_proved(layout.certificates):
         return
     tls = tls_paths(layout.certificates, "operator", OPERATOR)
@@ -141,8 +156,10 @@ def _demand_roles_once_proved(layout: Layout, say: Say) -> None:
 
 
 def start_node(layout: Layout, caller: Caller, node_id: str) -> bool:
-    """`start_service`, and wait until the node answers, be there a leader or not.
-    One that runs already is not waited for: it may be paused."""
+    """Start a node and wait until it answers, with or without a leader. Return False if it was already running.
+
+    A running node is not waited for, because it may be paused.
+    """
     started = start_service(layout, node_id)
     if started:
         _wait(layout, [node_id], {node_id: lambda: node_status(caller, layout.api_address(node_id)) is not None})
@@ -150,7 +167,7 @@ def start_node(layout: Layout, caller: Caller, node_id: str) -> bool:
 
 
 def _wait(layout: Layout, names: Collection[str], wanted: Mapping[str, Callable[[], bool]]) -> None:
-    """Raises ClusterError when a check does not succeed, or one of the services `names` ends before."""
+    """Wait for all checks to pass. Raises ClusterError on a timeout, or if one of the services in `names` exits."""
     problems = wait_healthy(
         wanted,
         HEALTHY_TIMEOUT_S,
@@ -176,7 +193,7 @@ def _prometheus_program(say: Say) -> str | None:
 
 
 def down(layout: Layout, say: Say) -> int:
-    """Stops what runs, in the opposite order; returns how many."""
+    """Stop the running services in reverse start order, and return their number."""
     stopped = 0
     for name in (GRAFANA, *reversed(layout.services)):
         if processes.stop(layout.pid_file(name)):

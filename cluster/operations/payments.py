@@ -1,4 +1,4 @@
-"""What the payment commands say and show: a request out of words, an outcome as a line, the reversals that wait."""
+"""Implements the payment and reversal commands: builds their requests and formats the results."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def payment_of(
     kind: str, payment_id: bytes, payer: str, payee: str, currency: str, amount_minor: int, reference: str,
     original: str, to: str,
 ) -> payments_pb2.Payment:  # fmt: skip
-    """Raises KibubuError and AccountNameError."""
+    """Build a payment from the command's arguments. Raises KibubuError or AccountNameError."""
     handle = handle_of(payer, currency)
     payment = _P.Payment(
         payment_id=payment_id, kind=_P.PaymentKind.Value(PAYMENT_KINDS[kind]), payee=payee, amount_minor=amount_minor,
@@ -65,7 +65,7 @@ def _id_of(text: str, name: str) -> bytes:
 
 
 def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
-    """Raises KibubuError where there is no price."""
+    """Return a payment's quote. Raises KibubuError if the payment would be refused."""
     request = _P.QuotePaymentRequest(payment=payment)
     answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).QuotePayment, request)
     if answer.gsma_code:
@@ -74,7 +74,10 @@ def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePa
 
 
 def quote_for_retry(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse | None:
-    """None = it has no price now, but its id was decided: a payment may itself have used up the limit or voucher."""
+    """Return the quote for a retried payment, or None if the quote is refused but this ID was already decided.
+
+    The first attempt may itself have used up the limit or the voucher.
+    """
     try:
         return quote(caller, payment)
     except RefusedError:
@@ -110,8 +113,10 @@ def _earlier_text(earlier: payments_pb2.EarlierPayment, currency: str) -> str:
 def pay(
     caller: Caller, payment: payments_pb2.Payment, pin: str, secret: str, answer: str, ask: Callable[[str], str]
 ) -> Report:
-    """What became of it, in a line; `ask` puts the fraud check's question to the payer. Raises KibubuError where it was
-    refused."""
+    """Make a payment and report the result.
+
+    `ask` puts a step-up challenge to the payer. Raises KibubuError if refused.
+    """
     request = _P.MakePaymentRequest(payment=payment, pin=pin, secret=secret, answer=answer)
     request.payment.question_max = _P.QUESTION_ID_DIGITS
     outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
@@ -137,7 +142,10 @@ def pay(
 
 
 def _first_remittance(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.Outcome | None:
-    """To the ledger a remittance with another quote is another payment, and each run of the command gets a new one."""
+    """Return the outcome of the earlier remittance with this ID if its details match, and otherwise None.
+
+    Each run of the command gets a new quote, so the ledger sees a retry as a different payment.
+    """
     from kibubu_client.phones import normalised  # slow to import
 
     found = _looked_up(caller, payment_id=payment.payment_id)
@@ -149,7 +157,7 @@ def _first_remittance(caller: Caller, payment: payments_pb2.Payment) -> payments
 
 
 def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
-    """By receipt or id. Raises KibubuError where it was refused."""
+    """Cancel a waiting payment, identified by receipt or ID. Raises KibubuError if that is refused."""
     request = _P.StopPaymentRequest(payer_msisdn=payer, currency=currency)
     if len(named) == 32:
         request.payment_id = _id_of(named, "PAYMENT")
@@ -168,7 +176,7 @@ def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
 
 
 def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: str, minutes: int) -> str:
-    """Raises KibubuError and AccountNameError."""
+    """Set a business's duplicate-payment window and return a line about it. Raises KibubuError or AccountNameError."""
     handle = handle_of(business, currency)
     if handle.key not in ("till", "paybill", "agent"):
         raise KibubuError(f"BUSINESS: must be till:..., paybill:... or agent:..., is {business!r}")
@@ -191,7 +199,8 @@ def reversals(caller: Caller) -> Report:
     from rich.text import Text
 
     answer = _waiting_reversals(caller)
-    reversal, original, amount = (Column(name, no_wrap=True) for name in ("reversal", "of", "amount"))  # never cut
+    # Never truncated.
+    reversal, original, amount = (Column(name, no_wrap=True) for name in ("reversal", "of", "amount"))
     table = Table(reversal, original, "from", "back to", amount, "asked by", "left", title_justify="left")
     receipts = {one: _looked_up(caller, payment_id=one).outcome.receipt for one in _ids_of(answer.reversals)}
     now_ns = datetime.now(UTC).timestamp() * 1e9
@@ -242,7 +251,7 @@ def _looked_up(caller: Caller, **named: Any) -> payments_pb2.LookupPaymentRespon
 
 
 def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
-    """The payment that somebody names by its receipt, as customers do, or by its id. Raises KibubuError."""
+    """Return the payment with this receipt or ID. Raises KibubuError if there is none."""
     if len(payment) == 32:
         found = _looked_up(caller, payment_id=_id_of(payment, "the payment's id"))
     else:
@@ -253,7 +262,7 @@ def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
 
 
 def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, return_fee: bool) -> Report:
-    """`amount`: in the currency that the receiver got; empty = all that is left of it."""
+    """Propose a reversal. `amount` is in the receiver's currency; empty means everything not yet reversed."""
     payment = _named(caller, original)
     currency = payment.payee_currency or payment.currency
     amount_minor = parse_amount_minor(amount, currency_of(currency)) if amount else 0
@@ -272,7 +281,10 @@ def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, re
 
 
 def decision_plan(caller: Caller, payment: str, *, release: bool) -> tuple[str, bytes]:
-    """With the id to decide by: another reversal of the same payment may be waiting by the time of the answer."""
+    """Return the confirmation text for deciding a reversal, and the ID of the reversal that it describes.
+
+    Decide by that ID: another reversal of the same payment may be pending by the time the user answers.
+    """
     payment_id = id_named(caller, payment)
     waiting = [one for one in _waiting_reversals(caller).reversals if payment_id in _ids_of([one])]
     if len(waiting) != 1:

@@ -1,4 +1,4 @@
-"""What `kibubu proposal` does: lists proposals, shows what one changes, and records the second person's decision."""
+"""Implements `kibubu proposal`: lists proposals, shows what one changes, and records the approver's decision."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _STATES = {
 
 
 def waits(what: str, proposal_id: str) -> Report:
-    """The line that tells the proposer that a second person must approve."""
+    """Return a report that says that a change needs a second approver, and how to approve it."""
     return Report(
         f"{what} waits for another person: proposal {proposal_id}\n"
         f"  any other operator looks at it with: {command_name()} proposal show {proposal_id}\n"
@@ -47,12 +47,12 @@ def listed(caller: Caller, *, decided: bool) -> Report:
 
 
 def _proposed_at(one: config_pb2.Proposal) -> datetime:
-    """In UTC, as a document's versions are: a proposal may concern several countries."""
+    """Return the proposal's time in UTC, because a proposal may concern several countries."""
     return datetime.fromtimestamp(one.propose_time_ns // 1_000_000_000, UTC)
 
 
 def found(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
-    """Raises KibubuError where there is none."""
+    """Return the proposal with this ID. Raises KibubuError if there is none."""
     request = config_pb2.GetProposalRequest(proposal_id=proposal_id)
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetProposal, request)
     if not answer.found:
@@ -61,7 +61,7 @@ def found(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
 
 
 def shown(one: config_pb2.Proposal) -> str:
-    """With the difference to how it is now."""
+    """Describe a proposal, with a diff against the current state."""
     lines = [f"{one.what}: proposed by {one.maker} on {_proposed_at(one):%d/%m/%Y %H:%M:%S} UTC"]
     lines.append(f"  {_STATES[one.state]}" + (f" by {one.checker}: {one.outcome}" if one.checker else ""))
     lines += [f"  reason: {one.rejection_reason}"] if one.rejection_reason else []
@@ -74,7 +74,10 @@ def shown(one: config_pb2.Proposal) -> str:
 
 
 def decide(caller: Caller, one: config_pb2.Proposal, *, approve: bool) -> Report:
-    """Decides exactly the proposal that `one` shows. Raises KibubuError if it ends in another state."""
+    """Approve or reject exactly the given proposal.
+
+    Raises KibubuError if it ends in another state or fails to apply.
+    """
     request = config_pb2.DecideProposalRequest(proposal_id=one.proposal_id, digest=one.digest, approve=approve)
     one = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).DecideProposal, request).proposal
     line = f"{one.what}: {_STATES[one.state]} by {one.checker}"

@@ -1,4 +1,4 @@
-"""What `kibubu certificate withdraw` does: adds a name to the ledger's document of certificates that nodes refuse."""
+"""Implements `kibubu certificate revoke`, which adds a name to the ledger's document of revoked certificates."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from kibubu_client.errors import KibubuError
 
 KIND, KEY = "refused_certificates", "all"
 NAME_FORM = re.compile(r"[a-z]+/[^/\s\"\\]{1,64}", re.ASCII)
-_TRIES_MAX = 5  # somebody else may write the document meanwhile
+_TRIES_MAX = 5  # Somebody else may change the document at the same time.
 
 
 def good_from(paths: TlsPaths) -> datetime.datetime:
-    """The first moment after the current certificate became valid."""
+    """Return the second after the current certificate's start of validity, or now if there is no certificate."""
     try:
         newest = x509.load_pem_x509_certificate(paths.cert.read_bytes()).not_valid_before_utc
     except FileNotFoundError:
@@ -30,14 +30,14 @@ def good_from(paths: TlsPaths) -> datetime.datetime:
 
 
 def replace(paths: TlsPaths, role: str, name: str) -> datetime.datetime:
-    """Puts a new certificate in the place of the one that is there; returns from when on certificates are good."""
+    """Issue a replacement certificate, and return the cut-off time that revokes the old one but not the new one."""
     earliest = good_from(paths)
     renew(paths, role, name, earliest)
     return earliest
 
 
 def withdrawals(caller: Caller) -> dict[str, datetime.datetime]:
-    """By ROLE/NAME, from when on certificates are good. Raises KibubuError."""
+    """Return each revoked ROLE/NAME with the time from which its certificates are valid again. Raises KibubuError."""
     refused = tomllib.loads(_document(caller).document.body.decode())
     return {uri.removeprefix(f"spiffe://{TRUST_DOMAIN}/"): since for uri, since in refused.items()}
 
@@ -51,7 +51,7 @@ def _document(caller: Caller) -> config_pb2.GetDocumentResponse:
 
 
 def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
-    """Withdraws every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises KibubuError."""
+    """Revoke every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises KibubuError."""
     for _ in range(_TRIES_MAX):
         found = _document(caller)
         refused = tomllib.loads(found.document.body.decode())

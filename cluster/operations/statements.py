@@ -1,4 +1,4 @@
-"""`kibubu statement` for its two readers: the operator sees every leg, the customer one line a payment."""
+"""Implements `kibubu statement`: the operator's form lists every transfer, and the customer's one line per payment."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class StatementOptions:
     pdf_file: Path | None
 
     def span_ns(self, clock: Clock) -> tuple[int, int]:
-        """0 = open at that end."""
+        """Return the start and end of the period in nanoseconds; 0 means unbounded."""
         return (
             clock.start_ns(self.first_day) if self.first_day else 0,
             clock.end_ns(self.last_day) if self.last_day else 0,
@@ -51,7 +51,7 @@ class StatementOptions:
 
 
 def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> int:
-    """Returns the number of lines."""
+    """Print or write a statement of every transfer, and return the number of lines."""
     found = find_account(caller, wanted.account)
     number, currency = found.account_number, currency_of_ledger(found.ledger)
     from_ns, to_ns = wanted.span_ns(currency.clock)
@@ -78,13 +78,13 @@ def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> 
 
 
 def for_customer(caller: Caller, wanted: StatementOptions, console: Console) -> int:
-    """Returns the number of lines."""
+    """Print or write the customer's statement, and return the number of lines."""
     found = find_account(caller, wanted.account)
     clock, now_ns = currency_of_ledger(found.ledger).clock, time.time_ns()
     from_ns, to_ns = wanted.span_ns(clock)
     statement = CustomerStatement(caller, found, from_ns, to_ns, wanted.lines_max)
     statement.lines = progress.counted("lines read", statement.lines)
-    # Paper is read later, and must not seem to cover a day that was not over.
+    # A printed statement is read later, and must not seem to cover a day that was not over.
     is_running = from_ns <= now_ns and not 0 < to_ns <= now_ns
     period = wanted.period(f"{clock.local(now_ns):%d/%m/%Y %H:%M}" if is_running else "")
     if wanted.csv_file:
@@ -112,7 +112,7 @@ def _table_of_legs(title: str, lines: Iterable[books.Line], currency: Currency) 
             column,
             justify="right" if column in ("in or out", "balance") else "left",
             overflow="fold",
-            no_wrap=column == "receipt",  # it is typed again
+            no_wrap=column == "receipt",  # Users copy receipts.
         )
     for line in lines:
         table.add_row(

@@ -1,0 +1,1 @@
+"""Creates a cluster's configuration files, keys, first accounts and demo data."""

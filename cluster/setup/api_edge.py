@@ -1,4 +1,4 @@
-"""The certificates and the configuration of a local cluster's API edge, with or without the sandbox."""
+"""Creates the certificates and configuration of a local cluster's API edge, with or without the sandbox."""
 
 from __future__ import annotations
 
@@ -18,12 +18,15 @@ def has_sandbox(layout: Layout) -> bool:
 
 
 def certified(layout: Layout) -> list[tuple[str, str]]:
-    """Role and name of those of its certificates that were made."""
+    """Return the role and name of each API edge certificate that exists."""
     return [one for one in (_OWN, _OF_SANDBOX) if tls_paths(layout.certificates, *one).cert.exists()]
 
 
 def prepare(layout: Layout, *, with_sandbox: bool) -> bool:
-    """Returns whether the configuration has changed. Raises CertificateError."""
+    """Write the API edge's certificates and configuration.
+
+    Return whether the latter changed. Raises CertificateError.
+    """
     ensure_certificates(layout.certificates, [_OWN, _OF_SANDBOX] if with_sandbox else [_OWN])
     text = _config(layout) + (_sandbox_tables(layout) if with_sandbox else "") + watching_tables(layout)
     if text == _written(layout):

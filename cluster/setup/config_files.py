@@ -1,4 +1,4 @@
-"""Writes the configuration of every process of a local cluster: TOML for ours, YAML for Prometheus."""
+"""Writes the configuration of every process of a local cluster: TOML for Kibubu's, and YAML for Prometheus."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ from kibubu_admin.layout import (
 from kibubu_process.saved_text import text_of
 from kibubu_process.settings import host_and_port
 
-FRAUD_DEADLINE_MS = 250  # ample: all processes of a local cluster, and what else runs there, share one machine
+FRAUD_DEADLINE_MS = 250  # Generous, because all processes of a local cluster share one machine.
 UNSCORED_ALLOW_MAX_MINOR = 100_000  # KES 1,000.00
 SERVICE_CODE = "*384*100#"
 CUSTOMER_CARE = "234"
-# No gateway of a local cluster has a secret: its edge serves its own machine, and load tests use few phones.
+# Local gateways have no secret, because the edge serves only its own machine. Load tests use few phones.
 _GATEWAYS = ("africastalking", "safaricom", "hubtel", "arkesel", "nalo", "mtn", "infobip", "airtel", "korba", "smpp")
-_GATEWAY_STEPS_PER_SECOND_MAX = 100_000  # a measurement meets the edge, not this limit
+_GATEWAY_STEPS_PER_SECOND_MAX = 100_000  # High enough that benchmarks never reach it.
 _HANDSET_STEPS_PER_MINUTE_MAX = 100_000
 _CHECKPOINT_INTERVAL_S = 5.0
 CERTIFIED = [
     *(("node", node_id) for node_id in NODE_IDS), ("fraud", FRAUD), ("edge", EDGE), ("operator", OPERATOR),
     ("prometheus", PROMETHEUS), ("outbox", SMS), ("review", REVIEW),
 ]  # fmt: skip
-NEW_CLUSTER = "new-cluster"  # as node/storage/data_folder.py looks for it
+NEW_CLUSTER = "new-cluster"  # The marker file that node/storage/data_folder.py looks for.
 WATCHING_FILE = "watching.toml"
 PROMETHEUS_SOURCES = Path(__file__).resolve().parents[1] / "prometheus"
 
 
 def prepare(layout: Layout) -> None:
-    """Folders, certificates, key and configuration; twice changes nothing."""
+    """Create the folders, certificates, keys and configuration files. This is idempotent."""
     for folder in ("config", "data", "logs", "run"):
         (layout.home / folder).mkdir(parents=True, exist_ok=True, mode=0o700)
     ensure_certificates(layout.certificates, CERTIFIED)
@@ -60,7 +60,7 @@ def prepare(layout: Layout) -> None:
 
 
 def _mark_new_cluster(layout: Layout) -> None:
-    """Only once in a cluster's life: a node that loses its disk later must not take itself for a new one."""
+    """Mark the nodes as a new cluster, only once. A node that later loses its disk must not start a new cluster."""
     created = layout.home / "created"
     if created.exists():
         return
@@ -78,13 +78,15 @@ def _write(path: Path, text: str) -> None:
 
 
 def watching_tables(layout: Layout) -> str:
-    """[log] and [traces] for all processes, from the one file of a home that `kibubu up` does not write anew."""
+    """Return the [log] and [traces] tables for all processes, from watching.toml, which `kibubu up` never
+    overwrites.
+    """
     file = layout.home / WATCHING_FILE
     return f"\n{text_of(file.read_bytes())}\n" if file.exists() else ""
 
 
 def _quoted(value: str | Path) -> str:
-    """A TOML basic string; JSON's escapes are a subset of TOML's."""
+    """Return the value as a TOML basic string. JSON's escapes are a subset of TOML's."""
     return json.dumps(str(value), ensure_ascii=False)
 
 

@@ -1,4 +1,4 @@
-"""The demo's people and shops. Every id is fixed, so seeding twice changes nothing."""
+"""Creates the demo's customers, agents and merchants. All IDs are fixed, so seeding twice changes nothing."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TIER_OF_KENYA = 1
 CUSTOMERS_FILE = TIERS_FILE.with_name("customers.toml")
 DemoAccount = FirstAccount
 
-# Uganda, for money that goes there: its shilling has no cents, so a minor unit is one of them.
+# Accounts for remittances to Uganda. Its shilling has no cents, so the minor unit is one shilling.
 ABROAD = (
     *LIQUIDITY[:-1],
     replace(LIQUIDITY[-1], opening_minor=LIQUIDITY_UGX_MINOR),
@@ -58,7 +58,7 @@ AGENTS = tuple(
 
 
 def is_there(caller: Caller) -> bool:
-    """By number and name: the number alone may be a customer's own."""
+    """Return whether the demo customers exist. Names are compared too, because a real customer may have the number."""
     found = look_up(caller, [(one.key, one.value) for one in CUSTOMERS])
     return [account.name for account in found] == [one.name for one in CUSTOMERS]
 
@@ -72,7 +72,7 @@ def seed(caller: Caller) -> None:
 
 
 def _offer_registration(caller: Caller) -> None:
-    """The first version alone: an operator's own stays."""
+    """Store the sample `customers` document, unless the ledger already has one."""
     request = config_pb2.PutDocumentRequest(
         request_id=fixed_id("customers"), kind="customers", body=CUSTOMERS_FILE.read_bytes(), author="demo",
         replaces_version=0,
@@ -82,11 +82,11 @@ def _offer_registration(caller: Caller) -> None:
     except (NotAppliedError, UnknownOutcomeError):
         raise
     except KibubuError:
-        return  # a demo that an older release began lacks the lowest tier, and stays as it was
+        return  # A demo created by an older release lacks the lowest tier, and stays unchanged.
 
 
 def _put_rate(caller: Caller, pair: str, body: bytes) -> None:
-    """The first version alone: an operator's own rate stays."""
+    """Store the sample exchange rate, unless the ledger already has one for this pair."""
     request = config_pb2.PutDocumentRequest(
         request_id=fixed_id(f"rate {pair}"), kind="rates", key=pair, body=body, author="demo", replaces_version=0
     )

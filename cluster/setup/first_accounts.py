@@ -1,4 +1,4 @@
-"""Makes the accounts that a ledger begins with. Every id is fixed, so doing it twice changes nothing."""
+"""Creates a ledger's initial accounts. All IDs are fixed, so doing it twice changes nothing."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ISSUANCE = "KES/issuance"
 
 
 class SeedError(Exception):
-    """The ledger did not take what it was to begin with; the message has its reason."""
+    """The ledger refused some initial data. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,20 +37,23 @@ class FirstAccount:
     pin: str = ""
     opening_minor: int = 0
     tier: int = 0
-    phone: str = ""  # from which an agent or a business dials
+    phone: str = ""  # The phone from which an agent or a business dials.
     ledger: int = LEDGER_KES
     wallet_id: str = ""
 
 
 def look_up(caller: Caller, handles: Sequence[tuple[str, str]]) -> Sequence[ledger_pb2.Account]:
-    """By key and value; number 0 = there is none."""
+    """Return the account for each (key, value) handle. An account number of 0 means that none exists."""
     wanted = [ledger_pb2.Handle(key=key, value=value) for key, value in handles]
     request = ledger_pb2.LookupAccountsRequest(handles=wanted)
     return caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
 
 
 def create_accounts(caller: Caller, accounts: list[FirstAccount]) -> dict[str, int]:
-    """Creates them with PIN and opening balance; account numbers by handle value. Raises SeedError."""
+    """Create the accounts with PINs and opening balances, and return their numbers by handle value.
+
+    Raises SeedError.
+    """
     created = caller.leader(
         lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts,
         ledger_pb2.CreateAccountsRequest(accounts=[_new_account(account) for account in accounts]),
@@ -84,7 +87,7 @@ def handles_of(account: FirstAccount) -> list[tuple[str, str]]:
 
 
 def _set_missing_pins(caller: Caller, accounts: list[FirstAccount], numbers: dict[str, int]) -> None:
-    """The PIN is a second entry behind the account's; a leader that died between the two left it out."""
+    """Set any PIN that is missing. A PIN is a second log entry, so a leader that failed after the first omitted it."""
     wanted = {numbers[account.value]: account for account in accounts if account.pin}
     if not wanted:
         return

@@ -1,4 +1,4 @@
-"""Grafana's files for a local cluster: its settings, Prometheus as its source of data, and the dashboard."""
+"""Writes Grafana's files for a local cluster: its settings, the Prometheus data source, and the dashboard."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ DASHBOARD = Path(__file__).resolve().parents[1] / "grafana" / "kibubu.json"
 
 
 def prepare(layout: Layout) -> Path:
-    """Returns the file of settings."""
+    """Write Grafana's files and return the path of grafana.ini."""
     folder = layout.home / "config" / GRAFANA
     source = {
         "name": "Kibubu", "type": "prometheus", "access": "proxy", "url": f"http://{layout.prometheus_address}",
         "isDefault": True,
     }  # fmt: skip
     provider = {"name": "Kibubu", "type": "file", "options": {"path": str(DASHBOARD.parent)}}
-    files = {  # JSON is YAML
+    files = {  # JSON is valid YAML.
         folder / "datasources" / "kibubu.yaml": json.dumps({"apiVersion": 1, "datasources": [source]}),
         folder / "dashboards" / "kibubu.yaml": json.dumps({"apiVersion": 1, "providers": [provider]}),
         folder / "grafana.ini": _settings(layout, folder),
@@ -31,7 +31,10 @@ def prepare(layout: Layout) -> Path:
 
 
 def _settings(layout: Layout, provisioning: Path) -> str:
-    """Anybody on this machine may look, as at Prometheus; nobody can log in with Grafana's well-known password."""
+    """Return grafana.ini.
+
+    It allows anonymous viewing and disables logins, because the default password is well known.
+    """
     host, port = host_and_port(layout.grafana_address)
     data = layout.data_dir(GRAFANA)
     return f'''[server]

@@ -1,4 +1,4 @@
-"""The PIN key of a local cluster: made with it, and never again."""
+"""Creates a local cluster's PIN key, and refuses to replace a lost one."""
 
 from __future__ import annotations
 
@@ -6,11 +6,14 @@ from kibubu_admin.access.certificate_authority import CertificateError
 from kibubu_admin.access.certificates import ensure_pin_key
 from kibubu_admin.layout import NODE_IDS, Layout
 
-_LEDGERS = ("raft", "ledger", "snapshots")  # as node/storage/data_folder.py has them; a new disk holds lost+found
+_LEDGERS = ("raft", "ledger", "snapshots")  # The folders of node/storage/data_folder.py. An empty disk has lost+found.
 
 
 def bring_pin_key(layout: Layout) -> None:
-    """Raises CertificateError where a ledger is there without its key: by a new one, each PIN in it would be wrong."""
+    """Create the PIN key if it is missing.
+
+    Raises CertificateError if a ledger exists, as all its PINs would then fail.
+    """
     path = layout.pin_key_file
     if not path.exists() and any(_has_ledger(layout, node_id) for node_id in NODE_IDS):
         raise CertificateError(
@@ -22,5 +25,5 @@ def bring_pin_key(layout: Layout) -> None:
 
 
 def _has_ledger(layout: Layout, node_id: str) -> bool:
-    """Its own, or one that was restored and waits for the next start."""
+    """Return whether the node has a ledger, including a restored one that it has not started with yet."""
     return any((layout.data_dir(node_id) / name).exists() for name in _LEDGERS)

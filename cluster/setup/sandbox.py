@@ -1,5 +1,7 @@
-"""The sandbox of the HTTP APIs: a business with its keys, and phones that answer by themselves. Only a ledger with the
-demo's people gets it. Every id is fixed, so seeding twice changes nothing."""
+"""Creates the sandbox of the HTTP APIs: a business with its API keys, and phones that answer automatically.
+
+Only a demo ledger gets it. All IDs are fixed, so seeding twice changes nothing.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +20,8 @@ from kibubu_admin.vocabulary import SANDBOX_BUSINESS, AccountKind
 
 BUSINESS = SANDBOX_BUSINESS
 CURRENCY = "KES"
-OPENING_MINOR = 100_000_000_000  # 4,000 payments of the largest amount that has a price; no tier limits them
-# Libraries for MTN's API take no other id than a UUID of version 4.
+OPENING_MINOR = 100_000_000_000  # Enough for 4,000 payments of the tariff's largest amount.
+# Client libraries for MTN's API accept only a version 4 UUID as the ID.
 KEY_ID, SECRET = "00000000-0000-4000-8000-000000000001", "kibubu-sandbox-secret"
 APPROVER_KEY_ID, APPROVER_SECRET = "00000000-0000-4000-8000-000000000002", "kibubu-sandbox-approver"
 REQUESTS_PER_S_MAX = 5_000  # test suites run in parallel, and expect no 429
@@ -67,7 +69,10 @@ KEYS = (
 
 
 def seed(caller: Caller, say: Say) -> None:
-    """A key that an operator has changed or withdrawn stays so. Raises SeedError and KibubuError."""
+    """Create the sandbox.
+
+    A key that an operator has changed or revoked is left alone. Raises SeedError or KibubuError.
+    """
     missing = [key for key in KEYS if not _has_key(caller, key[0])]
     if missing:
         _check_room(caller)
@@ -85,7 +90,7 @@ def seed(caller: Caller, say: Say) -> None:
 
 
 def fraud_rules() -> bytes:
-    """A test's traffic looks like a swindler's. It is scored all the same, and then let through."""
+    """Return rules that allow the sandbox's phones, because test traffic looks like fraud. It is still scored."""
     entries = "".join(
         f'    {{msisdn = "{account.phone or account.value}", verdict = "allow", until = 2100-01-01}},\n'
         for account in ACCOUNTS
@@ -95,7 +100,10 @@ def fraud_rules() -> bytes:
 
 
 def _check_room(caller: Caller) -> None:
-    """In a ledger that is older than the sandbox, a key that everybody knows must not get somebody else's account."""
+    """Raise SeedError if a sandbox number belongs to another account, or if maker-checker is configured.
+
+    The sandbox's key is public, so it must never give access to somebody else's account in an older ledger.
+    """
     handles = [(key, value, one.name) for one in ACCOUNTS for key, value in handles_of(one)]
     for (key, value, name), found in zip(handles, look_up(caller, [one[:2] for one in handles]), strict=True):
         if found.account_number and found.name != name:

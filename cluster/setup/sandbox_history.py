@@ -1,4 +1,4 @@
-"""Gives the sandbox something to read before anybody has paid: statements and a bill. Every id is fixed."""
+"""Gives the sandbox some statement lines and a bill to read before anybody has paid. All IDs are fixed."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES, STATUS_OK
 from kibubu_client.records import pack_transfer, replies_from_bytes
 from node.ledger.statuses import Status
 
-ROUNDS = 6  # among three accounts, each gets 24 lines
+ROUNDS = 6  # With three accounts, each gets 24 lines.
 BILL_MINOR = 10_000_000
 
 
 def trade(caller: Caller, accounts: Sequence[int]) -> None:
-    """Each pays each other the same, so the balances stay. Raises SeedError."""
+    """Have every account pay every other the same amounts, which leaves the balances unchanged. Raises SeedError."""
     transfers = [
         pack_transfer(
             int.from_bytes(fixed_id(f"sandbox trade {number} {payer} {payee}"), "big"),
@@ -37,7 +37,7 @@ def trade(caller: Caller, accounts: Sequence[int]) -> None:
         for number in range(1, ROUNDS + 1)
         for payer, payee in permutations(accounts, 2)
     ]
-    # Packed transfers are no manual debits, so nobody gets an SMS about them.
+    # Packed transfers do not count as manual debits, so they send no SMS.
     request = ledger_pb2.CreateTransfersPackedRequest(transfers=b"".join(transfers))
     answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfersPacked, request)
     for status in replies_from_bytes(answer.replies)["status"].tolist():
@@ -46,7 +46,7 @@ def trade(caller: Caller, accounts: Sequence[int]) -> None:
 
 
 def present_bill(caller: Caller, secret: str, paybill: str, msisdn: str, reference: str) -> None:
-    """Raises SeedError."""
+    """Present an example bill to a customer. Raises SeedError."""
     bill = PresentBill(
         biller=Party(kind="paybill", number=paybill),
         customer=Party(kind="msisdn", number=msisdn),

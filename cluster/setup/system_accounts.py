@@ -1,4 +1,4 @@
-"""The accounts that the platform itself needs, whoever its customers are: e-money issued, fees, duties, liquidity."""
+"""Creates the platform's own accounts: issued e-money, fees, excise duty, liquidity and the like."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SYSTEM_ACCOUNTS = (
     FirstAccount("Commissions paid", "system", "KES/commissions", AccountKind.OTHER, flags=0),
     FirstAccount("Vouchers", "system", "KES/vouchers", AccountKind.SUSPENSE),
 )
-# For money that goes to Uganda.
+# For remittances to Uganda.
 LIQUIDITY = (
     FirstAccount("Liquidity", "system", "KES/liquidity", AccountKind.LIQUIDITY),
     FirstAccount("E-money issued", "system", "UGX/issuance", AccountKind.ISSUANCE, flags=0, ledger=LEDGER_UGX),
@@ -32,18 +32,18 @@ LIQUIDITY = (
 
 
 def are_there(caller: Caller, currency: str = CURRENCY) -> bool:
-    """False = the ledger is new."""
+    """Return whether the system accounts exist. They do not in a new ledger."""
     return look_up(caller, [("system", f"{currency}/issuance")])[0].account_number != 0
 
 
 def seed(caller: Caller) -> None:
-    """No customer, and no money."""
+    """Create the sample tiers and the system accounts, without customers or money."""
     put_tiers(caller)
     create_accounts(caller, [*SYSTEM_ACCOUNTS, *LIQUIDITY])
 
 
 def seed_currency(caller: Caller, currency: str) -> None:
-    """The same accounts for an operator in any country, and none of the samples."""
+    """Create the system accounts in any currency, without sample data."""
     accounts = [
         replace(one, value=one.value.replace(CURRENCY, currency), ledger=CURRENCIES[currency].number)
         for one in (*SYSTEM_ACCOUNTS, LIQUIDITY[0])
@@ -52,7 +52,7 @@ def seed_currency(caller: Caller, currency: str) -> None:
 
 
 def put_tiers(caller: Caller) -> None:
-    """The sample, unless an operator has put others, to which it need not fit."""
+    """Store the sample KYC tiers, unless the ledger already has tiers, with which the sample might conflict."""
     wanted = config_pb2.ListDocumentsRequest(kind="tiers", page_size=1)
     if caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).ListDocuments, wanted).documents:
         return

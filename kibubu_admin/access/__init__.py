@@ -1,1 +1,1 @@
-"""The certificate authority, the certificates, and the users of the console."""
+"""Manages the certificate authority, the certificates and the users of the console."""

@@ -1,5 +1,7 @@
-"""Analysts who log in with a token alone, as in release 0.1.0, and see held payments and nothing else: a file of names
-and the SHA-256 of each one's token. Their certificates lie beside it, as those of console_users.py do."""
+"""Manages analysts who log in with a token alone, as in release 0.1.0, and can see only held payments.
+
+A file maps each name to the SHA-256 of the token. The certificates are stored beside it, as in console_users.py.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ ANALYSTS_MAX = 1_000
 
 
 def read_analysts(path: Path) -> dict[str, str]:
-    """Name to hash, empty where there is no file yet. Raises PeopleError."""
+    """Return each analyst's token hash by name; empty if the file does not exist. Raises ConsoleUserError."""
     try:
         table = json.loads(path.read_text(encoding="utf-8"))
     except FileNotFoundError:
@@ -27,9 +29,9 @@ def read_analysts(path: Path) -> dict[str, str]:
 
 
 def new_token(path: Path, name: str) -> str:
-    """A token for this analyst; an older one ends. Raises PeopleError."""
+    """Create and return a token for this analyst, replacing any earlier token. Raises ConsoleUserError."""
     console_users.check_name(name)
-    with alone(path.parent):  # or it may bring back whom another command is removing
+    with alone(path.parent):  # Without the lock, this could restore an analyst whom another command is removing.
         analysts, token = read_analysts(path), console_users.new_token()
         if name not in analysts and len(analysts) >= ANALYSTS_MAX:
             raise ConsoleUserError(f"NAME: there are {ANALYSTS_MAX} analysts already")
@@ -38,7 +40,7 @@ def new_token(path: Path, name: str) -> str:
 
 
 def remove_analyst(path: Path, name: str) -> None:
-    """Raises PeopleError when there is no such analyst."""
+    """Remove an analyst's token and certificate. Raises ConsoleUserError if there is no such analyst."""
     with alone(path.parent):
         analysts = read_analysts(path)
         if analysts.pop(name, None) is None:

@@ -1,7 +1,7 @@
-"""The authority that signs a cluster's certificates: `ca.crt`, which every process trusts, and `ca.key` beside it.
+"""Manages the certificate authority (CA): `ca.crt`, which every process trusts, and its key `ca.key`.
 
-It is renewed under its own name and with its own key: so certificates of before and of after pass for each other's
-processes, whichever of them have read the new file already. Another one takes its place by host/authority_change.py.
+Renewal keeps the CA's name and key, so old and new certificates stay valid whether or not a process has read the new
+file. Replacing the CA with another is the job of cluster/host/ca_rotation.py.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _RELEASED_NAME = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Kibubu deve
 
 
 class CertificateError(Exception):
-    """Certificates cannot be made, or those that are there do not fit together."""
+    """Certificates cannot be issued, or the existing ones do not match each other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class CertificateAuthority:
 
 @contextlib.contextmanager
 def alone(folder: Path) -> Iterator[None]:
-    """A lock, so that concurrent commands neither make two authorities nor mix up certificates and keys."""
+    """Lock the folder, so that concurrent commands neither create two CAs nor mix up certificates and keys."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -53,7 +53,7 @@ def alone(folder: Path) -> Iterator[None]:
 
 
 def trusted(folder: Path) -> list[x509.Certificate]:
-    """An operator may trust several authorities, while one takes the other's place."""
+    """Return the trusted CA certificates. There are several during a CA rotation."""
     try:
         return x509.load_pem_x509_certificates((folder / "ca.crt").read_bytes())
     except ValueError as error:
@@ -61,7 +61,7 @@ def trusted(folder: Path) -> list[x509.Certificate]:
 
 
 def signing(folder: Path, now: datetime.datetime) -> CertificateAuthority:
-    """Raises CertificateError when nothing can be signed."""
+    """Return the CA that signs new certificates. Raises CertificateError if it is expired or its key is unusable."""
     authority = _found(folder)
     ends = authority.certificate.not_valid_after_utc
     if ends <= now:
@@ -71,26 +71,29 @@ def signing(folder: Path, now: datetime.datetime) -> CertificateAuthority:
 
 
 def make(folder: Path, now: datetime.datetime) -> None:
-    """Makes the authority. If only its certificate was lost, the key is reused, so all that it signed stays valid."""
+    """Create the CA. If only its certificate was lost, reuse the key, so that issued certificates stay valid."""
     is_new = not (folder / "ca.key").exists()
     if is_new:
         write_whole(folder / "ca.key", pem_of(ec.generate_private_key(ec.SECP256R1())), 0o400)
     key = _key(folder)
     issuers = (x509.load_pem_x509_certificate(path.read_bytes()).issuer for path in folder.glob("*-*.crt"))
     name = _RELEASED_NAME if not is_new and _name_of(key) not in issuers else _name_of(key)
-    write_trusted(folder, [_signed_by_itself(key, name, now)], proved=is_new)  # old servers may not prove roles
+    # Old servers may not have their role in the certificate.
+    write_trusted(folder, [_signed_by_itself(key, name, now)], proved=is_new)
 
 
 def make_successor(key_file: Path) -> x509.Certificate:
-    """An authority that nobody trusts yet."""
+    """Create the key of a new CA for a rotation, and return its certificate, which no process trusts yet."""
     key = ec.generate_private_key(ec.SECP256R1())
     write_whole(key_file, pem_of(key), 0o400)
     return _signed_by_itself(key, _name_of(key), datetime.datetime.now(datetime.UTC))
 
 
 def renew(folder: Path, now: datetime.datetime, lasting: datetime.timedelta) -> datetime.datetime:
-    """Extends the authority to VALID_DAYS from now, unless it lasts long enough, and returns its expiry. Raises
-    CertificateError when it is not Kibubu's own, or its key is not here."""
+    """Extend the CA to VALID_DAYS from now, unless it is valid for longer than `lasting`, and return its expiry.
+
+    Raises CertificateError if Kibubu did not create the CA, or its key is missing.
+    """
     authority = _found(folder)
     name = authority.certificate.subject
     if name != authority.certificate.issuer or not _OWN_NAME.fullmatch(name.rfc4514_string()):
@@ -104,18 +107,18 @@ def renew(folder: Path, now: datetime.datetime, lasting: datetime.timedelta) -> 
 
 
 def roles_are_proved(folder: Path) -> bool:
-    """Whether callers demand that a server's certificate names its role."""
+    """Return whether clients require a server's certificate to name its role."""
     return ROLES_PROVED in (folder / "ca.crt").read_bytes().splitlines()
 
 
 def write_trusted(folder: Path, certificates: list[x509.Certificate], *, proved: bool) -> None:
-    """The one that signs comes first: there release 0.1.0 looks for it."""
+    """Write `ca.crt`. The signing CA must come first, because release 0.1.0 expects it there."""
     pem = b"".join(one.public_bytes(serialization.Encoding.PEM) for one in certificates)
     write_whole(folder / "ca.crt", (ROLES_PROVED + b"\n") * proved + pem, 0o644)
 
 
 def write_whole(path: Path, content: bytes, mode: int) -> None:
-    """Writes atomically and durably; the file has this mode from the start."""
+    """Write a file atomically and durably. It has the given mode from the moment it is created."""
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with os.fdopen(descriptor, "wb") as file:
@@ -125,7 +128,7 @@ def write_whole(path: Path, content: bytes, mode: int) -> None:
     temporary.replace(path)
     folder = os.open(path.parent, os.O_RDONLY)
     try:
-        os.fsync(folder)  # else a power cut may bring back the former key
+        os.fsync(folder)  # Otherwise a power cut could bring back the old key.
     finally:
         os.close(folder)
 
@@ -139,7 +142,7 @@ def begun(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey | CertificatePublicKeyTypes,
     begins: datetime.datetime, ends: datetime.datetime,
 ) -> x509.CertificateBuilder:  # fmt: skip
-    """A certificate that lacks only what it may be used for."""
+    """Return a certificate builder with names, key and validity set. The caller adds the usage extensions."""
     public_key = key.public_key() if isinstance(key, ec.EllipticCurvePrivateKey) else key
     return (
         x509.CertificateBuilder()
@@ -189,7 +192,7 @@ def _key(folder: Path) -> ec.EllipticCurvePrivateKey:
 
 
 def _name_of(key: ec.EllipticCurvePrivateKey) -> x509.Name:
-    """Each has its own, because TLS libraries look for an issuer by name."""
+    """Return a CA name derived from the key. Names must be unique, because TLS libraries find an issuer by name."""
     key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest[:4].hex()
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Kibubu authority {key_id}")])
 

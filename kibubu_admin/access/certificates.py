@@ -1,8 +1,8 @@
-"""A cluster's certificates: one authority, and one certificate for each process and role.
+"""Issues a cluster's certificates: one for each process and person, all signed by one certificate authority.
 
-The role is in the certificate (URI SAN `spiffe://kibubu/<role>/<name>`), so that a server knows what a caller may do
-without any password; and those who serve have it as a DNS name, too, so that a caller knows whom it reached. An
-operator of a real cluster brings certificates of the same form from their own authority.
+Each certificate carries its role in a URI SAN, `spiffe://kibubu/<role>/<name>`, so a server can authorise a caller
+without a password. Servers also carry the role as a DNS name, so a caller can verify whom it reached. An operator may
+supply certificates of the same form from their own CA.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
 
 TRUST_DOMAIN = "kibubu"
 ROLES = ("edge", "operator", "auditor", "outbox", "review", "node", "fraud", "prometheus", "api", *CONSOLE_ROLES)
-SERVER_ROLES = (NODE, FRAUD)  # no other certificate can stand for a server
+SERVER_ROLES = (NODE, FRAUD)  # Only these roles get server certificates.
 PIN_KEY_BYTES = 32
 SESSION_KEY_BYTES = 32
 _VALID_DAYS = 825
@@ -54,8 +54,10 @@ def tls_paths(folder: Path, role: str, name: str) -> TlsPaths:
 
 
 def ensure_certificates(folder: Path, wanted: list[tuple[str, str]]) -> list[str]:
-    """Makes what is missing, soon invalid or lacks a name, and returns it; `wanted` is (role, name). What is good
-    stays, and so does the authority, which is made with the folder. Raises CertificateError when it cannot sign."""
+    """Issue each wanted (role, name) certificate that is missing, expires soon or lacks a name, and return their names.
+
+    Valid certificates are kept. The CA is created if the folder has none. Raises CertificateError if it cannot sign.
+    """
     with alone(folder):
         if not (folder / "ca.crt").exists():
             certificate_authority.make(folder, _now())
@@ -67,27 +69,29 @@ def ensure_certificates(folder: Path, wanted: list[tuple[str, str]]) -> list[str
 
 
 def renew_authority(folder: Path) -> datetime.datetime:
-    """Returns the authority's expiry, later than that of all it signs. Raises CertificateError when it cannot be
-    renewed."""
+    """Renew the CA if needed, so that it outlasts any certificate it signs, and return its expiry.
+
+    Raises CertificateError if it cannot be renewed.
+    """
     with alone(folder):
         return certificate_authority.renew(folder, _now(), datetime.timedelta(days=_VALID_DAYS) + _RENEW_BEFORE)
 
 
 def demand_roles(folder: Path) -> None:
-    """From now on a caller takes no server whose certificate does not name its role: only when all of them do."""
+    """Make clients refuse servers whose certificate does not name their role. Call this only once all servers' do."""
     with alone(folder):
         certificate_authority.write_trusted(folder, certificate_authority.trusted(folder), proved=True)
 
 
 def renew(paths: TlsPaths, role: str, name: str, earliest: datetime.datetime) -> None:
-    """Another certificate in the place of the one that is there, which does not begin before `earliest`."""
+    """Replace a certificate and its key. The new certificate's validity starts no earlier than `earliest`."""
     folder = paths.ca.parent
     with alone(folder):
         _issue(certificate_authority.signing(folder, _now()), paths, role, name, earliest=earliest)
 
 
 def sign_anew(folder: Path, cert: Path, role: str, name: str) -> None:
-    """Another certificate for the same key, where only its owner can open that."""
+    """Reissue a certificate for the same key, for keys that only their owner can decrypt."""
     former = x509.load_pem_x509_certificate(cert.read_bytes())
     with alone(folder):
         signer = certificate_authority.signing(folder, _now())
@@ -95,7 +99,7 @@ def sign_anew(folder: Path, cert: Path, role: str, name: str) -> None:
 
 
 def make_sealed(folder: Path, own: Path, role: str, name: str, password: str) -> None:
-    """A certificate by which a node knows this person, in the folder `own`; its key opens with the password alone."""
+    """Issue a person's certificate into the folder `own`, with its private key encrypted by the password."""
     ensure_certificates(folder, [])
     own.mkdir(parents=True, exist_ok=True, mode=0o700)
     paths = TlsPaths(folder / "ca.crt", own / f"{name}.crt", own / f"{name}.key")
@@ -109,13 +113,13 @@ def ensure_pin_key(path: Path) -> None:
 
 
 def ensure_session_key(path: Path) -> None:
-    """Seals what the USSD edge keeps of a session; edges that share sessions share it."""
+    """Create the key that encrypts USSD sessions, if it is missing. Edges that share sessions must share this key."""
     if not path.exists():
         write_secret(path, secrets.token_bytes(SESSION_KEY_BYTES))
 
 
 def write_secret(path: Path, content: bytes) -> None:
-    """A file that only its owner can read, from its first moment on; whole or not there."""
+    """Atomically write a file that only its owner can ever read."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_whole(path, content, 0o400)
 
@@ -166,7 +170,7 @@ def _signed(
 
 
 def _server_names(role: str) -> list[str]:
-    """Clients of release 0.1.0 look for the name that all servers have."""
+    """Return the DNS names for a role's certificate. Clients of release 0.1.0 check the name common to all servers."""
     return ["localhost", ANY_SERVER, name_of(role)] if role in SERVER_ROLES else []
 
 
@@ -186,6 +190,6 @@ def _is_good(paths: TlsPaths, signers: list[x509.Certificate], role: str) -> boo
 def _is_signed_by(certificate: x509.Certificate, signer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(signer)
-    except Exception:  # of another authority, however that shows
+    except Exception:  # Any failure means that another CA signed it.
         return False
     return True

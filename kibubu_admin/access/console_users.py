@@ -1,7 +1,8 @@
-"""Who may use the console: a file of names and roles, and beside it a folder with each one's certificate.
+"""Stores the console's users: a file of names and roles, and beside it a folder of their certificates.
 
-Nodes do not take the console's word for who acts. Each key is sealed with its owner's invitation, which is shown once
-and kept nowhere; the console learns it from the owner, and seals it in turn with the password.
+Nodes identify a user by certificate and do not trust the console to say who is acting. Each private key is encrypted
+with its owner's invitation code, which is shown once and not stored. The owner gives the code to the console, which
+encrypts it with their password.
 """
 
 from __future__ import annotations
@@ -22,23 +23,23 @@ from kibubu_admin.vocabulary import CONSOLE_ROLES
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = CONSOLE_ROLES
 PEOPLE_MAX = 100_000
 TOKEN_BYTES = 32
-NAME_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)  # what fits into a verdict in the ledger
+NAME_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)  # A name must fit into a verdict record in the ledger.
 
 
 class ConsoleUserError(Exception):
-    """The message names the rule."""
+    """A console user cannot be read, added or removed. The message names the rule that was broken."""
 
 
 class ConsoleUser(msgspec.Struct, frozen=True, omit_defaults=True):
     role: str
-    invitation_hash: str  # a token is 32 random bytes, so a plain hash is enough
+    invitation_hash: str  # A token is 32 random bytes, so a plain hash is enough.
     business: str = ""
-    key_id: str = ""  # of a business's person: the API key that says which accounts and rights they have
-    is_demo: bool = False  # the invitation is the password, and no second factor is asked
+    key_id: str = ""  # For a business's user: the API key that defines their accounts and rights.
+    is_demo: bool = False  # A demo user's invitation is the password, and no second factor is required.
 
 
 def read_people(path: Path) -> dict[str, ConsoleUser]:
-    """Empty where there is no file yet. Raises PeopleError."""
+    """Return the users by name; empty if the file does not exist. Raises ConsoleUserError."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=dict[str, ConsoleUser])
     except FileNotFoundError:
@@ -61,7 +62,7 @@ def check_name(name: str) -> None:
 
 
 def add(path: Path, certificates: Path, name: str, person: ConsoleUser, token: str) -> None:
-    """In the place of whoever has this name. Raises PeopleError and CertificateError."""
+    """Add a user, replacing any user of the same name. Raises ConsoleUserError or CertificateError."""
     check_name(name)
     with alone(path.parent):
         people = read_people(path)
@@ -72,8 +73,8 @@ def add(path: Path, certificates: Path, name: str, person: ConsoleUser, token: s
 
 
 def remove(path: Path, name: str) -> None:
-    """Raises PeopleError."""
-    check_name(name)  # it becomes part of a path, beside which lie other keys
+    """Remove a user and their certificate. Raises ConsoleUserError."""
+    check_name(name)  # The name becomes part of a path, and other keys are stored nearby.
     with alone(path.parent):
         _write(path, {other: person for other, person in read_people(path).items() if other != name})
         remove_certificate(path, name)
@@ -85,7 +86,7 @@ def remove_certificate(path: Path, name: str) -> None:
 
 
 def folder_of(path: Path) -> Path:
-    """Where the certificates of the file's people are."""
+    """Return the folder that holds the certificates of the users in this file."""
     return path.with_suffix("")
 
 
@@ -94,7 +95,7 @@ def own_tls(path: Path, ca: Path, name: str) -> TlsPaths:
 
 
 def own_key(path: Path, name: str, token: str) -> bytes:
-    """The private key as PEM; empty where none was made, or it was made for another token."""
+    """Return a user's decrypted private key as PEM; empty if it is missing or was encrypted with another token."""
     try:
         sealed = (folder_of(path) / f"{name}.key").read_bytes()
         key = serialization.load_pem_private_key(sealed, token.encode())
@@ -106,8 +107,10 @@ def own_key(path: Path, name: str, token: str) -> bytes:
 
 
 def secret_of(key: bytes, purpose: bytes = b"own API key") -> str:
-    """Follows from a private key, which its owner never sees: so it is of no use without the console's second
-    factor."""
+    """Derive a secret from a user's private key.
+
+    The user never sees that key, so the secret can be used only through the console, after its second factor.
+    """
     return hmac.new(key, purpose, "sha256").hexdigest()[:32]
 
 

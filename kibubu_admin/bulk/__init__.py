@@ -1,1 +1,1 @@
-"""Submitting, previewing and paying batches of bulk payments."""
+"""Submits, previews and pays batches of bulk payments."""

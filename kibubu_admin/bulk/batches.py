@@ -1,4 +1,4 @@
-"""What became of batches and their rows, and the runner that pays an approved one."""
+"""Reads the state of batches and their rows, and pays an approved batch."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from kibubu_admin.calls import Caller
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.references import reference_key
 
-PAGE_ROWS = 100  # that the runner begins with, and goes back to after any trouble
-PAGE_ROWS_MAX = 1_000  # it doubles them up to this
-PAGE_S_MAX = 1.0  # ... but halves them after a page that took longer: an attempt is given up after three
-SHOWN_ROWS_MAX = 500  # in one call
-PATIENCE_S = 60.0  # without any progress; then the runner says how to go on
+PAGE_ROWS = 100  # The first page size, and the size after any error.
+PAGE_ROWS_MAX = 1_000  # The page size doubles up to this.
+PAGE_S_MAX = 1.0  # A slower page halves the size, because an attempt times out after three seconds.
+SHOWN_ROWS_MAX = 500  # Rows read in one call.
+PATIENCE_S = 60.0  # The runner gives up after this long without progress.
 STATES = {
     bulk_pb2.BATCH_STATE_SUBMITTED: "waits for approval",
     bulk_pb2.BATCH_STATE_APPROVED: "approved",
@@ -44,12 +44,12 @@ LEFT_OUT = "left to a later batch"
 
 
 class BatchStoppedError(Exception):
-    """The runner cannot go on now; what it has paid stays paid."""
+    """Paying the batch has stopped for now. Rows that were already paid stay paid."""
 
 
 @dataclass(slots=True)
 class BatchProgress:
-    """What became of the rows so far."""
+    """Counts the rows processed so far, their statuses and the amounts paid."""
 
     rows: int = 0
     paid: int = 0
@@ -86,7 +86,7 @@ def repeats_of(caller: Caller, batch_id: str) -> list[bulk_pb2.Repeat]:
 
 
 def batch_of(caller: Caller, batch_id: str) -> bulk_pb2.Batch:
-    """Raises KibubuError when there is none."""
+    """Return the batch with this ID. Raises KibubuError if it does not exist."""
     answer = _get(caller, bulk_pb2.GetBatchRequest(batch_id=batch_id))
     return answer.batch
 
@@ -103,8 +103,10 @@ def all_batches(caller: Caller) -> Iterator[bulk_pb2.Batch]:
 
 
 def submitted_again(caller: Caller, batch: bulk_pb2.Batch) -> dict[int, str]:
-    """Refused rows that a later batch of this payer has as well, and which one: to pay them here too would pay them
-    twice."""
+    """Return the refused rows that also appear in a later batch of this payer, each with that batch's ID.
+
+    Paying such a row in both batches would pay the payee twice.
+    """
     later_ones = [
         one for one in all_batches(caller)
         if one.submit_time_ns > batch.submit_time_ns and one.state != bulk_pb2.BATCH_STATE_REJECTED
@@ -152,8 +154,10 @@ def check(status: bulk_pb2.BulkStatus.ValueType) -> None:
 def run(
     caller: Caller, batch: bulk_pb2.Batch, say: Callable[[BatchProgress], None], left_out: Container[int] = frozenset()
 ) -> BatchProgress:
-    """Pays every row but those `left_out`, from the first. A paid row is not paid twice; a refused one is tried again.
-    Raises StoppedError."""
+    """Pay every row except those in `left_out`, and return the totals. Raises BatchStoppedError.
+
+    A row that is already paid is not paid again. A refused row is retried.
+    """
     tally, first, last_progress_s = BatchProgress(), 1, time.monotonic()
     size, size_max = PAGE_ROWS, PAGE_ROWS_MAX
     while first <= batch.rows:
@@ -172,11 +176,11 @@ def run(
         except KibubuError:
             if count <= PAGE_ROWS:
                 raise
-            size_max = PAGE_ROWS  # a leader of release 0.1.0 takes no large pages
+            size_max = PAGE_ROWS  # A leader of release 0.1.0 refuses large pages.
             continue
         if answer.status == bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS:
             if count > PAGE_ROWS:
-                continue  # the money may do for some of them
+                continue  # The balance may cover a smaller page.
             raise BatchStoppedError(f"stopped before row {first}: {SENTENCES[answer.status]}")
         check(answer.status)
         for one in answer.rows:
@@ -196,4 +200,4 @@ def run(
 def _give_up_late(last_progress_s: float, reason: str) -> None:
     if time.monotonic() - last_progress_s > PATIENCE_S:
         raise BatchStoppedError(f"no row was decided for {PATIENCE_S:g} s: {reason}") from UnknownOutcomeError(reason)
-    time.sleep(0.05)  # the next leader may be up by then
+    time.sleep(0.05)  # A new leader may have been elected by then.

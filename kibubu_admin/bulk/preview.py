@@ -1,4 +1,4 @@
-"""What the approver of a batch should know: who is paid, what it costs, and what differs from last month."""
+"""Builds the approver's preview of a batch: who is paid, what it costs, and what differs from last month."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kibubu_client.errors import KibubuError
 class Payee(NamedTuple):
     phone: str
     name: str
-    amount_minor: int  # of all their rows
+    amount_minor: int  # The sum of all this payee's rows.
     before_minor: int
     name_before: str
 
@@ -31,7 +31,7 @@ class Payee(NamedTuple):
         if not self.before_minor:
             return "new"
         if self.name and self.name != self.name_before:
-            return "another owner"  # the number was given to somebody else
+            return "another owner"  # The number now belongs to somebody else.
         return "another amount" if self.amount_minor != self.before_minor else "the same"
 
 
@@ -40,7 +40,7 @@ class BatchPreview:
     batch: bulk_pb2.Batch
     rows: list[bulk_pb2.RowOutcome]
     compared: list[bulk_pb2.Batch]
-    people: list[Payee]  # the largest difference first
+    people: list[Payee]  # Sorted by difference, largest first.
 
     @property
     def due(self) -> list[bulk_pb2.RowOutcome]:
@@ -50,21 +50,21 @@ class BatchPreview:
         return [one for one in self.due if one.prospect.status_name not in ("ok", "")]
 
     def doubles(self) -> list[bulk_pb2.RowOutcome]:
-        """By account, which may have two numbers."""
+        """Return the rows whose payee appears more than once. Accounts are compared, since one may have two numbers."""
         whose = [one.prospect.payee_account or one.row.payee for one in self.rows]
         counts = Counter(whose)
         return [one for one, who in zip(self.rows, whose, strict=True) if counts[who] > 1]
 
 
 def review_of(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str] = ()) -> BatchPreview:
-    """`against`: ids of batches; without any, last month's. Raises KibubuError."""
+    """Return a batch's preview, compared with the batches in `against` or else last month's. Raises KibubuError."""
     named = [batches.batch_of(caller, one) for one in dict.fromkeys(against)]
     if any(one.currency != batch.currency for one in named):
         raise KibubuError(f"--against: must be a batch in {batch.currency}")
     compared = named or last_month(batch, batches.all_batches(caller))
     rows = list(batches.outcomes(caller, batch, with_prospects=True))
     paid = (one for other in compared for one in batches.outcomes(caller, other) if batches.is_paid_here(one))
-    # A correction is about a few people: all the others are not missing from it.
+    # A correction covers only a few payees, so the others must not be listed as no longer paid.
     people = [one for one in _people(rows, paid) if one.amount_minor or not batch.corrects]
     return BatchPreview(
         batch, rows, compared, sorted(people, key=lambda one: -abs(one.amount_minor - one.before_minor))
@@ -80,8 +80,9 @@ def payer_of(caller: Caller, batch: bulk_pb2.Batch) -> ledger_pb2.Account:
 
 
 def last_month(batch: bulk_pb2.Batch, others: Iterable[bulk_pb2.Batch]) -> list[bulk_pb2.Batch]:
-    """The payer's approved batches of the month before, by its country's calendar, or else the latest one; each with
-    its corrections, whenever they came."""
+    """Return the payer's approved batches of the previous local month, or else the latest one, with their
+    corrections.
+    """
     earlier = [
         one for one in others
         if (one.payer, one.currency, one.state) == (batch.payer, batch.currency, bulk_pb2.BATCH_STATE_APPROVED)

@@ -1,4 +1,4 @@
-"""Hands the good lines of a table to the leader as one batch, in as many pages as it takes."""
+"""Submits the valid lines of a table to the leader as one batch, split into pages if necessary."""
 
 from __future__ import annotations
 
@@ -17,29 +17,30 @@ from kibubu_tables.header import Column
 from kibubu_tables.problems import TableError
 
 PAGE_ROWS_MAX = 10_000
-PAGE_BYTES_MAX = 900_000  # a node takes messages of a megabyte
+PAGE_BYTES_MAX = 900_000  # A node accepts messages of up to one megabyte.
 _COLUMN_OF = {"payee": PHONE, "amount_minor": AMOUNT}
 
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """Its methods raise TableError and KibubuError."""
+    """One batch to validate and submit. Its methods raise TableError and KibubuError."""
 
     caller: Caller
     batch_id: str
     payer: str
     currency: str
     salaries: Salaries
-    _made: dict[int, list[bulk_pb2.SubmitBatchRequest]] = field(default_factory=dict)  # by the table's problems so far
+    # Cached pages, keyed by the table's number of problems.
+    _made: dict[int, list[bulk_pb2.SubmitBatchRequest]] = field(default_factory=dict)
 
     def validate(self) -> None:
-        """What the leader has against single lines becomes problems of the table. Nothing is stored."""
+        """Have the leader check every line, and record its objections as problems of the table. Nothing is stored."""
         answers = self._send(self._pages(), validate_only=True)
         self._note([problem for answer in answers for problem in answer.problems])
 
     def submit(self) -> bulk_pb2.Batch:
         pages = self._pages()
-        if len(pages) == 1 and not any(row.corrects for row in pages[0].rows):  # an older leader takes this, too
+        if len(pages) == 1 and not any(row.corrects for row in pages[0].rows):  # An older leader accepts this call too.
             return self._accepted(self.caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).SubmitBatch, pages[0]))
         return [self._accepted(answer) for answer in self._send(pages, validate_only=False)][-1]
 

@@ -1,1 +1,1 @@
-"""The health of nodes, and starting and restarting their processes."""
+"""Checks the health of nodes, and starts and restarts their processes."""

@@ -1,4 +1,4 @@
-"""Whether the nodes of a cluster are well, and what to do where they are not: `status`, `restart` and `up` ask here."""
+"""Finds the problems of a cluster's nodes and suggests remedies, for `kibubu status`, `restart` and `up`."""
 
 from __future__ import annotations
 
@@ -17,16 +17,14 @@ from kibubu_admin.progress import Say
 
 _NOT_BEGUN = "no node has a vote: a new cluster begins with `kibubu host begin`, a lost one is restored from a backup"
 _POLL_S = 0.05
-_USUAL_LAG_S = (
-    0.1  # the healthy followers of a busy leader apply an entry within this time (docs/internals/consensus.md)
-)
+_USUAL_LAG_S = 0.1  # Healthy followers of a busy leader apply an entry within this time (docs/internals/consensus.md).
 _REPORT_AFTER_S, _REPORT_EVERY_S = 3.0, 10.0  # an ordinary restart takes a second or two, and is not reported
 
 
 @dataclass(frozen=True, slots=True)
 class NodeProblem:
     text: str
-    passes: bool = True  # by itself; else somebody must do what the text says
+    passes: bool = True  # True if it may clear by itself; False if an operator must act.
 
     def __str__(self) -> str:
         return self.text
@@ -35,8 +33,10 @@ class NodeProblem:
 def wait_for_healthy_nodes(
     layout: Layout, caller: Caller, timeout_s: float, say: Say = lambda line: None
 ) -> list[NodeProblem]:
-    """The ailments left at the timeout; empty as soon as all nodes are well. One that needs an operator is not waited
-    for."""
+    """Wait until all nodes are healthy, and return the problems that remain at the timeout.
+
+    Returns immediately if a problem needs an operator.
+    """
     began_s = time.monotonic()
     reported_s = began_s + _REPORT_AFTER_S - _REPORT_EVERY_S
     while left := node_problems(layout, caller):
@@ -51,8 +51,11 @@ def wait_for_healthy_nodes(
 
 
 def node_problems(layout: Layout, caller: Caller) -> list[NodeProblem]:
-    """None = every node votes, has room, is linked to the others, follows the same leader, and has applied what was
-    committed when the question began."""
+    """Return the nodes' problems.
+
+    The list is empty if every node votes, has free disk space, is connected to the others, follows the same leader, and
+    has applied everything that was committed when this call began.
+    """
     committed = max((status.commit_position for status in _statuses(layout, caller).values() if status), default=0)
     found = _statuses(layout, caller)
     if behind := [node_id for node_id, status in found.items() if status and status.applied_position < committed]:

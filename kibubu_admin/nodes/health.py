@@ -1,4 +1,4 @@
-"""Whether the processes of a cluster can do their work: gRPC health, a leader, an HTTP answer."""
+"""Probes the processes of a cluster: gRPC health checks, the current leader, and HTTP endpoints."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def is_serving(caller: Caller, address: str, callee: Callee = COMMAND_TO_NODE) -
 def node_status(
     caller: Caller, address: str, *, timeout_s: float = _PROBE_TIMEOUT_S
 ) -> admin_pb2.GetStatusResponse | None:
-    """What the node says of itself; None when it does not answer."""
+    """Return a node's status, or None if it does not answer."""
     try:
         return caller.one(
             address,
@@ -52,7 +52,7 @@ def node_status(
 
 
 def find_leader(caller: Caller, layout: Layout) -> str:
-    """The node that says it leads the highest term; empty when none does."""
+    """Return the ID of the node that claims leadership in the highest term, or "" if none does."""
     best: tuple[int, str] = (-1, "")
     for node_id in layout.node_ids:
         status = node_status(caller, layout.api_address(node_id))
@@ -78,7 +78,7 @@ def listens(address: str) -> bool:
 
 
 def proves_role(address: str, role: str, tls: TlsPaths) -> bool:
-    """Whether the server there shows a certificate that names its role."""
+    """Return whether the server at this address presents a certificate for the given role."""
     context = ssl.create_default_context(cafile=str(tls.ca))
     context.load_cert_chain(tls.cert, tls.key)
     context.set_alpn_protocols(["h2"])
@@ -93,7 +93,7 @@ def proves_role(address: str, role: str, tls: TlsPaths) -> bool:
 
 
 def checks(layout: Layout, caller: Caller, *, prometheus: bool, sms: bool = False) -> dict[str, Callable[[], bool]]:
-    """One check a process, and one for the leader."""
+    """Return a health check for each process, and one that passes when a leader is elected."""
     result: dict[str, Callable[[], bool]] = {
         FRAUD: lambda: is_serving(caller, layout.fraud_address, COMMAND_TO_SIDECAR)
     }
@@ -112,7 +112,7 @@ def checks(layout: Layout, caller: Caller, *, prometheus: bool, sms: bool = Fals
 def wait_healthy(
     wanted: Mapping[str, Callable[[], bool]], timeout_s: float, ended: Callable[[str], bool]
 ) -> dict[str, str]:
-    """Waits until every check has succeeded once. Returns what did not, with the reason; empty = all healthy."""
+    """Wait until every check has passed once. Return the checks that did not, each with the reason."""
     open_checks = dict(wanted)
     deadline_s = time.monotonic() + timeout_s
     with progress.bar("starting", len(wanted)) as bar:

@@ -1,8 +1,7 @@
-"""Starts and stops processes, and never touches one that it did not start.
+"""Starts and stops processes, and never signals a process that it did not start.
 
-A process id alone proves nothing, since the system gives it to another process later; so the file also holds when the
-process started, and both must fit before any signal is sent. The start is counted from the boot, because the wall-clock
-time that the system reports for it moves whenever the clock is set.
+The system reuses PIDs, so the PID file also records when the process started, and both must match before a signal is
+sent. The start time is measured from boot, because the wall-clock start time changes when the clock is set.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ class ProcessError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class PidRecord:
-    """What the pid file says of one process."""
+    """The contents of a PID file."""
 
     name: str
     pid: int
@@ -51,7 +50,7 @@ def read_pid_file(path: Path) -> PidRecord | None:
 
 
 def find_process(path: Path) -> psutil.Process | None:
-    """The running process that this pid file was written for; None when it has ended, whoever has its id now."""
+    """Return the running process of this PID file, or None if it has ended, even if its PID has been reused."""
     started = read_pid_file(path)
     if started is None:
         return None
@@ -75,7 +74,7 @@ def _is_same(process: psutil.Process, started: PidRecord) -> bool:
 
 
 def _boot_and_ticks(pid: int) -> str:
-    """The ID of this boot and the process's start in clock ticks since then, or "" if /proc does not have them."""
+    """Return this boot's ID and the process's start time in clock ticks, or "" if /proc does not provide them."""
     try:
         boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
         fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
@@ -85,7 +84,10 @@ def _boot_and_ticks(pid: int) -> str:
 
 
 def _is_dead(process: psutil.Process) -> bool:
-    """A zombie that still has threads holds its sockets: its main thread has ended before the others."""
+    """Return whether the process is a zombie without other threads.
+
+    While threads remain, it still holds its sockets.
+    """
     return process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1
 
 
@@ -98,7 +100,7 @@ def start(
     cwd: Path,
     environment: Mapping[str, str] | None = None,
 ) -> bool:
-    """Starts it in a process group of its own, its output appended to the log. False when it runs already."""
+    """Start a process in its own process group, appending its output to the log. Return False if it already runs."""
     if find_process(pid_file) is not None:
         return False
     for folder in (pid_file.parent, log_file.parent):
@@ -130,12 +132,15 @@ def _write_pid_file(path: Path, started: PidRecord) -> None:
 
 
 def stop(pid_file: Path, *, grace_s: float = STOP_GRACE_S) -> bool:
-    """Asks the process to end, then forces it. False when it did not run. The pid file is gone afterwards."""
+    """Send SIGTERM, then SIGKILL after the grace period, and delete the PID file.
+
+    Return False if it was not running.
+    """
     process = find_process(pid_file)
     if process is None:
         pid_file.unlink(missing_ok=True)
         return False
-    _signal(process, signal.SIGCONT)  # a paused one would not hear the next
+    _signal(process, signal.SIGCONT)  # A suspended process would not handle SIGTERM.
     _signal(process, signal.SIGTERM)
     if not wait_ended(process, grace_s):
         kill_group(process)
@@ -146,7 +151,7 @@ def stop(pid_file: Path, *, grace_s: float = STOP_GRACE_S) -> bool:
 
 
 def kill(pid_file: Path) -> bool:
-    """kill -9: no goodbye, as a power cut. False when it did not run."""
+    """Kill the process with SIGKILL, to simulate a crash. Return False if it was not running."""
     process = find_process(pid_file)
     if process is None:
         return False
@@ -180,7 +185,7 @@ def _signal(process: psutil.Process, number: signal.Signals) -> bool:
 
 
 def kill_group(process: psutil.Process) -> None:
-    """SIGKILL to the process and to the children it has in its own group."""
+    """Send SIGKILL to the process and, if it leads a process group, to that whole group."""
     try:
         if process.is_running() and os.getpgid(process.pid) == process.pid:
             os.killpg(process.pid, signal.SIGKILL)
@@ -191,14 +196,14 @@ def kill_group(process: psutil.Process) -> None:
 
 
 def wait_ended(process: psutil.Process, timeout_s: float) -> bool:
-    """True when it has ended; also reaps it when it is our own child, so that no zombie stays."""
+    """Wait for the process to end, and return whether it did. A child of this process is reaped."""
     deadline_s = time.monotonic() + timeout_s
     while True:
         try:
             if not process.is_running():
                 return True
             if _is_dead(process):
-                with contextlib.suppress(ChildProcessError):  # somebody else's child: its parent reaps it
+                with contextlib.suppress(ChildProcessError):  # Not our child, so its own parent reaps it.
                     os.waitpid(process.pid, os.WNOHANG)
                 return True
         except psutil.NoSuchProcess:

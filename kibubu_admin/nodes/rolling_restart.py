@@ -1,5 +1,8 @@
-"""Restart the nodes one after the other while payments go on: followers first, and the leader, which hands its lead
-over, last. The next one goes only when all are well."""
+"""Restarts the nodes one at a time while payments continue.
+
+Followers restart first. The leader restarts last, after transferring leadership. All nodes must be healthy before the
+next one restarts.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +28,10 @@ _STDERR = 2
 
 
 def restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say, command: str = "") -> None:
-    """`command`: a line for the shell that restarts {node} on {host}. Raises ClusterError when a node is not well,
-    before or after; the others are then left as they are."""
+    """Restart these nodes in turn. `command` is an optional shell command that restarts {node} on {host}.
+
+    Raises ClusterError if any node is unhealthy before or after a restart. The remaining nodes are then left alone.
+    """
     addresses = {node_id: layout.api_address(node_id) for node_id in nodes}
     if (command or not layout.is_local) and "{host}" not in command and "{node}" not in command:
         raise ClusterError(
@@ -59,7 +64,7 @@ def _filled_in(command: str, node_id: str, address: str) -> str:
 
 
 def _run(line: str, node_id: str) -> None:
-    """What it prints goes to stderr, since stdout may be JSON."""
+    """Run the restart command. Its output goes to standard error, because standard output may be JSON."""
     try:
         with progress.paused():  # ssh may ask for a password
             subprocess.run(line, shell=True, check=True, timeout=COMMAND_TIMEOUT_S, stdout=_STDERR)
@@ -68,7 +73,10 @@ def _run(line: str, node_id: str) -> None:
 
 
 def _started_since(caller: Caller, address: str, began_s: float) -> bool:
-    """After a command that only orders the restart, two nodes could be down at once."""
+    """Return whether the node has started since `began_s`.
+
+    A command that only schedules the restart could otherwise leave two nodes down at once.
+    """
     status = node_status(caller, address, timeout_s=DEADLINE_S)
     return status is not None and status.uptime_ms / 1_000 <= time.monotonic() - began_s
 

@@ -11,11 +11,11 @@ from kibubu_admin.nodes.health import listens
 
 
 class ClusterError(Exception):
-    """The cluster cannot be brought up; the message says which process and why."""
+    """The cluster cannot be started. The message names the process and the reason."""
 
 
 def start_service(layout: Layout, name: str) -> bool:
-    """False when it runs already. Raises ClusterError when somebody else has its address."""
+    """Start a service. Return False if it is already running. Raises ClusterError if its address is in use."""
     pid_file = layout.pid_file(name)
     if processes.find_process(pid_file) is not None:
         return False

@@ -1,4 +1,4 @@
-"""Settings that must be the same on all nodes, and are not: whoever leads next would decide otherwise."""
+"""Finds settings that differ between nodes although they must agree, since a new leader would decide differently."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from kibubu.admin.v1 import admin_pb2
 
 
 def setting_lines(found: Mapping[str, admin_pb2.GetStatusResponse | None]) -> list[str]:
-    """For `kibubu status`: a line for each, which names the nodes."""
+    """Return one line for each setting that differs, naming the nodes, for `kibubu status`."""
     return differences({node_id: status.settings for node_id, status in found.items() if status is not None})
 
 
 def differences(digests_of: Mapping[str, Mapping[str, str]]) -> list[str]:
-    """`digests_of`: by node, digests by setting. A node that lacks a setting runs an older release."""
+    """Compare each node's digests of its settings. A node that lacks a setting runs an older release and is ignored."""
     lines = []
     for name in sorted({name for settings in digests_of.values() for name in settings}):
         groups: dict[str, list[str]] = {}

@@ -1,1 +1,1 @@
-"""Statements and trial balances: reading them from the ledger, and writing them as files."""
+"""Reads statements and trial balances from the ledger, and writes them to files."""

@@ -1,4 +1,4 @@
-"""What `kibubu statement`, `balance --at` and `trial-balance` ask the ledger, page by page."""
+"""Reads statements, past balances and trial balances from the ledger, page by page."""
 
 from __future__ import annotations
 
@@ -20,11 +20,14 @@ _PENDING, _POST, _VOID = 2, 4, 8
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One transfer as its account sees it: `amount_minor` below zero went out, 0 = only reserved or released."""
+    """One transfer on an account's statement.
+
+    `amount_minor` is negative for a debit, and 0 if only reserved or released.
+    """
 
     position: int
     offset: int
-    time: datetime  # local
+    time: datetime  # In the account's time zone.
     transfer_id: str
     amount_minor: int
     balance_minor: int
@@ -32,8 +35,8 @@ class Line:
     other_name: str
     code: int
     note: str
-    receipt: str = ""  # of the payment that it is a part of
-    other_handle: str = ""  # today's
+    receipt: str = ""  # The receipt of the payment that this transfer belongs to.
+    other_handle: str = ""  # The other party's current handle.
     kind: str = ""
 
     @property
@@ -58,7 +61,7 @@ class TrialRow:
 def statement(
     caller: Caller, account: int, clock: Clock, from_ns: int = 0, to_ns: int = 0, rows_max: int | None = None
 ) -> Iterator[Line]:
-    """The account's lines, newest first."""
+    """Yield the account's statement lines, newest first."""
     token, count = "", 0
     while rows_max is None or count < rows_max:
         size = PAGE_SIZE if rows_max is None else min(PAGE_SIZE, rows_max - count)
@@ -69,7 +72,7 @@ def statement(
             ),
         )
         others = display_names.accounts_numbered(caller, {_other(stored, account) for stored in page.transfers})
-        kinds = page.payment_kinds or [0] * len(page.transfers)  # a node of release 0.1.0 names none
+        kinds = page.payment_kinds or [0] * len(page.transfers)  # A node of release 0.1.0 returns no kinds.
         for stored, receipt, kind in zip(page.transfers, page.receipts, kinds, strict=True):
             yield _line(stored, account, others[_other(stored, account)], receipt, kind, clock)
         count += len(page.transfers)
@@ -109,7 +112,7 @@ def _line(
 
 
 def balance_at(caller: Caller, account: int, time_ns: int) -> int:
-    """In minor units, before what was posted at that time or later."""
+    """Return the account's balance in minor units just before the given time."""
     token = ""
     while True:
         answer = caller.report(
@@ -122,8 +125,10 @@ def balance_at(caller: Caller, account: int, time_ns: int) -> int:
 
 
 def ends_of(caller: Caller, account: int, lines: Sequence[Line], from_ns: int) -> tuple[int, int]:
-    """Opening and closing balance of a statement. They follow from its own lines, newest first: payments go on while it
-    is read, and a balance that is asked for apart may know of more."""
+    """Return a statement's opening and closing balance.
+
+    Both are derived from its lines (newest first), because a separate balance query could include later payments.
+    """
     if lines:
         first = lines[-1]
         return first.balance_minor - first.amount_minor, lines[0].balance_minor
@@ -132,8 +137,11 @@ def ends_of(caller: Caller, account: int, lines: Sequence[Line], from_ns: int) -
 
 
 def trial_balance(caller: Caller, day: date | None, ledgers: Collection[int] = ()) -> list[TrialRow]:
-    """At the end of a day of each currency's country, and what was posted on it; None = now, and since the beginning of
-    today. `ledgers`: none = all, which costs the node one more pass over its accounts."""
+    """Return the trial balance at the end of a local day, with that day's debits and credits.
+
+    If `day` is None, it covers today up to now. Empty `ledgers` means all, which costs the node one more pass over its
+    accounts.
+    """
     ledgers = ledgers or {row.ledger for row in _trial_rows(caller, ledger_pb2.GetTrialBalanceRequest())}
     found: list[TrialRow] = []
     for clock in sorted({clock_of_ledger(ledger) for ledger in ledgers}):
@@ -144,12 +152,12 @@ def trial_balance(caller: Caller, day: date | None, ledgers: Collection[int] = (
             ledgers=[ledger for ledger in sorted(ledgers) if clock_of_ledger(ledger) == clock],
         )
         rows = _trial_rows(caller, request)
-        found += [row for row in rows if row.ledger in request.ledgers]  # a node of the release before tells all
+        found += [row for row in rows if row.ledger in request.ledgers]  # An older node ignores the filter.
     return sorted(found, key=lambda row: (row.ledger, row.kind))
 
 
 def _trial_rows(caller: Caller, request: ledger_pb2.GetTrialBalanceRequest) -> list[TrialRow]:
-    """The sums of all pages."""
+    """Read all pages of a trial balance and return their sums."""
     sums: dict[tuple[int, int], list[int]] = {}
     while True:
         page = caller.report(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetTrialBalance, request)

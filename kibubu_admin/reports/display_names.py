@@ -1,4 +1,4 @@
-"""The ledger's numbers as people know them: an account by its owner and handle, a transfer's code by its kind."""
+"""Turns the ledger's numbers into names: an account into its owner and handle, and a transfer code into its kind."""
 
 from __future__ import annotations
 
@@ -29,18 +29,21 @@ _KINDS: dict[int, str] = {
     CODE_INTEREST: "interest",
 }
 _PAYMENT_KINDS: dict[int, str] = {kind: kind.name.lower().replace("_", " ") for kind in PaymentKind}
-_HANDLES = ("till", "paybill", "agent", "msisdn", "walletid")  # a shop is known by its till rather than by its phone
+_HANDLES = ("till", "paybill", "agent", "msisdn", "walletid")  # In order of preference: a shop's till before its phone.
 
 
 def kind_of(code: int, payment_kind: int = 0) -> str:
-    """Clients of the raw ledger have codes of their own."""
+    """Return the display name of a transfer's kind.
+
+    Codes that ledger clients define themselves are shown as numbers.
+    """
     if code == TransferCode.PRINCIPAL and payment_kind in _PAYMENT_KINDS:
         return _PAYMENT_KINDS[payment_kind]
     return _KINDS.get(code, f"transfer, code {code}")
 
 
 def handle_text(account: ledger_pb2.Account) -> str:
-    """As a command takes it. The operator's own accounts need none beside their names."""
+    """Return the account's handle in the form that commands accept, or "" for a named system account."""
     values = {handle.key: handle.value for handle in account.handles}
     for key in filter(values.__contains__, _HANDLES):
         return f"{key}:{values[key]}".removeprefix("msisdn:")
@@ -60,7 +63,10 @@ def party_fields(account: ledger_pb2.Account) -> dict[str, Any]:
 
 
 def accounts_numbered(caller: Caller, numbers: Collection[int]) -> dict[int, ledger_pb2.Account]:
-    """A refused transfer may name an account that does not exist; that one has only its number."""
+    """Return these accounts by number.
+
+    An account that does not exist, as in a refused transfer, has only its number.
+    """
     found = {number: ledger_pb2.Account(account_number=number) for number in numbers}
     if any(numbers):
         request = ledger_pb2.LookupAccountsRequest(account_numbers=sorted(numbers))
@@ -70,7 +76,7 @@ def accounts_numbered(caller: Caller, numbers: Collection[int]) -> dict[int, led
 
 
 def payer_name(caller: Caller, payment: Payment) -> str:
-    """Of a payment that was looked up, which has the handles that its payer has today. Empty where they do not tell."""
+    """Return the name of a looked-up payment's payer, or "" if the payer's current handles do not identify one."""
     value, ledger = payment.payer_msisdn or payment.payer, currency_of(payment.currency).number
     if not value:
         return ""

@@ -1,4 +1,4 @@
-"""A statement as a file: CSV for programs, and the limit of the PDF for people (statement_pdf.py)."""
+"""Writes an operator's statement as CSV, and defines the line limit of PDF statements."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _CSV_TITLES = (
 
 
 class TooLongError(Exception):
-    """More lines than a PDF is made for."""
+    """The statement has too many lines for a PDF."""
 
 
 def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
-    """Streams the lines into the file and returns their number. Amounts are plain decimals, times are local."""
+    """Stream the lines into a CSV file and return their number. Amounts are plain decimals, and times are local."""
     count = 0
     with whole_file(path) as partial, partial.open("w", encoding="utf-8", newline="") as file:
         writer = csv.writer(file)
@@ -41,5 +41,5 @@ def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
 
 
 def no_formula(text: str) -> str:
-    """A name that begins like a formula would be one in a spreadsheet."""
+    """Prefix a quote to text that a spreadsheet would otherwise evaluate as a formula."""
     return f"'{text}" if text[:1] in ("=", "+", "-", "@", "\t", "\r") else text

@@ -1,4 +1,4 @@
-"""A statement as a PDF. Its libraries are slow to import, so the command imports this only when it needs it."""
+"""Writes an operator's statement as a PDF. Its libraries are slow to import, so import it only when needed."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
 from kibubu_client.currencies import Currency
 
 FONT = "DejaVu"
-_FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # letters of every language of the menu
+_FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # These fonts cover all of the menu's languages.
 _PDF_TITLES = ("Date and time", "Receipt", "Kind", "Other party", "Note", "In or out", "Balance")
 _PDF_WIDTHS = (29, 22, 23, 42, 26, 23, 25)
 

@@ -1,1 +1,1 @@
-"""What each kind of table holds: its columns, and what its lines become. kibubu_tables reads the files."""
+"""Defines the columns of each kind of input table, and converts its lines. kibubu_tables reads the files."""

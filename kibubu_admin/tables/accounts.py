@@ -1,4 +1,4 @@
-"""A table of customers' accounts to open."""
+"""Reads a table of customer accounts to open."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Customer(NamedTuple):
 def read_customers(
     path: Path, currency: str, tier: int | None, saved: Saved = AS_FOUND
 ) -> tuple[Table, list[tuple[Line, Customer]]]:
-    """With the lines that have no problem. `currency` and `tier`: where a line names none. Raises TableError."""
+    """Return the table and its valid lines. `currency` and `tier` are defaults for empty cells. Raises TableError."""
     table = read_table(path, (PHONE, _NAME, TIER, CURRENCY), saved)
     read = [(line, _customer(table, line, currency, tier)) for line in table.lines]
     refuse_doubles(table, PHONE, ((line, (one.msisdn, one.currency)) for line, one in read if one.msisdn))

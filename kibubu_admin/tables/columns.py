@@ -1,5 +1,8 @@
-"""Columns that several tables have. Titles are in the menu's languages: English, Kiswahili, French, Hausa, Yoruba and
-Portuguese; accents, letter case and spaces do not count."""
+"""Defines the columns that several tables share.
+
+Titles may be in any of the menu's languages: English, Kiswahili, French, Hausa, Yoruba and Portuguese. Accents, letter
+case and spaces are ignored.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ def phone(table: Table, line: Line, currency: str) -> str | None:
 
 
 def refuse_doubles(table: Table, column: Column, keyed: Iterable[tuple[Line, Hashable]], way_out: str = "") -> None:
-    """All lines of a double are refused, the first too: which of them is right is for a person to say."""
+    """Refuse all lines that share a key, including the first, because only a person can tell which is right."""
     by_key: dict[Hashable, list[Line]] = defaultdict(list)
     for line, key in keyed:
         if key:

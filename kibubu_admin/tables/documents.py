@@ -1,5 +1,8 @@
-"""A file as the body of a document. Nodes read TOML in UTF-8 only, so a tariff or tiers from a spreadsheet become that
-here; the rules of prices and limits stay the leader's, whose complaints are led back to their lines."""
+"""Reads a file as the body of a configuration document.
+
+Nodes accept only TOML in UTF-8, so tariffs and tiers from a spreadsheet are converted here. The leader still validates
+prices and limits, and its errors are mapped back to the table's lines.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +27,14 @@ _NUMBER = re.compile(r"(?:[A-Za-z]{3} ?)?[0-9][0-9., ]*(?:%|/=| ?[A-Za-z]{3})?")
 @dataclass(frozen=True, slots=True)
 class DocumentFile:
     body: bytes
-    lines: dict[str, int] = field(default_factory=dict)  # by the name that a node has for it: send_money.bands[2]
+    lines: dict[str, int] = field(default_factory=dict)  # Line numbers by field name, such as send_money.bands[2].
 
     def with_lines(self, complaint: str) -> str:
         return _FIELD.sub(lambda at: f"line {self.lines[at[0]]}, {at[0]}" if at[0] in self.lines else at[0], complaint)
 
 
 def read_document(kind: str, path: Path, saved: Saved = AS_FOUND) -> DocumentFile:
-    """Raises TableError."""
+    """Read a file as a document body, converting a table of tariffs or tiers to TOML. Raises TableError."""
     with path.open("rb") as file:
         content = file.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
@@ -62,7 +65,7 @@ def _of_table(kind: str, path: Path, saved: Saved) -> DocumentFile:
 
 
 def _check_unread(table: Table, ours: str) -> None:
-    """A misspelt title would turn a limit into none, or a fee into nothing."""
+    """Refuse an unknown column that holds numbers, because a misspelt title would silently drop a limit or a fee."""
     for at, title in table.unread().items():
         if any(_NUMBER.fullmatch(cell) for line in table.lines for cell in line.cells[at : at + 1]):
             rule = f"holds numbers and is none of ours: take it out, or call it one of {ours}"

@@ -1,4 +1,4 @@
-"""A table of what payments turned out to be, each named by its id or its receipt."""
+"""Reads a table of fraud labels, in which each payment is identified by its ID or receipt."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Label(NamedTuple):
 
 
 def read_labels(path: Path, saved: Saved = AS_FOUND) -> tuple[Table, list[tuple[Line, Label]]]:
-    """With the lines that have no problem. Raises TableError."""
+    """Return the table and its valid lines. Raises TableError."""
     table = read_table(path, (PAYMENT, _LABEL, _SOURCE, _COMMENT), saved)
     read = [(line, _label(table, line)) for line in table.lines]
     refused = table.refused()

@@ -1,4 +1,4 @@
-"""A table of payments from one business. A totals row is checked, and never paid."""
+"""Reads a table of bulk payments from one business. A totals row is checked and never paid."""
 
 from __future__ import annotations
 
@@ -38,11 +38,11 @@ _SURELY_TOTAL = ("total", "totals", "subtotal", "grand total", "total général"
 @dataclass(frozen=True, slots=True)
 class Salaries:
     table: Table
-    read: list[tuple[Line, bulk_pb2.Row]]  # all lines but totals
+    read: list[tuple[Line, bulk_pb2.Row]]  # All lines except totals.
     notes: list[str]
 
     def good(self) -> list[tuple[Line, bulk_pb2.Row]]:
-        """The lines without a problem, their rows numbered."""
+        """Return the valid lines, and number their rows from 1."""
         refused = self.table.refused()
         found = [(line, row) for line, row in self.read if line.number not in refused]
         for number, (_, row) in enumerate(found, 1):
@@ -51,7 +51,10 @@ class Salaries:
 
 
 def read_salaries(path: Path, currency: str, saved: Saved = AS_FOUND, *, allow_duplicates: bool) -> Salaries:
-    """Raises TableError for the file as a whole; what is wrong with single lines is in the table's problems."""
+    """Read a table of payments.
+
+    Raises TableError if the whole file is unusable; line errors go into `table.problems`.
+    """
     table = read_table(path, (PHONE, AMOUNT, REFERENCE, CURRENCY, CORRECTS), saved)
     found, sums = Salaries(table, [], []), _Sums(currency)
     for line in table.lines:
@@ -91,11 +94,12 @@ def _row(table: Table, line: Line, amount_minor: int | None, currency: str) -> b
 
 
 def _is_total(table: Table, line: Line, *, fits: bool) -> bool:
-    """`fits`: its amount is the sum of several lines above."""
-    if sum(map(str.isdigit, table.text(line, PHONE))) >= _PHONE_DIGITS_MIN:  # it may be dragged one line too far
+    """Return whether a line is a totals row. `fits` says that its amount is the sum of several lines above it."""
+    # A phone number may have been filled down too far.
+    if sum(map(str.isdigit, table.text(line, PHONE))) >= _PHONE_DIGITS_MIN:
         if any(cell.lower().rstrip(" :") in _SURELY_TOTAL for cell in line.cells):
             return True
-        if fits and any(map(says_total, line.cells)):  # Sum is a family name, too
+        if fits and any(map(says_total, line.cells)):  # "Sum" is also a family name.
             table.refuse(line, AMOUNT, "is the sum of the lines above: take a total's number out, or move a payment up")
         return False
     is_bare = sum(map(bool, line.cells)) == 1
@@ -120,7 +124,7 @@ class _Sums:
         return self.lines > 1 and total_minor in (self.all_minor, self.section_minor)
 
     def checked(self, line: Line, total_minor: int) -> str:
-        """A note for the maker. Raises TableError."""
+        """Check a totals row against the lines above it, and return a note for the submitter. Raises TableError."""
         subject, section_minor = (
             f"line {line.number}: the total of {money(self.currency, total_minor)}",
             self.section_minor,

@@ -1,4 +1,4 @@
-"""A tariff as a table: a line for each band. What holds for many lines is written once, as in merged cells."""
+"""Reads a tariff from a table with one line per fee band. A value shared by many lines may be written only once."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ COLUMNS = (_KIND, _FROM, _TO, _FEE, _BUSINESS_FEE, *_OF_TARIFF, *_OF_KIND)
 
 
 def content_of(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
-    """The document, and the line of each band. Raises TableError."""
+    """Return the tariff document, and the line number of each band. Raises TableError."""
     content = _settings(table, table.lines, _OF_TARIFF)
     places: dict[str, int] = {}
     for column in (CURRENCY, _DATE, _EXCISE):

@@ -1,4 +1,4 @@
-"""A table of tiers and their limits: a line for each tier."""
+"""Reads KYC tiers and their limits from a table with one line per tier."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _NO_LIMIT = spellings("no limit, unlimited, bila kikomo, illimité, babu iyaka, 
 
 
 def content_of(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
-    """The document, and the line of each tier."""
+    """Return the tiers document, and the line number of each tier."""
     lines = {f"tier[{at}]": line.number for at, line in enumerate(table.lines)}
     return {"tier": [_tier(table, line) for line in table.lines]}, lines
 

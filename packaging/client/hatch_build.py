@@ -1,4 +1,4 @@
-"""Builds kibubu-client from the root project: kibubu_client, and stubs that older libraries accept too."""
+"""Builds kibubu-client from the root project: kibubu_client, and stubs that also work with older gRPC libraries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Builds kibubu-host from the root project, so that no list of files or versions exists twice."""
+"""Builds kibubu-host from the root project, so that lists of files and versions are not duplicated."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The rows of `kibubu bench` that measure an API edge, as businesses meet it over HTTP."""
+"""Implements the benchmarks that measure an API edge over HTTP, as businesses use it."""

@@ -1,4 +1,7 @@
-"""`python -m cluster.bench.api.bare PORT`: the edge's framework and server, with an endpoint that only answers."""
+"""Serves a no-op endpoint with the API edge's framework and server, as a baseline.
+
+Run it with `python -m cluster.bench.api.bare PORT`.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Measures a request to pay as a whole: the HTTP request, the customer's approval with the PIN, the payment and the
-delivered callback.
+"""Measures a request to pay end to end: the HTTP request, the customer's PIN approval, the payment and the callback.
 
-It reaches the cluster only through HTTP and the Python client, and it imports nothing that release 0.2.0 lacks. To
-compare two releases, run this file as a script with the interpreter of each checkout.
+It reaches the cluster only through HTTP and the Python client. To compare two releases, run this file as a script with
+the interpreter of each checkout.
 """
 
 from __future__ import annotations
@@ -76,7 +75,7 @@ class _Callback(msgspec.Struct, rename="camel"):
 
     @property
     def credited_minor(self) -> int:
-        """The amount that the shop keeps after its own fee."""
+        """Return the amount that the shop keeps after its own fee."""
         if self.transaction_status != "completed":
             return 0
         return _minor(self.amount) - sum(_minor(fee.fee_amount) for fee in self.fees if fee.fee_type == "creditParty")
@@ -108,7 +107,7 @@ class _CheckoutReceiver(asyncio.Protocol):
 
 
 class Journeys:
-    """A load of checkouts. Each checkout starts its next request when the callback of the last one has arrived."""
+    """Simulates concurrent checkouts. Each starts its next request when the callback of the previous one arrives."""
 
     def __init__(self, address: str, phone: Client, shops: Sequence[Shop], payers: Payers, checkouts: int) -> None:
         self._address, self._phone, self._payers, self._checkouts = host_and_port(address), phone, payers, checkouts
@@ -119,7 +118,7 @@ class Journeys:
         self.credited_minor: Counter[int] = Counter()  # by account number, according to the callbacks
 
     def note_callback(self, shop: Shop, callback: _Callback) -> None:
-        """A callback that is delivered twice counts once, and one of another load does not count."""
+        """Count a callback, unless it is a duplicate or belongs to another run."""
         if (awaited := self._awaited.pop(callback.server_correlation_id, None)) is not None:
             self.credited_minor[shop.account_number] += callback.credited_minor
             awaited.set_result(callback)
@@ -146,7 +145,7 @@ class Journeys:
             connection.transport.close()
 
     async def _journey(self, connection: _Connection) -> str:
-        """Returns what went wrong, or an empty string if the callback reported the payment."""
+        """Run one checkout. Return what went wrong, or "" if the callback reported the payment."""
         number, payer = next(self._numbers), self._payers.take()[0]
         till, headers = self._shops[number % len(self._shops)]
         body = _BODY % (_SHILLINGS_MIN + number % _AMOUNTS, payer.encode(), till)
@@ -169,9 +168,10 @@ async def checked_journeys(
     address: str, client: Client, shops: Sequence[Shop], listeners: Sequence[socket.socket], payers: Payers,
     checkouts: int,
 ) -> AsyncIterator[Journeys]:  # fmt: skip
-    """Receives each shop's callbacks on its listener while the load is in use.
+    """Yield the load, and receive each shop's callbacks on its listener meanwhile.
 
-    Raises RuntimeError at the end if a shop's balance has not grown by exactly what its callbacks reported."""
+    Raises RuntimeError at the end if a shop's balance has not grown by exactly what its callbacks reported.
+    """
     journeys, before = Journeys(address, client, shops, payers, checkouts), await _balances_minor(client, shops)
     async with AsyncExitStack() as stack:
         stack.push_async_callback(journeys.close)
@@ -196,7 +196,7 @@ async def _balances_minor(client: Client, shops: Sequence[Shop]) -> dict[int, in
 @click.option("--checkouts", type=click.IntRange(1, 4_000), default=512, show_default=True)
 @click.option("--customers", type=click.IntRange(4_000, 100_000), default=20_000, show_default=True)
 def main(seconds: float, checkouts: int, customers: int) -> None:
-    """Starts a temporary cluster and prints completed requests a second, and the CPU time of each, as JSON."""
+    """Start a temporary cluster and print completed requests per second, and the CPU time of each, as JSON."""
     with ExitStack() as stack:
         layout = stack.enter_context(temporary_cluster(layout_from_environment(), "bench", click.echo))
         caller = stack.enter_context(operator_caller(layout, deadline_s=60))

@@ -1,4 +1,4 @@
-"""Businesses' servers, which answer every callback with 200 after a while."""
+"""Simulates businesses' servers, which answer every callback with 200 after a delay."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _BACKLOG = 1_024
 
 @dataclass(slots=True)
 class Received:
-    """The callbacks that have been answered, each once."""
+    """The distinct callbacks that have been answered, and a count of duplicates."""
 
     bodies: dict[bytes, bytes] = field(default_factory=dict)  # by webhook-id
     times_s: list[float] = field(default_factory=list)
@@ -62,7 +62,10 @@ def url_of(listener: socket.socket) -> str:
 
 @asynccontextmanager
 async def receiving(listeners: Sequence[socket.socket], delay_s: float) -> AsyncIterator[Received]:
-    """The listeners stay open afterwards, so that no other program gets an address that the ledger still holds."""
+    """Answer callbacks on the listeners during the block.
+
+    The listeners stay open afterwards, so that no other program gets an address that is still registered in the ledger.
+    """
     received, loop = Received(), asyncio.get_running_loop()
     async with AsyncExitStack() as stack:
         for listener in listeners:

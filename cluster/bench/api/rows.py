@@ -1,4 +1,4 @@
-"""Measures the API's rows: whole requests to pay, their acceptance alone (also by a timetable), and callbacks."""
+"""Measures the API workloads: complete requests to pay, their acceptance alone (also open-loop), and callbacks."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from kibubu_admin.nodes.health import find_leader
 from kibubu_client import Client
 
 RECEIVER_DELAY_S = 0.05
-WAITING_PER_S = 2_000  # callbacks that are made beforehand for each second of a repeat and of its warm-up
+WAITING_PER_S = 2_000  # Callbacks queued in advance for each second of a repeat and its warm-up.
 FIRST_TILL = 910_001
 _LOOK_S = 0.01
 
 
 class ApiRows:
-    """Nothing is made or started before the first of them, so that the other rows meet a ledger without businesses."""
+    """Runs the API workloads. Businesses are created on first use, so that earlier workloads run without them."""
 
     def __init__(self, layout: Layout, caller: Caller, pace: Timing) -> None:
         self._layout, self._caller, self._pace = layout, caller, pace
@@ -47,7 +47,10 @@ class ApiRows:
             listener.close()
 
     async def measure(self, setting: Workload, payers: Payers) -> tuple[list[Run], Baseline | None]:
-        """Raises RuntimeError where the figures would mean nothing."""
+        """Run one API workload and return its repeats and baseline, if any.
+
+        Raises RuntimeError if the result is invalid.
+        """
         for number in range(len(self._shops), RECEIVERS):
             self._listeners.append(socket.create_server((LOOPBACK, 0)))
             self._shops.append(open_shop(self._caller, str(FIRST_TILL + number), url_of(self._listeners[-1])))
@@ -99,8 +102,10 @@ class ApiRows:
             await load.close()
 
     async def _callbacks(self, client: Client, payers: Payers) -> Run:
-        """Customers pay while no edge runs, and then one sends all confirmations. A callback's time is how long after
-        the warm-up it was answered."""
+        """Measure callback delivery: customers pay while no edge runs, then an edge starts and sends the backlog.
+
+        A callback's latency is the time from the end of the warm-up until it was answered.
+        """
         for shop in self._shops:
             registration = Registration(dialect="daraja", confirmation_url=shop.callback_url)
             await client.register_addresses(shop.credential, shop.account_number, registration)

@@ -1,5 +1,7 @@
-"""Businesses' programs over plain HTTP, on connections that stay open. A client library would take more of the shared
-cores than the edge that is measured."""
+"""Generates API load over plain keep-alive HTTP connections.
+
+A client library would use more of the shared cores than the edge that is being measured.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +40,7 @@ class _Connection(asyncio.Protocol):
 
 
 class HttpLoad:
-    """With `per_second`, by a timetable."""
+    """Sends requests on a fixed number of connections: open-loop if `per_second` is set, and otherwise back to back."""
 
     def __init__(self, address: str, request: Callable[[], bytes], connections: int, per_second: float = 0.0) -> None:
         self._address, self._request = host_and_port(address), request

@@ -1,4 +1,4 @@
-"""An API edge beside a cluster, without the sandbox's phones; and the bare endpoint that it is compared with."""
+"""Starts an extra API edge without the sandbox, and the no-op endpoint that serves as its baseline."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Server:
 
 
 def another_edge(layout: Layout) -> AbstractContextManager[Server]:
-    """Its callbacks go to this machine and nowhere else."""
+    """Run an API edge that sends callbacks only to this machine."""
     ensure_certificates(layout.certificates, [(API, API)])
     ports, tls = replace(layout, port_base=free_port_base()), tls_paths(layout.certificates, API, API)
     settings = {
@@ -47,7 +47,7 @@ def bare_endpoint(layout: Layout) -> AbstractContextManager[Server]:
 
 @contextmanager
 def _running(layout: Layout, name: str, module: Sequence[str], address: str) -> Iterator[Server]:
-    """Raises RuntimeError when it does not come up."""
+    """Run a server module during the block. Raises RuntimeError if it does not start."""
     pid_file, log_file = layout.pid_file(name), layout.log_file(name)
     try:
         processes.start(name, [layout.python, "-m", *module], pid_file=pid_file, log_file=log_file, cwd=PROJECT_ROOT)

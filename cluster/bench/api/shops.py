@@ -1,4 +1,4 @@
-"""The businesses of a measurement, and what they ask for."""
+"""Creates the businesses of the API benchmarks, and builds their requests."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, id_bytes, new_id
 
-REQUESTS_PER_S = 1_000_000  # a measurement meets the edge, not the key's limit
+REQUESTS_PER_S = 1_000_000  # High enough that the key's rate limit never applies.
 PAYMENTS_AT_ONCE = 256
 _HEAD = (
     b"POST /v1.2/mm/transactions/type/merchantpay HTTP/1.1\r\nHost: edge\r\nContent-Type: application/json\r\n"
@@ -42,7 +42,7 @@ class Shop:
 
 
 def open_shop(caller: Caller, till: str, callback_url: str, opening_minor: int = 0) -> Shop:
-    """A business with a till, and a key that has every right."""
+    """Create a business with a till and an API key that has every right."""
     create_accounts(caller, [DemoAccount(f"Shop {till}", "till", till, AccountKind.TILL, opening_minor=opening_minor)])
     credential = Credential(key_id=str(uuid.uuid4()), secret=api_keys.new_secret())
     key = Key(
@@ -54,7 +54,7 @@ def open_shop(caller: Caller, till: str, callback_url: str, opening_minor: int =
 
 
 def requests_to_pay(shops: Sequence[Shop], payers: Payers) -> Callable[[], bytes]:
-    """In GSMA's dialect, each from any of the shops to the next customer."""
+    """Return a function that builds a GSMA request to pay, from a random shop to the next customer."""
     prepared = [(shop.till.encode(), _headers(shop)) for shop in shops]
 
     def request() -> bytes:
@@ -71,8 +71,10 @@ def _headers(shop: Shop) -> bytes:
 
 
 async def check_requests(client: Client, shops: Sequence[Shop]) -> int:
-    """How many the ledger has. This dialect answers 202 also to what fails at once, which costs less: so the newest
-    must not have failed. Raises RuntimeError."""
+    """Return the number of requests to pay in the ledger. Raises RuntimeError if a recent one failed immediately.
+
+    The GSMA API also answers 202 to such requests, which are cheaper and would inflate the result.
+    """
     total = 0
     for shop in shops:
         page = await client.list_operations(ListOperationsRequest(credential=shop.credential))
@@ -84,7 +86,7 @@ async def check_requests(client: Client, shops: Sequence[Shop]) -> int:
 
 
 async def pay_shops(client: Client, shops: Sequence[Shop], payers: Payers, count: int) -> int:
-    """As customers do on their phones. Returns how many were paid; the fraud check may hold some."""
+    """Make `count` till payments as customers, and return how many were paid. The fraud check may hold some."""
     turns = iter(range(count))
 
     async def pay(turn: int) -> bool:

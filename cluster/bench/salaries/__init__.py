@@ -1,1 +1,1 @@
-"""The row `bulk`: a business pays its staff while everybody else goes on paying."""
+"""Implements the bulk workload, in which a business pays its staff while ordinary payments continue."""

@@ -1,6 +1,7 @@
-"""Runs `kibubu bulk` in a process of its own, so that reading a large file does not hold up the load beside it.
+"""Runs `kibubu bulk` in its own process, so that reading a large file does not delay the concurrent load.
 
-The process stays, since Python's start is no part of a batch, and the CPU of one that has ended would not be counted.
+The process stays alive between commands: Python's start-up is not part of a batch, and the CPU time of an exited
+process would not be counted.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ class Clerk:
         self._process = process
 
     async def bulk(self, *arguments: str) -> None:
-        """Raises RuntimeError with what the command has said against it."""
+        """Run `kibubu bulk` with these arguments. Raises RuntimeError with the command's error output if it fails."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(json.dumps(arguments).encode() + b"\n")

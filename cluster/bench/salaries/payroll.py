@@ -1,4 +1,4 @@
-"""The staff, its file of salaries, and the proof that each of them was paid once."""
+"""Creates the employees and their salary file, and checks that each was paid exactly once."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kibubu_admin.vocabulary import AccountKind
 
 FIRST_PHONE = 254_746_000_000
 FIRST_PAYBILL = 920_001
-SHILLINGS = (8_000, 40_000)  # the least and the most; they lie in two bands of the tariff
+SHILLINGS = (8_000, 40_000)  # The minimum and maximum, which span two fee bands.
 _FEE_MINOR_MAX = 10_000
 _IN_CALL = 500
 
@@ -29,14 +29,14 @@ class Payroll:
         return [account.balance_minor for page in pages for account in look_up(caller, page)]
 
     def check_paid_once(self, before_minor: list[int], after_minor: list[int]) -> None:
-        """Raises RuntimeError."""
+        """Raise RuntimeError unless every balance has grown by exactly one salary."""
         due = zip(self.amounts_minor.values(), before_minor, after_minor, strict=True)
         if wrong := sum(after - before != amount for amount, before, after in due):
             raise RuntimeError(f"{wrong:,} of {len(before_minor):,} people were not paid their salary exactly once")
 
 
 def write_payroll(file: Path, count: int) -> Payroll:
-    """Of the first so many of the staff."""
+    """Write a salary file for the first `count` employees."""
     rng = random.Random(count)
     shillings = {str(FIRST_PHONE + number): rng.randint(*SHILLINGS) for number in range(count)}
     with file.open("w", encoding="utf-8", newline="") as opened:
@@ -46,7 +46,7 @@ def write_payroll(file: Path, count: int) -> Payroll:
 
 
 def hire(caller: Caller, count: int) -> None:
-    """Those who have an account already keep it."""
+    """Create accounts for `count` employees. Existing accounts are kept."""
     for first in range(0, count, _IN_CALL):
         phones = (str(FIRST_PHONE + number) for number in range(first, min(first + _IN_CALL, count)))
         staff = [FirstAccount(f"Employee {phone[-6:]}", "msisdn", phone, AccountKind.CUSTOMER) for phone in phones]
@@ -54,7 +54,7 @@ def hire(caller: Caller, count: int) -> None:
 
 
 def new_employer(caller: Caller, payroll: Payroll) -> str:
-    """The number of a paybill that has the money and no earlier batch, with which a review would compare this one."""
+    """Create a funded paybill and return its number. It is new, so that the review has no earlier batch to compare."""
     number = FIRST_PAYBILL
     while look_up(caller, [("paybill", str(number))])[0].account_number:
         number += 1

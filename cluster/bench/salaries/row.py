@@ -1,5 +1,8 @@
-"""Measures the row. Its rate is that of the salaries, from reading their file to the last one paid; its latencies are
-those of the ordinary payments that fall due meanwhile, and each repeat first measures these alone."""
+"""Measures the bulk workload.
+
+The rate is that of the salaries, from reading the file to the last payment. The latencies are those of the ordinary
+payments made meanwhile, which each repeat first measures without a batch.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ _CHECKER = "bench-checker"
 async def measure_salaries(
     layout: Layout, caller: Caller, leader_id: str, setting: Workload, payers: Payers, pace: Timing
 ) -> tuple[list[Run], BulkImpact]:
-    """Raises RuntimeError where a command fails, or somebody was not paid exactly once."""
+    """Run the bulk workload. Raises RuntimeError if a command fails or somebody was not paid exactly once."""
     hire(caller, setting.batch)
     few = write_payroll(layout.home / "few-salaries.csv", min(setting.batch, WARM_UP_ROWS))
     payroll = write_payroll(layout.home / "salaries.csv", setting.batch)
@@ -66,7 +69,7 @@ async def _beside(
         steps_s = await _pay(clerk, payroll, employer)
     finally:
         schedule.end_s = time.perf_counter()
-        spent = cost(before, meter.read())  # what is due within the next moments is no part of it
+        spent = cost(before, meter.read())  # Excludes the payments that are still due.
         tally = await paying
     return Run(
         sum(steps_s.values()), replace(tally, done=len(payroll.amounts_minor)), spent, os.getloadavg()[0]
@@ -74,7 +77,7 @@ async def _beside(
 
 
 async def _pay(clerk: Clerk, payroll: Payroll, employer: str) -> dict[str, float]:
-    """How long each step took."""
+    """Submit, approve and pay a batch, and return the duration of each step."""
     batch_id, steps_s = f"salaries-{employer}", {}
     for name, arguments in (
         ("submitting", ("submit", str(payroll.file), "--from", f"paybill:{employer}", "--id", batch_id)),

@@ -1,5 +1,5 @@
-"""TigerBeetle as the measure of Kibubu: three replicas from a binary that the user has, and its own client.
+"""Benchmarks TigerBeetle for comparison: three replicas from the user's binary, with TigerBeetle's own client.
 
-It is written by TigerBeetle's manual and has not met a real server yet. With KIBUBU_TIGERBEETLE=PATH,
+This code follows TigerBeetle's manual and has not been run against a real server. With KIBUBU_TIGERBEETLE=PATH,
 tests/cluster/bench/test_tigerbeetle.py runs one.
 """

@@ -1,4 +1,4 @@
-"""The load on TigerBeetle: Kibubu's own transfers in its form, and small calls joined as Kibubu's client joins them."""
+"""Generates the load on TigerBeetle: the same transfers, with small calls batched as Kibubu's client batches them."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from cluster.bench.tigerbeetle.session import CREATED, EVENTS_MAX, RESULT, TRANS
 from cluster.bench.workloads import Workload
 from kibubu_client.records import Records
 
-SESSIONS_MAX = 4  # each has one request on its way; Kibubu's leader has as many entries
+SESSIONS_MAX = 4  # Each has one request in flight, matching the entries in flight at Kibubu's leader.
 _ONE_CREATED = CREATED.to_bytes(4, "little")
 _STATUS_AT = 8
 
 
 def packed(transfers: Records) -> bytes:
-    """Kibubu's records as TigerBeetle's. Their ids grow with time, as it recommends."""
+    """Convert Kibubu's transfer records to TigerBeetle's. The IDs increase with time, as TigerBeetle recommends."""
     made = np.zeros(len(transfers), TRANSFER)
     made["id"]["_low"], made["id"]["_high"] = transfers["id_lo"], transfers["id_hi"]
     made["debit_account_id"]["_low"] = transfers["debit_account"]
@@ -34,7 +34,7 @@ def packed(transfers: Records) -> bytes:
 
 
 class RequestBatcher:
-    """What callers ask for within one turn of the loop is one packet: the library is called once for all of them."""
+    """Combines the calls made in one iteration of the event loop into one request to the client library."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -78,13 +78,15 @@ class RequestBatcher:
 
 class TransferLoad:
     def __init__(self, sessions: Sequence[Session], setting: Workload, feed: TransferFeed) -> None:
-        """`feed`: of `packed` transfers."""
+        """Create the load. `feed` must produce transfers converted by `packed`."""
         self._sessions, self._setting, self._feed = sessions, setting, feed
         self._create = self._spread()
         self.calls = 0
 
     async def take_quickest_way(self, seconds: float) -> str:
-        """One session makes the largest requests, and several keep more of them on their way."""
+        """Keep the faster method and return its name: one session with large requests, or several with more in
+        flight.
+        """
         ways = {
             "one session, its calls joined": RequestBatcher(self._sessions[0]).create,
             f"{len(self._sessions)} sessions, the calls spread over them": self._spread(),
@@ -105,11 +107,11 @@ class TransferLoad:
         return await CallLoad(self._call, self._setting.clients).run(seconds)
 
     async def _call(self, _others: Counter[str]) -> int:
-        """Raises PeerError for a refusal: no account can run out of money."""
+        """Send one batch. Raises PeerError if a transfer is refused, since no account can run out of money."""
         self.calls += 1
         results, batch = await self._create(self._feed.take()), self._setting.batch
         if batch == 1 and results[_STATUS_AT : _STATUS_AT + len(_ONE_CREATED)] == _ONE_CREATED:
-            return 1  # without numpy, which would be much of a single transfer's cost
+            return 1  # Avoids NumPy, which would dominate the cost of one transfer.
         check_created(results)
         return batch
 
@@ -119,7 +121,7 @@ class TransferLoad:
 
 
 def check_created(results: bytes) -> None:
-    """Of accounts or transfers. Raises PeerError."""
+    """Raise PeerError unless every account or transfer was created."""
     statuses = np.frombuffer(results, RESULT)["status"]
     if (refused := statuses[statuses != CREATED]).size:
         raise PeerError(

@@ -1,4 +1,4 @@
-"""TigerBeetle's books: the accounts that they begin with, and afterwards each balance against what was sent."""
+"""Creates TigerBeetle's initial accounts, and afterwards checks each balance against the transfers sent."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.records import TRANSFER, Records
 
-ANSWER_WAIT_S = 60.0  # its client would wait for ever
+ANSWER_WAIT_S = 60.0  # TigerBeetle's client has no timeout of its own.
 
 
 class PeerLedger:
-    """Of accounts 1 to `accounts`; the next one issues their money. Its methods raise PeerError."""
+    """Manages accounts 1 to `accounts`, and one more that issues their money. Its methods raise PeerError."""
 
     def __init__(self, connect: Callable[[], Session], accounts: int) -> None:
         self._connect = connect
         self._numbers = list(range(1, accounts + 1))
         self._ids = IdSource()
-        self._loads: list[tuple[int, TransferLoad]] = []  # with their batch
+        self._loads: list[tuple[int, TransferLoad]] = []  # Each with its batch size.
 
     def open(self) -> None:
         count = len(self._numbers)
@@ -53,7 +53,10 @@ class PeerLedger:
         return load
 
     def check(self, done: int) -> str:
-        """The load keeps no books, which would cost it time: its feed is run again, and gives the same pairs."""
+        """Verify every balance and return a summary line.
+
+        The seeded feeds are replayed, since recording would slow the load.
+        """
         count = len(self._numbers)
         debited, credited = np.zeros(count + 1, np.int64), np.full(count + 1, OPENING_MINOR)
         for batch, load in self._loads:
@@ -112,7 +115,7 @@ class TigerBeetle:
 
 @contextmanager
 def running(binary: Path, release: str, folder: Path, accounts: int) -> Iterator[TigerBeetle]:
-    """Raises PeerError."""
+    """Run TigerBeetle with funded accounts during the block. Raises PeerError."""
     with running_replicas(binary, folder) as replicas:
         books = PeerLedger(partial(NativeSession, CLUSTER_ID, replicas.addresses), accounts)
         try:

@@ -1,5 +1,8 @@
-"""Formats and starts three replicas on loopback as TigerBeetle's manual does for production: never `--development`,
-which its makers rule out for benchmarks. So the folder's file system must offer direct I/O, and the kernel io_uring."""
+"""Formats and starts three TigerBeetle replicas on loopback, in production mode.
+
+TigerBeetle's makers rule out `--development` for benchmarks, so the file system must support direct I/O and the kernel
+io_uring.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ _RELEASE = r"([0-9]+)\.([0-9]+)\.([0-9]+)"
 
 
 def release_of(binary: Path) -> str:
-    """Raises PeerError where it is no TigerBeetle, or one that the installed client is too new for."""
+    """Return the binary's version. Raises PeerError if it is not TigerBeetle, or is older than the installed client."""
     said = _run(binary, "version", wait_s=VERSION_WAIT_S)
     found = re.match(rf"TigerBeetle version ({_RELEASE})", said)
     if found is None:
@@ -66,7 +69,7 @@ class Replicas:
         return ",".join(f"{LOOPBACK}:{port}" for port in self.ports)
 
     def check_running(self) -> None:
-        """Raises PeerError. Two would go on, but then they do less work than three."""
+        """Raise PeerError if a replica has exited. Two replicas would continue, but do less work than three."""
         for number, child in enumerate(self.children):
             if child.poll() is not None:
                 hint = " (each takes gigabytes of memory)" if child.returncode == -9 else ""
@@ -95,14 +98,14 @@ class Replicas:
         self.check_running()
         try:
             sockets = [one for child in self.children for one in psutil.Process(child.pid).net_connections("tcp")]
-        except psutil.Error:  # It has just ended, and the next look says how.
+        except psutil.Error:  # It has just exited; the next check reports how.
             return False
         return {one.laddr.port for one in sockets if one.laddr and one.status == psutil.CONN_LISTEN} >= set(self.ports)
 
 
 @contextmanager
 def running_replicas(binary: Path, folder: Path) -> Iterator[Replicas]:
-    """All is gone afterwards. Raises PeerError."""
+    """Run the replicas during the block, then kill them and delete their data. Raises PeerError."""
     first_port = free_port_base()
     replicas = Replicas(folder, range(first_port, first_port + REPLICAS))
     folder.mkdir(parents=True)

@@ -1,7 +1,7 @@
-"""A session of TigerBeetle's own client library, which is handed records that numpy has packed.
+"""Calls TigerBeetle's native client library directly, with records packed by NumPy.
 
-The package's `ClientAsync` makes and checks Python objects for each event and each result. That costs more than a
-replica needs for a transfer, so with it one would measure the load generator.
+The package's `ClientAsync` creates and checks Python objects for each event and result. That costs more than a replica
+needs for a transfer, so it would measure the load generator instead.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from tigerbeetle import bindings
 
 from cluster.bench.peers import PeerError
 
-EVENTS_MAX = 8_000  # in a request, which holds 8,189
+EVENTS_MAX = 8_000  # Events per request; the limit is 8,189.
 CREATED = int(bindings.CreateTransferStatus.CREATED)
 TRANSFER, ACCOUNT = np.dtype(bindings.CTransfer), np.dtype(bindings.CAccount)
-RESULT = np.dtype(bindings.CCreateTransferResult)  # one for each event; that of an account has the same form
+RESULT = np.dtype(bindings.CCreateTransferResult)  # One per event. An account's result has the same layout.
 _REASONS = {
     bindings.PacketStatus.CLIENT_RELEASE_TOO_LOW: "the binary takes no client as old as the package tigerbeetle here",
     bindings.PacketStatus.CLIENT_RELEASE_TOO_HIGH: "the binary is older than the package tigerbeetle here",
@@ -29,13 +29,16 @@ _REASONS = {
 
 class Session(Protocol):
     async def ask(self, operation: bindings.Operation, events: bytes) -> bytes:
-        """The packed results. It never gives up by itself. Raises PeerError."""
+        """Send events and return the packed results. There is no timeout. Raises PeerError."""
 
     def close(self) -> None: ...
 
 
 class NativeSession:
-    """Has one request on its way, and joins what waits behind it. Belongs to the event loop in which it was made."""
+    """A client session with one request in flight, which batches the calls waiting behind it.
+
+    It is tied to one event loop.
+    """
 
     def __init__(self, cluster_id: int, addresses: str, begin: Callable[..., Any] = bindings.tb_client_init) -> None:
         self._loop = asyncio.get_running_loop()
@@ -75,5 +78,5 @@ class NativeSession:
             answer.set_exception(PeerError(f"TigerBeetle: {_REASONS.get(known, known.name.lower())}"))
 
     def close(self) -> None:
-        """What is open fails."""
+        """Close the client. Open requests fail."""
         bindings.tb_client_deinit(ctypes.byref(self._client))

@@ -1,5 +1,7 @@
-"""Plain unary gRPC calls from another language: a small Node.js client, its packages pinned by npm's lock file and
-installed on first use. Without node and npm this row of the table is left out."""
+"""Generates unary gRPC load from another language, with a small Node.js client.
+
+Its packages are pinned by npm's lock file and installed on first use. Without node and npm, the workload is skipped.
+"""
 
 from __future__ import annotations
 
@@ -21,14 +23,16 @@ from kibubu_client.channels import NODE, server_name
 
 FOLDER = Path(__file__).resolve().parent
 PROTO = PROJECT_ROOT / ("proto" if is_checkout() else "") / "kibubu" / "ledger" / "v1" / "ledger.proto"
-ACCOUNTS_MAX = 5_000  # they travel in the command line
+ACCOUNTS_MAX = 5_000  # They are passed on the command line.
 _ANSWER_BYTES_MAX = 1 << 20
 _INSTALL_TIMEOUT_S = 300
 _GRACE_S = 30.0
 
 
 def _client_folder() -> Path:
-    """npm writes beside the client, so an installation's client runs as a copy among the user's caches."""
+    """Return the folder to run the client in. npm writes there, so an installed Kibubu uses a copy in the user's
+    cache.
+    """
     if is_checkout():
         return FOLDER
     files = {name: (FOLDER / name).read_bytes() for name in ("client.js", "package.json", "package-lock.json")}
@@ -41,7 +45,7 @@ def _client_folder() -> Path:
 
 
 def ready(folder: Path | None = None) -> str:
-    """Installs the packages when they are missing; the reason why the row is left out, or nothing."""
+    """Install the client's packages if needed. Return the reason to skip the workload, or "" if it can run."""
     missing = [name for name in ("node", "npm") if shutil.which(name) is None]
     if missing:
         return f"{' and '.join(missing)} not found: calls from another language are left out"
@@ -63,7 +67,7 @@ def ready(folder: Path | None = None) -> str:
 
 
 class UnaryLoad:
-    """One Node.js process with `clients` calls open; it serves all repeats."""
+    """One Node.js process that keeps `clients` calls open. It serves all repeats."""
 
     def __init__(self, process: asyncio.subprocess.Process, address: str) -> None:
         self._process = process
@@ -94,7 +98,7 @@ class UnaryLoad:
         return cls(process, address)
 
     async def run(self, seconds: float) -> Tally:
-        """Raises RuntimeError when the process has ended."""
+        """Run the load for this long. Raises RuntimeError if the Node.js process has exited."""
         stdin, stdout = self._process.stdin, self._process.stdout
         if stdin is None or stdout is None:
             raise RuntimeError("the Node.js client has no pipes")

@@ -1,7 +1,7 @@
-"""Judges a history: was everything that clients were told true, and is the log of every node what it must be?
+"""Checks a history: that every answer to a client was true, and that every node's log is correct.
 
-It knows the ledger's rules by a plain model of its own and imports nothing of the platform, so that no mistake of the
-node can hide in it. Pure: arrays in, problems out.
+It has its own simple model of the ledger's rules and imports nothing from the platform, so it cannot share a bug with
+the node. It is pure: it takes arrays and returns problems.
 """
 
 from cluster.chaos.checker.check import check

@@ -1,7 +1,7 @@
-"""The model of what people think better of: sends that are stopped, and questions that the fraud check asks first.
+"""Checks stopped payments and step-up challenges.
 
-A stop that was told to be in time moved nothing, one that was told to be late changed nothing, and whatever nobody
-stopped arrived. A question that nobody answered paid nothing, a wrong answer paid nothing either, a right one once.
+A payment reported as stopped moved no money, a stop reported as too late changed nothing, and every unstopped payment
+arrived. A challenge that was unanswered or answered wrongly paid nothing, and one answered correctly paid once.
 """
 
 from __future__ import annotations
@@ -55,7 +55,9 @@ def _ended(end: State | None) -> str:
 def check_reserved(
     evidence: PaymentEvidence, decided: Mapping[int, PaymentEvent], ends: Mapping[int, State], verdict: PaymentVerdict
 ) -> None:
-    """What was stopped came back with its fee: of it nothing is reserved, and nothing has moved (the balances say)."""
+    """Check that each account's reserved money equals its open held payments, so stopped payments left nothing
+    behind.
+    """
     reserved: Counter[int] = Counter()
     for one in decided.values():
         if one.state is State.HELD and one.payment_id not in ends:
@@ -79,7 +81,7 @@ def check_questions(
     for number, question in challenged.items():
         followed = decided.get(number)
         if followed is None or question.payer not in evidence.own:
-            continue  # what moved without being decided is in no balance
+            continue  # The balance check catches money that moved without a decision.
         if not given[number]:
             verdict.add(PaymentRule.PAID_UNANSWERED, named(followed))
         elif RIGHT not in given[number] and _pays(followed):

@@ -1,7 +1,7 @@
-"""The judgement. The log gives one order to everything; the checks then need one sort and one sweep.
+"""Checks a history of transfers against the log, which orders everything, so one sort and one sweep are enough.
 
-Given: an operation of two clients may overlap in time, so its place in the log is free within [invoked, completed].
-A retry may succeed by its first attempt, so an id counts from its first attempt to its first answer.
+Operations may overlap in time, so each may take effect anywhere within [invoked, completed]. A retry may succeed
+through its first attempt, so an ID's interval runs from its first attempt to its first answer.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ Ints = npt.NDArray[np.int64]
 
 @dataclass(slots=True)
 class Ids:
-    """Ids as small numbers: of each operation, and the log's row of each (-1 = not there)."""
+    """Maps IDs to small integers: for each operation, for each log row, and back to the first log row (-1 if
+    absent).
+    """
 
     of_operation: Ints
     of_logged: Ints
@@ -58,7 +60,7 @@ def check(evidence: Evidence) -> Verdict:
 
 
 def _one_log(evidence: Evidence, verdict: Verdict) -> Records:
-    """The nodes' logs in order, compared with each other; the first one stands for all."""
+    """Sort the nodes' logs, report any differences between them, and return the first."""
     ordered = {node: _in_order(log) for node, log in sorted(evidence.logs.items())}
     if not ordered:
         raise ValueError("logs: at least one node's log is needed")
@@ -75,7 +77,7 @@ def _one_log(evidence: Evidence, verdict: Verdict) -> Records:
 
 
 def _in_order(log: Records) -> Records:
-    """As a node exports it, it is: sorting would copy every record."""
+    """Return the log in order. An exported log is already sorted, and sorting it again would copy every record."""
     order = order_of(log)
     return log if bool(np.all(order[1:] >= order[:-1])) else log[np.argsort(order, kind="stable")]
 
@@ -121,7 +123,7 @@ def _check_places(log: Records, ids: Ids, verdict: Verdict) -> None:
 
 
 def _check_operations(operations: Records, log: Records, ids: Ids, verdict: Verdict) -> None:
-    """Every attempt against the log, whatever the order."""
+    """Check every attempt against the log, ignoring order."""
     rows = ids.row_in_log[ids.of_operation]
     there = rows >= 0
     acknowledged = operations["outcome"] == Outcome.ACKNOWLEDGED
@@ -141,7 +143,7 @@ def _check_operations(operations: Records, log: Records, ids: Ids, verdict: Verd
 
 
 def _check_failed(operations: Records, ids: Ids, there: npt.NDArray[np.bool_], verdict: Verdict) -> None:
-    """Absent when every attempt was a sure failure."""
+    """Check that a transfer is absent from the log if all of its attempts definitely failed."""
     maybe = np.zeros(ids.count, dtype=bool)
     maybe[ids.of_operation[operations["outcome"] != Outcome.NOT_APPLIED]] = True
     for at in np.flatnonzero(there & ~maybe[ids.of_operation]).tolist():
@@ -162,7 +164,7 @@ def _compare(
 
 
 def _check_retries(operations: Records, ids: Ids, answered_rows: Ints, verdict: Verdict) -> None:
-    """All answers about one id are the same, also when no node has it any more."""
+    """Check that all answers for one ID are identical, even if no node has that transfer any more."""
     first = np.full(ids.count, -1, dtype=np.int64)
     numbers = ids.of_operation[answered_rows]
     first[numbers[::-1]] = answered_rows[::-1]
@@ -173,7 +175,9 @@ def _check_retries(operations: Records, ids: Ids, answered_rows: Ints, verdict: 
 
 
 def _check_phantoms(evidence: Evidence, log: Records, ids: Ids, verdict: Verdict) -> None:
-    """Others move money too, but not that of the clients' own accounts."""
+    """Check that the log has no transfer that no client sent, counting only the clients' own accounts if those are
+    given.
+    """
     sent = np.zeros(ids.count, dtype=bool)
     sent[ids.of_operation] = True
     strange = ~sent[ids.of_logged]
@@ -185,7 +189,7 @@ def _check_phantoms(evidence: Evidence, log: Records, ids: Ids, verdict: Verdict
 
 
 def _check_repeats(evidence: Evidence, log: Records, verdict: Verdict) -> None:
-    """A repetition in the log has the content and the outcome of the first appearance, and comes after it."""
+    """Check that a repeated transfer in the log follows the original and has the same content and outcome."""
     for node, repeats in evidence.repeats.items():
         ids = _number_ids(repeats, log)
         first = ids.row_in_log[ids.of_operation]
@@ -199,7 +203,7 @@ def _check_repeats(evidence: Evidence, log: Records, verdict: Verdict) -> None:
 
 
 def _spans(operations: Records, ids: Ids) -> tuple[Ints, Ints]:
-    """From the first attempt to the first answer, of each id; what nobody sent spans all of time."""
+    """Return each ID's interval from its first attempt to its first answer. An ID that nobody sent spans all time."""
     invoked_ns = np.full(ids.count, NEVER_NS, dtype=np.int64)
     completed_ns = np.full(ids.count, NEVER_NS, dtype=np.int64)
     np.minimum.at(invoked_ns, ids.of_operation, operations["invoked_ns"])
@@ -210,7 +214,7 @@ def _spans(operations: Records, ids: Ids) -> tuple[Ints, Ints]:
 
 
 def _check_model(evidence: Evidence, log: Records, expired: Records, verdict: Verdict) -> Ints:
-    """What time-outs did to accounts: see model.replay."""
+    """Replay the log in the model and compare the results. Return the effects of time-outs (see model.replay)."""
     books = Books(evidence.guarded, evidence.opening_minor)
     replayed = replay(books, log, expired)
     for text in replayed.wrong_time_outs:

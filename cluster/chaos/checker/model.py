@@ -1,6 +1,6 @@
-"""A plain double-entry ledger in ordinary Python: what the outcome of every transfer in the log has to be.
+"""Models a double-entry ledger in plain Python, to compute the expected outcome of every transfer in the log.
 
-It covers what chaos sends: transfers, linked chains, pending, post, void and time-out, the overdraft rule.
+It covers what a chaos run sends: transfers, linked chains, pending, post, void and time-out, and the overdraft rule.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ ALREADY_POSTED, ALREADY_VOIDED, TIMED_OUT, TOO_MUCH = 66, 67, 68, 69
 DEBITS_EXCEED_CREDITS = 107
 REFUSED_BY_FRAUD, HELD_FOR_REVIEW = 120, 121
 GOOD = (OK, HELD_FOR_REVIEW)
-FRAUD_HOLDS, FRAUD_REFUSES = (2, 5), 3  # decisions
+FRAUD_HOLDS, FRAUD_REFUSES = (2, 5), 3  # Values of FraudDecision.
 HELD_S = 86_400
-BY_FRAUD_HELD, BY_FRAUD_REFUSED = 1 << 16, 1 << 17  # beside a client's flags
+BY_FRAUD_HELD, BY_FRAUD_REFUSED = 1 << 16, 1 << 17  # The model's own flags, above the client's 16 bits.
 _WAITING, _POSTED, _VOIDED, _EXPIRED = 1, 2, 3, 4
 _ENDED = {_POSTED: ALREADY_POSTED, _VOIDED: ALREADY_VOIDED, _EXPIRED: TIMED_OUT}
 _SECOND_NS = 1_000_000_000
 _NEVER = (1 << 63) - 1
 Row = tuple[int, int, int, int, int, int]  # id, debit, credit, amount, flags and decision, id of the pending one
-Expected = tuple[int, int, int, int, int]  # status, then the four balances; zeros when refused
+Expected = tuple[int, int, int, int, int]  # The status, then the four balances, which are zero for a refusal.
 
 
 @dataclass(slots=True)
@@ -47,8 +47,8 @@ class Books:
         self.balance_minor: dict[int, int] = dict(opening_minor)
         self.reserved_minor: dict[int, int] = dict.fromkeys(opening_minor, 0)
         self.held: dict[int, Held] = {}
-        self._seen: dict[int, int] = {}  # id of every decided transfer: its status
-        self._first: dict[int, Row] = {}  # and what it was used for
+        self._seen: dict[int, int] = {}  # The status of every decided transfer, by ID.
+        self._first: dict[int, Row] = {}  # The first transfer with each ID.
 
     def open(self, account: int) -> None:
         if account not in self.balance_minor:
@@ -75,13 +75,16 @@ class Books:
         return (status, d, d - reserved[debit], c, c - reserved[credit])
 
     def remember(self, row: Row, status: int) -> None:
-        """The first use of an id counts, also when it was refused."""
+        """Record the first use of an ID, even if that transfer was refused."""
         if self._first.setdefault(row[0], row) is row:
             self._seen[row[0]] = OK if status in GOOD else status
 
     def used_ids(self, rows: list[Row], statuses: list[int]) -> list[Expected] | None:
-        """The expected results of a chain that reuses an id; None = all its ids are new. The log lacks some fields of a
-        transfer, so where the logged fields match, either status may be right: `statuses` has the node's choice."""
+        """Return the expected results of a chain that reuses an ID, or None if all its IDs are new.
+
+        The log lacks some fields of a transfer, so if the logged fields match, either "ID used" status may be right.
+        The node's choice in `statuses` is then accepted.
+        """
         if not any(row[0] in self._first for row in rows):
             return None
         answers: list[Expected] = []
@@ -133,20 +136,20 @@ class Books:
 
 @dataclass(slots=True)
 class Replayed:
-    expected: list[Expected] = field(default_factory=list)  # what each transfer of the log has to answer
+    expected: list[Expected] = field(default_factory=list)  # The expected result of each logged transfer.
     wrong_time_outs: list[str] = field(default_factory=list)
-    # Account, place in the order, balance and available balance after it, of each time-out.
+    # For each time-out: the account, the place in the order, and the balance and available balance afterwards.
     timed_out: list[tuple[int, int, int, int]] = field(default_factory=list)
 
 
 class _TimeOuts:
-    """The nodes' time-outs against those that are due, in the order of time and place."""
+    """Checks the time-outs that the nodes applied against those that were due, in order of time and log position."""
 
     def __init__(self, books: Books, expired: Records, replayed: Replayed) -> None:
         self._books, self._replayed = books, replayed
         self._listed: list[tuple[int, int, int, int]] = expired.tolist()
         self._next = 0
-        self._due: list[tuple[int, int, int]] = []  # when, place of the pending transfer, its id
+        self._due: list[tuple[int, int, int]] = []  # Due time, the pending transfer's place, and its ID.
         self.next_position = self._listed[0][0] if self._listed else _NEVER
         self.next_ns = _NEVER
 
@@ -155,7 +158,7 @@ class _TimeOuts:
         self.next_ns = self._due[0][0]
 
     def upto(self, position: int, timestamp_ns: int) -> None:
-        """Everything that timed out up to an entry, whose transfers come after it."""
+        """Apply and check all time-outs up to this log entry. They precede the entry's transfers."""
         while self._next < len(self._listed) and self._listed[self._next][0] <= position:
             at, when_ns, pending_position, offset = self._listed[self._next]
             self._next += 1
@@ -197,7 +200,7 @@ class _TimeOuts:
 
 
 def replay(books: Books, log: Records, expired: Records) -> Replayed:
-    """Decides the ordered log again."""
+    """Replay the ordered log in the model, and return the expected results and time-outs."""
     replayed = Replayed()
     time_outs = _TimeOuts(books, expired, replayed)
     flags, timeouts_s = _as_decided(log)
@@ -233,11 +236,13 @@ def replay(books: Books, log: Records, expired: Records) -> Replayed:
 
 
 def _as_decided(log: Records) -> tuple[Records, Records]:
-    """Flags and time-outs as what the fraud check decided makes them. A chain of which a member is refused waits for
-    nobody: its other members are decided as they were sent."""
+    """Return each transfer's flags and time-out as modified by the fraud decision.
+
+    A chain with a refused member is never held, so its other members are decided as they were sent.
+    """
     held, refused = np.isin(log["decision"], FRAUD_HOLDS), log["decision"] == FRAUD_REFUSES
     goes_on = log["flags"] & LINKED != 0
-    chains = np.cumsum(np.concatenate([[0], ~goes_on[:-1]]))[: len(log)]  # number of each row's
+    chains = np.cumsum(np.concatenate([[0], ~goes_on[:-1]]))[: len(log)]  # Each row's chain number.
     held &= ~np.isin(chains, chains[refused])
     flags = log["flags"].astype(np.int64) | held * (PENDING | BY_FRAUD_HELD) | refused * BY_FRAUD_REFUSED
     return flags, np.where(held, HELD_S, log["timeout_s"])
@@ -253,12 +258,12 @@ def _rows(log: Records, flags: Records) -> list[Row]:
 
 
 def _sent(row: Row) -> Row:
-    """Without what the leader decided."""
+    """Return the row as the client sent it, without the fraud decision."""
     return (*row[:4], row[4] & 0xFFFF, row[5])
 
 
 def _chain(books: Books, rows: list[Row], statuses: list[int]) -> list[Expected]:
-    """All or none."""
+    """Apply a linked chain atomically, and return each member's expected result."""
     used = books.used_ids(rows, statuses)
     if used is not None:
         for row, answer in zip(rows, used, strict=True):

@@ -1,4 +1,4 @@
-"""Real time against the log's order: nothing may be ordered before what was answered before it began."""
+"""Checks linearizability: no operation may be ordered before one that was answered before it began."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from cluster.chaos.checker.records import (
 )
 
 Ints = npt.NDArray[np.int64]
-_ACCOUNT_SHIFT = 48  # above the order, which stays below 2^48 for four thousand million positions
+_ACCOUNT_SHIFT = 48  # The order stays below 2^48 for four billion positions.
 _READ_STEPS_MAX = 100_000
 
 
 def check_real_time(log: Records, invoked_ns: Ints, completed_ns: Ints, verdict: Verdict) -> None:
-    """`log` is ordered; the spans are those of its rows."""
+    """Check the ordered log against each row's invocation and completion times."""
     latest_before = _latest_before(invoked_ns)
     for row in np.flatnonzero(completed_ns < latest_before).tolist():
         place = f"transfer {id_at(log, row):032x} at position {log['position'][row]}"
@@ -35,7 +35,7 @@ def check_real_time(log: Records, invoked_ns: Ints, completed_ns: Ints, verdict:
 
 
 def _latest_before(invoked_ns: Ints) -> Ints:
-    """For each row, the latest beginning among all rows before it."""
+    """Return, for each row, the latest invocation time among all earlier rows."""
     latest = np.zeros(len(invoked_ns), dtype=np.int64)
     if len(invoked_ns):
         latest[1:] = np.maximum.accumulate(invoked_ns)[:-1]
@@ -43,7 +43,9 @@ def _latest_before(invoked_ns: Ints) -> Ints:
 
 
 def check_terms(evidence: Evidence, verdict: Verdict) -> None:
-    """Nobody answers under a term when a later one has answered before; and the log's terms never go back."""
+    """Check that no answer has an older term than one given before it was requested, and that log terms never
+    decrease.
+    """
     operations = evidence.operations
     acknowledged = operations["outcome"] == Outcome.ACKNOWLEDGED
     term, invoked_ns, completed_ns = (
@@ -70,10 +72,12 @@ def check_terms(evidence: Evidence, verdict: Verdict) -> None:
 def check_reads(
     evidence: Evidence, log: Records, timed_out: Ints, invoked_ns: Ints, completed_ns: Ints, verdict: Verdict
 ) -> None:
-    """A read covers all that was answered before it began, and shows a state that was there before it ended.
+    """Check that each read reflects everything answered before it began, and shows a state that existed before it
+    ended.
 
-    `timed_out`: what time-outs did, as model.replay tells it. The node reads at `as_of_position` or later, so the state
-    may be that of a later place, as long as everything up to there began before the read was answered."""
+    `timed_out` comes from model.replay. A node reads at `as_of_position` or later, so a later state is allowed if
+    everything up to it was invoked before the read was answered.
+    """
     reads = evidence.reads
     if not len(reads):
         return
@@ -82,7 +86,7 @@ def check_reads(
     history = _AccountHistory(log, order, timed_out)
     began_by = np.maximum.accumulate(invoked_ns) if len(log) else invoked_ns
     as_of = reads["as_of_position"].astype(np.int64) << OFFSET_BITS | OFFSET_LAST
-    # Most reads show the very state of their position; the others are looked at one by one.
+    # Most reads show exactly the state at their position. The others are checked one by one.
     for row in np.flatnonzero(~history.show(reads, as_of)).tolist():
         read = reads[row]
         last = int(np.searchsorted(began_by, read["completed_ns"], side="right"))
@@ -114,11 +118,11 @@ def _note_stale(reads: Records, rows: npt.NDArray[Any], needed: Ints, verdict: V
 
 
 class _AccountHistory:
-    """Balance, available balance and version of every account after each batch or time-out that touched it."""
+    """Each account's balance, available balance and version after every batch or time-out that touched it."""
 
     def __init__(self, log: Records, order: Ints, timed_out: Ints) -> None:
         applied = np.isin(log["status"], GOOD)
-        # Time-outs come before the transfers of their entry; they leave the version as it is, which is filled in below.
+        # Time-outs precede their entry's transfers. They do not change the version, which is filled in below.
         keys = [timed_out[:, 0] << _ACCOUNT_SHIFT | timed_out[:, 1]]
         states = [np.concatenate([timed_out[:, 2:4], np.full((len(timed_out), 1), -1)], axis=1)]
         for side in ("debit", "credit"):
@@ -127,17 +131,17 @@ class _AccountHistory:
             states.append(np.stack([*columns, log["position"][applied].astype(np.int64)], axis=1))
         key = np.concatenate(keys)
         by_key = np.argsort(key, kind="stable")
-        # A batch is applied in one step: only the state after all of it can be seen.
+        # A batch is applied atomically, so only its final state is visible.
         last = np.append(np.diff(key[by_key] >> OFFSET_BITS) != 0, True)[: len(key)]
         ordered = np.concatenate(states)[by_key]
         known = np.maximum.accumulate(np.where(ordered[:, 2] >= 0, np.arange(len(ordered)), 0))
         ordered[:, 2] = ordered[known, 2]
-        # In front, what every account has before its first batch.
+        # Prepend the initial state of every account.
         self._keys: Ints = np.concatenate([[-1], key[by_key][last]])
         self._states: Ints = np.concatenate([[[0, 0, 0]], ordered[last]])
 
     def show(self, reads: Records, order: Ints) -> npt.NDArray[np.bool_]:
-        """For each read, whether its balances are those of the account at its place in the order."""
+        """Return, for each read, whether it matches the account's state at that place in the order."""
         base = reads["account"].astype(np.int64) << _ACCOUNT_SHIFT
         at = np.searchsorted(self._keys, base | order, side="right") - 1
         at[self._keys[at] < base] = 0
@@ -146,7 +150,7 @@ class _AccountHistory:
         return matches
 
     def shows_later(self, read: Records, order: int, limit: int) -> bool:
-        """Whether the account had the read's balances at a place behind `order`, up to `limit`."""
+        """Return whether the account had the read's state at any place after `order`, up to `limit`."""
         base = int(read["account"]) << _ACCOUNT_SHIFT
         first = int(np.searchsorted(self._keys, base | order, side="right"))
         end = int(np.searchsorted(self._keys, base | max(limit, order), side="right"))

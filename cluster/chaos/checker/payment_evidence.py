@@ -1,4 +1,4 @@
-"""Input and output of the payments checker: clients' attempts, each node's events, balances, problems."""
+"""Defines the payment checker's input and output: clients' attempts, each node's events, balances and problems."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ class State(IntEnum):
 
 ENDS = (State.RELEASED, State.CANCELLED, State.EXPIRED)
 MOVES = (State.DONE, State.RELEASED)
-CHALLENGED = "payment_challenged"  # statuses of payments, and of stops
+CHALLENGED = "payment_challenged"  # Statuses of payments and stops.
 MAY_BE_STOPPED = "may_still_be_stopped"
 STOPPED = "ok"
 TOO_LATE = "too_late_to_stop"
-RIGHT = "right"  # what an answer is worth
+RIGHT = "right"  # The kind of a correct answer to a challenge.
 
 
 class PaymentRule(StrEnum):
@@ -71,7 +71,7 @@ class PaymentRule(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """One attempt of a person and its answer; amounts in minor units, 0 where there was no answer."""
+    """One attempt to pay, and its answer. Amounts are in minor units, and 0 if there was no answer."""
 
     payment_id: int
     kind: int
@@ -80,9 +80,9 @@ class Attempt:
     amount_minor: int = 0
     fee_minor: int = 0
     receipt: str = ""
-    quoted_minor: int = 0  # what a quote promised abroad
-    request: int = 0  # to pay, which it was to pay
-    answer: str = ""  # to its question, and what that is worth: right, wrong, yes or wait; "" = the payment itself
+    quoted_minor: int = 0  # The amount that the quote promised the receiver abroad.
+    request: int = 0  # The request to pay that this payment answers.
+    answer: str = ""  # The kind of answer to a challenge: right, wrong, yes or wait; "" for the payment itself.
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,7 @@ class StopAttempt:
 
 @dataclass(frozen=True, slots=True)
 class PaymentEvent:
-    """One event about a payment, as a node tells it. `repeated`: its id had been decided before."""
+    """One payment event from a node's feed. `repeated` means that its ID had already been decided."""
 
     position: int
     offset: int
@@ -119,7 +119,7 @@ class PaymentEvent:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """Of a batch: who gets what, and whether the batch says that it was paid."""
+    """One row of a batch: the payee, the amount, and whether the batch reports it as paid."""
 
     payee: int
     amount_minor: int
@@ -128,8 +128,11 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class PaymentEvidence:
-    """`own`: accounts that nobody else pays from or to, with what they held before; `holds`: what they hold after;
-    `reserved`: what those have reserved in the end that are looked at for it."""
+    """Everything that the payment checker needs.
+
+    `own` has the opening balances of the accounts that only the test uses, and `holds` their closing balances.
+    `reserved` has the money still reserved at the end, for selected accounts.
+    """
 
     attempts: Sequence[Attempt]
     seen: Mapping[str, Sequence[PaymentEvent]]  # by node
@@ -142,7 +145,7 @@ class PaymentEvidence:
 
 @dataclass(slots=True)
 class PaymentVerdict:
-    """`counts` has all problems by rule, `problems` at most SHOWN_PER_RULE_MAX of each."""
+    """The problems found. `counts` counts all by rule; `problems` lists at most SHOWN_PER_RULE_MAX of each."""
 
     problems: list[str] = field(default_factory=list)
     counts: Counter[PaymentRule] = field(default_factory=Counter)

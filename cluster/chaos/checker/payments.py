@@ -1,5 +1,8 @@
-"""Payments of every kind against a plain model: what people were told, what every node says of each payment, and what
-their accounts hold at the end. Pure, and knows the platform only by the numbers of its wire."""
+"""Checks payments of every kind against a simple model: the clients' answers, each node's events and the final
+balances.
+
+It is pure, and depends on the platform only through the numbers of its protocol.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ from cluster.chaos.checker.records import Outcome
 
 
 def check_payments(evidence: PaymentEvidence) -> PaymentVerdict:
-    """Raises ValueError when no node told anything."""
+    """Check all payments and return the problems found. Raises ValueError if there are no events from any node."""
     if not evidence.seen:
         raise ValueError("seen: at least one node's events are needed")
     verdict = PaymentVerdict()
@@ -58,7 +61,7 @@ def check_payments(evidence: PaymentEvidence) -> PaymentVerdict:
 def _decided(
     seen: Sequence[PaymentEvent], verdict: PaymentVerdict
 ) -> tuple[dict[int, PaymentEvent], dict[int, PaymentEvent]]:
-    """The questions that were asked, and the first decision about each payment: without one, or after its answer."""
+    """Return the challenge and the first decision of each payment, by ID, and report duplicates."""
     challenged: dict[int, PaymentEvent] = {}
     decided: dict[int, PaymentEvent] = {}
     receipts: dict[str, int] = {}
@@ -99,7 +102,7 @@ def _check_attempts(
 
 
 def _check_same(number: int, attempts: Sequence[Attempt], stored: PaymentEvent | None, verdict: PaymentVerdict) -> None:
-    """All answers about one challenge or payment must agree with each other and with the log."""
+    """Check that all answers about one challenge or payment agree with each other and with the log."""
     if any(_answer(one) != _answer(attempts[0]) for one in attempts):
         verdict.add(PaymentRule.RETRY_DIFFERS, f"payment {number:032x}: {sorted({one.status for one in attempts})}")
     if stored is None and any(one.receipt or one.status == CHALLENGED for one in attempts):
@@ -125,7 +128,7 @@ def _check_answer(attempt: Attempt, stored: PaymentEvent, verdict: PaymentVerdic
 def _check_ends(
     seen: Sequence[PaymentEvent], decided: Mapping[int, PaymentEvent], verdict: PaymentVerdict
 ) -> dict[int, State]:
-    """How what was reserved ended, by payment."""
+    """Return how each held payment ended, and report any that ended twice or was never held."""
     ends: dict[int, State] = {}
     for one in seen:
         if one.state not in ENDS:
@@ -140,7 +143,7 @@ def _check_ends(
 
 
 def _taking(decided: Mapping[int, PaymentEvent], ended: set[int], *kinds: int) -> Iterator[PaymentEvent]:
-    """What took, or has reserved, of another payment."""
+    """Yield the payments of these kinds that have moved or still reserve money."""
     for one in decided.values():
         if one.kind in kinds and one.state in (State.DONE, State.HELD) and one.payment_id not in ended:
             yield one
@@ -158,7 +161,7 @@ def _check_reversals(decided: Mapping[int, PaymentEvent], ended: set[int], verdi
 
 
 def _check_vouchers(decided: Mapping[int, PaymentEvent], moved: set[int], verdict: PaymentVerdict) -> None:
-    """The sender's money moves exactly when somebody is paid."""
+    """Check that a voucher's sender is debited if and only if the voucher is redeemed once, in full."""
     paid: dict[int, list[PaymentEvent]] = defaultdict(list)
     for one in decided.values():
         if one.kind == REDEMPTION and one.state is State.DONE:

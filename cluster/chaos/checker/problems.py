@@ -1,4 +1,4 @@
-"""What can be wrong with a history: each rule is a sentence about one promise to people with money."""
+"""Defines the rules that a history can break. Each is one guarantee to account holders."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Problem:
 
 @dataclass(slots=True)
 class Verdict:
-    """`counts` has all problems by rule, `problems` at most SHOWN_PER_RULE_MAX of each."""
+    """The problems found. `counts` counts all by rule; `problems` lists at most SHOWN_PER_RULE_MAX of each."""
 
     problems: list[Problem] = field(default_factory=list)
     counts: Counter[Rule] = field(default_factory=Counter)

@@ -1,6 +1,6 @@
-"""What the checker takes: the clients' operations and reads, and the log of each node, as arrays.
+"""Defines the checker's input: the clients' operations and reads, and each node's log, as arrays.
 
-Every time is nanoseconds of one process's monotonic clock; times of nodes (`timestamp_ns`) are never compared with it.
+Client times are nanoseconds of one process's monotonic clock. They are never compared with the nodes' `timestamp_ns`.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ import numpy as np
 import numpy.typing as npt
 
 Records = npt.NDArray[Any]  # a structured array of one of the dtypes below
-OFFSET_BITS = 16  # a place in the ledger's order: the position above these bits, the offset in the batch within them
+OFFSET_BITS = 16  # A place in the order has the log position above these bits, and the offset in the batch in them.
 OFFSET_LAST = (1 << OFFSET_BITS) - 1
-NEVER_NS = (1 << 63) - 1  # completion of what was not answered
+NEVER_NS = (1 << 63) - 1  # The completion time of an unanswered operation.
 
 _TRANSFER: list[tuple[str, str]] = [
     ("id_hi", "<u8"),
@@ -43,8 +43,8 @@ CONTENT = tuple(name for name, _ in _TRANSFER[2:])
 RESULT = tuple(name for name, _ in _RESULT)
 BALANCES = RESULT[4:]
 
-# One attempt of a client to make one transfer; a retry is another row with the same id. The result is zero when there
-# was no answer. `term`: of the leader that answered; `repeated`: the answer is an older one, given again.
+# One attempt to make one transfer; a retry is another row with the same ID. The result is zero if there was no answer.
+# `term` is that of the answering leader. `repeated` marks the replay of an earlier result.
 OPERATION = np.dtype(
     [
         *_TRANSFER,
@@ -57,16 +57,16 @@ OPERATION = np.dtype(
     ]
 )
 
-# One transfer as a node has it, in any order. Flags and time-out are the client's; `decision` is the leader's, which
-# makes a transfer wait or refuses it: FraudDecision, 0 = the fraud check did not look at it.
+# One transfer in a node's log. The flags and time-out are the client's. `decision` is the leader's FraudDecision, which
+# may hold or refuse the transfer; 0 means not scored.
 LOGGED = np.dtype([*_TRANSFER, *_RESULT, ("decision", "u1")])
 
-# A pending transfer that timed out: where, when, and the place of the pending one.
+# A pending transfer that timed out: the position and time of the expiry, and the place of the transfer.
 EXPIRED = np.dtype(
     [("position", "<u8"), ("timestamp_ns", "<i8"), ("pending_position", "<u8"), ("pending_offset", "<u4")]
 )
 
-# One answered linearizable read of an account. `version`: the position of its newest transfer.
+# One answered linearizable read of an account. `version` is the position of its newest transfer.
 READ = np.dtype(
     [
         ("account", "<u8"),
@@ -83,28 +83,28 @@ READ = np.dtype(
 
 class Outcome(IntEnum):
     ACKNOWLEDGED = 0
-    NOT_APPLIED = 1  # the client was told that it surely did not happen
+    NOT_APPLIED = 1  # The error said that it was definitely not applied.
     UNKNOWN = 2
 
 
 @dataclass(slots=True)
 class Evidence:
-    """All that one judgement rests on."""
+    """Everything that the checker needs for one history."""
 
     operations: Records  # OPERATION
     reads: Records  # READ
-    logs: Mapping[str, Records]  # node: LOGGED, everything from the first position on
-    repeats: Mapping[str, Records] = field(default_factory=dict)  # node: LOGGED, what had been decided before
-    expired: Mapping[str, Records] = field(default_factory=dict)  # node: EXPIRED, in the order in which it happened
-    opening_minor: Mapping[int, int] = field(default_factory=dict)  # account: before the first operation
-    final_balances_minor: Mapping[int, int] = field(default_factory=dict)  # account: read after everything was over
-    aside_minor: int = 0  # what all accounts have together whose transfers among themselves are left out of the logs
+    logs: Mapping[str, Records]  # By node: LOGGED, from the first position.
+    repeats: Mapping[str, Records] = field(default_factory=dict)  # By node: LOGGED, the repeats of earlier IDs.
+    expired: Mapping[str, Records] = field(default_factory=dict)  # By node: EXPIRED, in order.
+    opening_minor: Mapping[int, int] = field(default_factory=dict)  # Balances before the first operation.
+    final_balances_minor: Mapping[int, int] = field(default_factory=dict)  # Balances read at the end.
+    aside_minor: int = 0  # The total balance of the preloaded accounts, whose transfers are omitted from the logs.
     guarded: frozenset[int] = frozenset()  # accounts whose debits must not exceed their credits
-    own_accounts: frozenset[int] = frozenset()  # nobody but the clients moves money of these; none = of all accounts
+    own_accounts: frozenset[int] = frozenset()  # Accounts that only the clients use; empty means all.
 
 
 def order_of(records: Records) -> npt.NDArray[np.int64]:
-    """The place in the ledger's one order: position, then place in the batch."""
+    """Return each record's place in the ledger's total order: its position, then its offset in the batch."""
     order: npt.NDArray[np.int64] = records["position"].astype(np.int64) << OFFSET_BITS | records["offset"].astype(
         np.int64
     )

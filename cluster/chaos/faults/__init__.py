@@ -1,4 +1,5 @@
-"""Every fault that a chaos run can inject, by name.
+"""Defines every fault that a chaos run can inject.
 
-Each fault names what it needs from the machine, and `requirements.py` checks whether that is available. If it is
-not, the fault is skipped and the report gives the reason."""
+Each fault declares what it needs from the machine. requirements.py checks that, and a fault that cannot run is skipped
+with the reason.
+"""

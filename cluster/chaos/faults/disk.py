@@ -1,4 +1,4 @@
-"""Disks that are slow, that fail, that are full, and disks that lose their power."""
+"""Injects disk faults: slow, failing, full and lost disks, and power cuts."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ BAD_FOR_S = 3.0
 HAND_OVER_WAIT_S = 10.0
 JOIN_WAIT_S = 15.0
 HANGS_FOR_S = 5.0
-LYING_FOR_S = 3.0  # shorter than the kernel waits before it writes by itself
+LYING_FOR_S = 3.0  # Shorter than the kernel's writeback delay.
 COPY_AGES_S = 2.0
-REFUSAL_WAIT_S = 60.0  # most of it is the start
-SET_ASIDE = "set-aside"  # in a node's folder: what it has found damaged
+REFUSAL_WAIT_S = 60.0  # Mostly the node's start-up time.
+SET_ASIDE = "set-aside"  # The subfolder to which a node moves damaged files.
 _EXIT_WAIT_S, _EXIT_POLL_S = 10.0, 0.001
 
 
 @fault("slow-disk-leader", needs=("shim",))
 def slow_disk_leader(cluster: ClusterUnderTest) -> None:
-    """every sync of the leader takes 150 ms longer; it should hand its lead over"""
+    """every sync of the leader takes 150 ms longer; it should transfer its leadership"""
     _slow_disk(cluster, "slow-disk-leader", cluster.leader(), hands_over=True)
 
 
@@ -56,7 +56,9 @@ def _slow_disk(cluster: ClusterUnderTest, name: str, node_id: str, *, hands_over
 
 @fault("disk-hangs", needs=("shim",))
 def disk_hangs(cluster: ClusterUnderTest) -> None:
-    """a sync of the leader takes five seconds: another node must lead, and this one say that it does not serve"""
+    """a sync of the leader takes five seconds; another node must lead, and this one must report that it is not
+    serving
+    """
     leader = cluster.leader()
     shim, address = cluster.shims[leader], cluster.layout.api_address(leader)
     with cluster.strike("disk-hangs", leader) as event:
@@ -65,7 +67,7 @@ def disk_hangs(cluster: ClusterUnderTest) -> None:
         try:
             wait_for(lambda: shim.control.delayed > before, _EXIT_WAIT_S)
         finally:
-            shim.heal()  # the syncs that have begun hang on
+            shim.heal()  # Syncs that have already begun stay blocked.
         event.notes["slow_syncs"] = shim.control.delayed - before
         if not wait_for(lambda: not is_serving(cluster.caller, address), HANGS_FOR_S - 1.0):
             raise AssertionError(f"{leader} says that it serves although its disk hangs")
@@ -82,7 +84,7 @@ def sync_fails(cluster: ClusterUnderTest) -> None:
 
 @fault("sync-fails-strace", needs=("strace",))
 def sync_fails_strace(cluster: ClusterUnderTest) -> None:
-    """a sync of the leader fails with EIO, made to fail by strace and not by the shim"""
+    """a sync of the leader fails with EIO, injected by strace instead of the shim"""
     leader = cluster.leader()
     with cluster.strike("sync-fails-strace", leader), cluster.traced(leader, "fdatasync:error=EIO"):
         if not wait_for(lambda: not cluster.runs(leader), _EXIT_WAIT_S):
@@ -125,7 +127,7 @@ def _disk_fails(
 
 @fault("disk-full", needs=("volumes",))
 def disk_full(cluster: ClusterUnderTest) -> None:
-    """the leader's disk is full for a while; then there is room again"""
+    """the leader's disk is full for a while, and then space is freed"""
     leader = cluster.leader()
     volume = cluster.volumes[leader]
     with cluster.strike("disk-full", leader) as event:
@@ -152,11 +154,11 @@ def disk_lost(cluster: ClusterUnderTest) -> None:
 
 @fault("copy-put-back")
 def copy_put_back(cluster: ClusterUnderTest) -> None:
-    """a copy of a running follower's disk is put back later: it must not go on with what it has forgotten"""
+    """a follower is restarted from an outdated copy of its disk; it must refuse to run"""
     follower = cluster.any_follower()
     with cluster.strike("copy-put-back", follower) as event:
         folder, copy = cluster.layout.data_dir(follower), cluster.layout.home / "copies" / follower
-        cluster.pause(follower)  # so that the copy is of one moment, as a snapshot of a volume is
+        cluster.pause(follower)  # This makes the copy consistent, like a volume snapshot.
         try:
             shutil.copytree(folder, copy, ignore=shutil.ignore_patterns(SET_ASIDE))
         finally:

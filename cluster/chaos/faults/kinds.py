@@ -1,4 +1,4 @@
-"""The register of faults: what each is called, does and needs."""
+"""Keeps the registry of faults, with each one's name, description and requirements."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Fault:
     needs: tuple[Need, ...]
     strike: Strike
     in_mix: bool
-    is_canary: bool  # breaks what the cluster stands on: an ordeal with it must fail
+    is_canary: bool  # Breaks the cluster's assumptions, so a chaos run with it must fail.
 
 
 FAULTS: dict[str, Fault] = {}

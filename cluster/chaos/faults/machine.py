@@ -1,4 +1,4 @@
-"""Clocks that are wrong, and memory that runs out."""
+"""Injects wrong clocks and memory shortage."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kibubu_admin.layout import NODE_IDS, Launch
 _HOUR_NS = 3_600 * 1_000_000_000
 WRONG_FOR_S = 3.0
 FAKETIME = Path("/usr/lib") / "x86_64-linux-gnu" / "faketime" / "libfaketimeMT.so.1"
-_STARVED_SHARE = 0.7  # of what the node takes in peace
+_STARVED_SHARE = 0.7  # A share of the node's normal memory use.
 _STARVED_FOR_S = 20.0
 
 
@@ -92,7 +92,7 @@ def _start_with(
     prefix: tuple[str, ...] = (),
     preload: Path | None = None,
 ) -> None:
-    """Starts a node once in another way; the next start is the ordinary one."""
+    """Start a node with special settings, for this start only."""
     plain = cluster.layout.launch(node_id)
     changed = dict(plain.environment) | (environment or {})
     if preload is not None:

@@ -1,4 +1,4 @@
-"""Nodes that do not hear each other, both ways, one way, all or only some; and networks that are merely bad."""
+"""Injects network faults: full, partial and one-way partitions, and lossy or slow links."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ BAD_FOR_S = 4.0
 
 @contextmanager
 def _cut(cluster: ClusterUnderTest, name: str, target: str) -> Iterator[tuple[Network, Event]]:
-    """Whatever is cut inside heals at the end; a cut that swallowed nothing proves nothing."""
+    """Record a network fault and heal it after the block.
+
+    Fails if no packet was dropped, as that would prove nothing.
+    """
     network = cluster.network
     with cluster.strike(name, target) as event:
         try:
@@ -33,7 +36,7 @@ def _cut(cluster: ClusterUnderTest, name: str, target: str) -> Iterator[tuple[Ne
 
 @fault("leader-isolated", needs=("network",))
 def leader_isolated(cluster: ClusterUnderTest) -> None:
-    """the leader hears nobody and is heard by nobody; what it says to clients meanwhile is probed"""
+    """the leader is cut off from both followers; its answers to clients are probed meanwhile"""
     leader = cluster.leader()
     with _cut(cluster, "leader-isolated", leader) as (network, event):
         network.isolate(leader)
@@ -57,7 +60,7 @@ def follower_isolated(cluster: ClusterUnderTest) -> None:
 
 @fault("all-isolated", needs=("network",))
 def all_isolated(cluster: ClusterUnderTest) -> None:
-    """no node hears any other: no majority anywhere"""
+    """every node is cut off from the others, so there is no majority"""
     with _cut(cluster, "all-isolated", "+".join(NODE_IDS)) as (network, _):
         for one, other in (("n1", "n2"), ("n1", "n3"), ("n2", "n3")):
             network.cut(one, other)
@@ -66,7 +69,7 @@ def all_isolated(cluster: ClusterUnderTest) -> None:
 
 @fault("bridge", needs=("network",))
 def bridge(cluster: ClusterUnderTest) -> None:
-    """leader and one follower do not hear each other; the third node hears both"""
+    """the leader and one follower are cut off from each other; the third node reaches both"""
     leader, follower = cluster.leader(), cluster.any_follower()
     with _cut(cluster, "bridge", f"{leader}|{follower}") as (network, _):
         network.cut(leader, follower)
@@ -75,7 +78,7 @@ def bridge(cluster: ClusterUnderTest) -> None:
 
 @fault("leader-deaf", needs=("network",))
 def leader_deaf(cluster: ClusterUnderTest) -> None:
-    """one way: the leader is heard but hears nobody"""
+    """one way: the leader can send but receives nothing"""
     leader = cluster.leader()
     with _cut(cluster, "leader-deaf", leader) as (network, event):
         for other in NODE_IDS:
@@ -86,7 +89,7 @@ def leader_deaf(cluster: ClusterUnderTest) -> None:
 
 @fault("leader-mute", needs=("network",))
 def leader_mute(cluster: ClusterUnderTest) -> None:
-    """one way: the leader hears everybody but is heard by nobody"""
+    """one way: the leader receives but cannot send"""
     leader = cluster.leader()
     with _cut(cluster, "leader-mute", leader) as (network, event):
         for other in NODE_IDS:
@@ -97,7 +100,7 @@ def leader_mute(cluster: ClusterUnderTest) -> None:
 
 @fault("follower-deaf", needs=("network",))
 def follower_deaf(cluster: ClusterUnderTest) -> None:
-    """one way: a follower hears nobody, but everybody hears it ask for votes"""
+    """one way: a follower receives nothing, but its vote requests arrive"""
     follower = cluster.any_follower()
     with _cut(cluster, "follower-deaf", follower) as (network, _):
         for other in NODE_IDS:

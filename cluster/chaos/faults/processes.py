@@ -1,4 +1,4 @@
-"""Processes that die without goodbye, and processes that stop for a while and know nothing of it."""
+"""Injects process faults: kills, suspensions and restarts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CATCH_UP_WAIT_S = 600.0
 
 @fault("calm", in_mix=False)
 def calm(cluster: ClusterUnderTest) -> None:
-    """nothing at all: whatever changes is the cluster's own doing"""
+    """no fault at all, as a control"""
     with cluster.strike("calm", "nobody"):
         cluster.hold(CALM_S)
 
@@ -58,7 +58,7 @@ def follower_killed(cluster: ClusterUnderTest) -> None:
 
 @fault("follower-behind", in_mix=False)
 def follower_behind(cluster: ClusterUnderTest) -> None:
-    """a follower is away while a million transfers are made; how long it takes to catch up, under load"""
+    """a follower is down for a million transfers; measures how long it takes to catch up under load"""
     follower = cluster.any_follower()
     with cluster.strike("follower-behind", follower) as event:
         cluster.kill(follower)
@@ -105,7 +105,7 @@ def _wait_for_checkpoint(cluster: ClusterUnderTest, node_id: str) -> None:
 
 
 def _metric(cluster: ClusterUnderTest, node_id: str, name: str) -> float:
-    """Read from /metrics, as Prometheus reads it; 0 when it is not there."""
+    """Return a metric's value from a node's /metrics page, or 0 if it is missing."""
     with open_cluster_url(f"http://{cluster.layout.metrics_address(node_id)}/metrics", timeout_s=2) as answer:
         found = re.search(rf"^{name}(?:{{[^}}]*}})? (\S+)$", answer.read().decode(), re.MULTILINE)
     return float(found.group(1)) if found else 0.0
@@ -113,7 +113,7 @@ def _metric(cluster: ClusterUnderTest, node_id: str, name: str) -> float:
 
 @fault("leader-stopped")
 def leader_stopped(cluster: ClusterUnderTest) -> None:
-    """SIGSTOP of the leader, SIGCONT seconds later: it wakes up as a leader of the past"""
+    """SIGSTOP of the leader, SIGCONT seconds later: it resumes as a stale leader"""
     _stop(cluster, "leader-stopped", cluster.leader())
 
 
@@ -173,7 +173,7 @@ def edge_stopped(cluster: ClusterUnderTest) -> None:
 
 @fault("prometheus-away", needs=("prometheus",))
 def prometheus_away(cluster: ClusterUnderTest) -> None:
-    """nobody scrapes any more, and then somebody does again"""
+    """Prometheus is killed and started again"""
     _helper_killed(cluster, "prometheus-away", PROMETHEUS)
 
 

@@ -1,4 +1,4 @@
-"""The preload shim: built with gcc when it is needed, steered by a small mapped file for each node."""
+"""Builds and controls the LD_PRELOAD shim that injects disk and clock faults, through one mapped file per node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class ShimError(Exception):
 
 
 class Control(ctypes.Structure):
-    """`struct control` of disk.c."""
+    """Mirrors `struct control` in disk.c."""
 
     _fields_ = (
         ("magic", ctypes.c_uint32),
@@ -39,7 +39,7 @@ class Control(ctypes.Structure):
 
 
 def build(folder: Path) -> Path:
-    """The library, built once for each version of the source. Raises ShimError."""
+    """Return the shim library's path, compiling it once for each version of the source. Raises ShimError."""
     digest = hashlib.sha256(SOURCE.read_bytes()).hexdigest()[:12]
     library = folder / f"kibubu-shim-{digest}.so"
     if library.exists():
@@ -70,7 +70,7 @@ def build(folder: Path) -> Path:
 
 
 class Shim:
-    """One node's disk and clock. The file outlives the node's process, so a setting holds across a restart."""
+    """Controls one node's disk and clock. The control file outlives the process, so settings survive a restart."""
 
     def __init__(self, library: Path, control_file: Path, root: Path) -> None:
         self._library = library

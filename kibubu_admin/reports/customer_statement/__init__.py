@@ -1,1 +1,1 @@
-"""`kibubu statement --for-customer`: one line a payment, for a terminal, a spreadsheet or paper."""
+"""Produces the customer's statement, with one line per payment, for a terminal, a spreadsheet or a PDF."""

@@ -1,4 +1,4 @@
-"""A customer's statement on A4. Its libraries are slow to import, so the command imports this only when needed."""
+"""Writes a customer's statement as an A4 PDF. Its libraries are slow to import, so import it only when needed."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
 from kibubu_admin.reports.statement_pdf import FONT, add_fonts
 
-_PAGE_COUNT = "{\u00a0nb}"  # replaced wherever it stands, so it has a character that no name keeps
+_PAGE_COUNT = "{\u00a0nb}"  # fpdf replaces this everywhere, so it contains a character that is removed from names.
 _TITLES = FontFace(emphasis="BOLD", fill_color=(225, 230, 238))
 _STRIPE = (245, 247, 250)
 _TIME_MM, _AMOUNT_MM_MIN, _PADDING_MM = 17.0, 14.0, 1.0
 _SYLLABLE_LETTERS_MAX = 6
-_NEED_SHAPING = frozenset({"AL", "R", "NSM"})  # Unicode's classes of what runs from right to left, and of marks
+_NEED_SHAPING = frozenset({"AL", "R", "NSM"})  # Unicode's classes for right-to-left text and marks.
 
 
 class PdfDocument(FPDF):
@@ -41,7 +41,7 @@ class PdfDocument(FPDF):
         self.cell(22, 6, f"Page {self.page_no()} of {_PAGE_COUNT}")
 
     def multi_cell(self, *args: Any, **options: Any) -> Any:
-        """Tables draw through this. Shaping is slow, so only the cells that need it get it."""
+        """Draw a table cell. Text shaping is slow, so it is enabled only for the cells that need it."""
         if any(unicodedata.bidirectional(letter) in _NEED_SHAPING for letter in options.get("text", "")):
             self.set_text_shaping(features={"liga": False}, direction="ltr")
         drawn = super().multi_cell(*args, **options)
@@ -49,7 +49,7 @@ class PdfDocument(FPDF):
         return drawn
 
     def legible(self, text: str) -> str:
-        """A script that the font lacks, such as Ethiopic or Chinese, is spelled in Latin letters, not left out."""
+        """Transliterate the characters that the font lacks, such as Ethiopic or Chinese, into Latin letters."""
         return "".join(letter if self._has(letter) else _spelled(letter) for letter in text)
 
     def _has(self, letter: str) -> bool:
@@ -57,13 +57,13 @@ class PdfDocument(FPDF):
 
 
 def _spelled(letter: str) -> str:
-    """An emoji would be spelled as its whole name, and a reference full of them be higher than a page."""
+    """Transliterate one character. Return "?" for an emoji, whose long name could make a row taller than a page."""
     latin = anyascii(letter)
     return latin if len(latin) <= _SYLLABLE_LETTERS_MAX else "?"
 
 
 def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
-    """Raises TooLongError."""
+    """Write the statement as a PDF. Raises TooLongError if it has more than PDF_LINES_MAX lines."""
     lines = list(islice(statement.lines, PDF_LINES_MAX + 1))
     if len(lines) > PDF_LINES_MAX:
         raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
@@ -107,7 +107,7 @@ def _draw_payments(pdf: PdfDocument, titles: list[str], rows: list[list[str]]) -
 
 
 def _column_widths_mm(pdf: PdfDocument, titles: list[str], rows: list[list[str]]) -> list[float]:
-    """Receipts and amounts are never broken; kind and name share what these leave."""
+    """Return column widths that never wrap receipts or amounts. The kind and name columns share the remaining space."""
     pdf.set_font(FONT, "B", 7)
     _, receipts, _, _, *amounts = zip(titles, *rows, strict=True)
     receipt_mm, *amounts_mm = (

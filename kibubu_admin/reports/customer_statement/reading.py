@@ -1,4 +1,4 @@
-"""Reads a customer's statement page by page, and proves on the way that its lines lead from balance to balance."""
+"""Reads a customer's statement page by page, and checks that each line's balance agrees with the previous one."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ from kibubu_client.errors import KibubuError
 
 @dataclass(slots=True)
 class Totals:
-    """Of the lines read so far. Both balances follow from those lines: payments go on while a statement is read, and a
-    balance that is asked for apart may know of more."""
+    """The totals of the lines read so far.
+
+    Both balances are derived from those lines, because a separate balance query could include later payments.
+    """
 
     lines: int = 0
     in_minor: int = 0
@@ -44,7 +46,10 @@ class Totals:
 
 
 class CustomerStatement:
-    """`lines` come newest first and can be read once; `totals` are complete after that. Raises KibubuError."""
+    """A customer's statement. `lines` yields newest first and can be read once; `totals` is complete after that.
+
+    Reading raises KibubuError.
+    """
 
     def __init__(
         self, caller: Caller, account: ledger_pb2.Account, from_ns: int = 0, to_ns: int = 0,
@@ -81,7 +86,7 @@ class CustomerStatement:
 
 
 def _one_a_payment(lines: Iterable[StatementLine]) -> Iterator[StatementLine]:
-    """A reservation that has ended within the period is shown by its end alone, which may be pages earlier."""
+    """Drop the line of a reservation that ended within the period, so that each payment appears once."""
     ended: set[int] = set()
     for line in lines:
         if line.state == ledger_pb2.LINE_STATE_RESERVED and line.reservation in ended:

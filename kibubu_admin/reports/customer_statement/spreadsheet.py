@@ -1,4 +1,4 @@
-"""A customer's statement as CSV, of any length: the payments, newest first, then the two balances."""
+"""Writes a customer's statement of any length as CSV: the payments, newest first, then the two balances."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def write_csv(path: Path, statement: CustomerStatement) -> None:
 
 
 def _row(line: StatementLine, currency: Currency) -> dict[str, str]:
-    number = _PHONE.sub(r"\1 \2", wording.other_number(line))  # with a space, a spreadsheet keeps its first zero
+    number = _PHONE.sub(r"\1 \2", wording.other_number(line))  # The space makes a spreadsheet keep the leading zero.
     texts = {"name": line.other_name, "number": number, "reference": line.reference}
     amounts = {
         "in": line.in_minor, "out": line.out_minor, "fee": line.fee_minor, "commission": line.commission_minor,

@@ -1,4 +1,4 @@
-"""A customer's statement on a terminal."""
+"""Prints a customer's statement on a terminal."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from rich.text import Text
 from kibubu_admin.reports.customer_statement import wording
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 
-_TEXT_CELLS_MIN = 10  # a date, a receipt or a phone number
+_TEXT_CELLS_MIN = 10  # Wide enough for a date, a receipt or a phone number.
 
 
 def print_statement(console: Console, statement: CustomerStatement, period: str) -> None:
@@ -26,7 +26,7 @@ def print_statement(console: Console, statement: CustomerStatement, period: str)
 
 
 def _table(titles: list[str], rows: list[list[str]], terminal_width: int) -> Table:
-    """It rather grows wider than the terminal than cuts an amount."""
+    """Build the table. It grows wider than the terminal rather than truncate an amount."""
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, padding=0)
     width_min = len(titles) - 1
     for number, title in enumerate(titles):

@@ -1,4 +1,4 @@
-"""What a customer's statement says, the same on a terminal and on paper."""
+"""Provides the text of a customer's statement, shared by the terminal and PDF forms."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _NOT_PAID = {LINE_STATE_RESERVED: "{} reserved, not paid yet", LINE_STATE_CANCEL
 
 
 def printable(text: str) -> str:
-    """On one line, and without what would steer a terminal or turn the text behind it round."""
+    """Return the text on one line, without control characters or characters that change the text direction."""
     one_line = " ".join(unicodedata.normalize("NFC", text).split())
     return "".join(filter(str.isprintable, one_line)).strip()
 
@@ -34,7 +34,7 @@ def heading(statement: CustomerStatement, period: str) -> tuple[str, str, str]:
 
 
 def summary(statement: CustomerStatement) -> dict[str, str]:
-    """Once all lines are read."""
+    """Return the statement's formatted totals by title. Call this only after all lines are read."""
     totals = statement.totals
     sums = {OPENING: totals.opening_minor, "In": totals.in_minor, "Out": totals.out_minor, "Fees": totals.fee_minor}
     if totals.commission_minor:
@@ -44,7 +44,7 @@ def summary(statement: CustomerStatement) -> dict[str, str]:
 
 
 def table(lines: Sequence[StatementLine], currency: Currency) -> tuple[list[str], list[list[str]]]:
-    """Titles and rows; the amounts follow TEXT_TITLES. Only who has earned a commission gets that column."""
+    """Return the titles and rows, text columns first. The commission column appears only if a commission was earned."""
     rows = [_cells(line, currency) for line in lines]
     commission = ["Commission"] if any(line.commission_minor for line in lines) else []
     titles = [*TEXT_TITLES, "In", "Out", "Fee", *commission, "Balance"]
