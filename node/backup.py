@@ -12,8 +12,8 @@ import sys
 import time
 from pathlib import Path
 
-from node.backups.loss import loss_of
 from node.backups.node_store import FAILURES, store_config
+from node.backups.restoring import loss_of
 from node.ledger.generation import Generation, parse_generation
 from node.service.config import NodeConfig, load_config
 from node.storage.backup import restore, take

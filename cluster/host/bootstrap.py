@@ -1,6 +1,6 @@
 """Implements `kibubu host begin`, which lets new nodes vote and creates the ledger's system accounts.
 
-Every node must first issue a ticket, which only a node without a ledger does (node/service/servicers/bootstrap.py). The
+Every node must first issue a ticket, which only a node without a ledger does (node/service/servicers/admin.py). The
 tickets are saved before any is used, so an interrupted initialisation can be resumed.
 """
 

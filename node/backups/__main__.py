@@ -22,10 +22,9 @@ from kibubu_process.logs import log_refusal
 from kibubu_process.watching import begin_watching
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
 from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
-from node.backups.loss import age_of
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restic import Restic, ResticError
-from node.backups.restoring import plan_restore, restore_copy
+from node.backups.restoring import age_of, plan_restore, restore_copy
 from node.backups.storing import Site, remove_outdated, store_copy
 from node.service.config import load_config
 from node.storage.manifest import BackupError

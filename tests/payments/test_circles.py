@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from node.ledger.statuses import PaymentKind
-from node.payments.circles import best_circle, best_ring
 from node.payments.kinds import KINDS
+from node.payments.tariff_changes import best_circle, best_ring
 from node.storage.tariff_files import load_tariffs
 
 K = PaymentKind

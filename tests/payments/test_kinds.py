@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from node.ledger.statuses import PaymentKind
-from node.payments.circles import reaches_floats
 from node.payments.kinds import KINDS, Signer, terms_of
+from node.payments.tariff_changes import reaches_floats
 
 K = PaymentKind
 

@@ -13,7 +13,6 @@ from dataclasses import replace
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.sms.attempts import Outcome, attempt
-from ussd_edge.sms.cluster_clock import ClusterClock
 from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.limits import (
     IDLE_S_MAX,
@@ -252,3 +251,27 @@ def pause_s(attempts: int) -> float:
     """Return an exponential backoff with jitter, so that a recovering gateway does not get all retries at once."""
     longest_s = min(RETRY_S_MIN * 2.0 ** min(attempts, 20), RETRY_S_MAX)
     return longest_s * random.uniform(0.5, 1.0)
+
+
+class ClusterClock:
+    """Estimates the cluster's time.
+
+    The local clock may briefly be a day ahead after a boot or with an empty clock battery, which would make every
+    queued message look too old.
+    """
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._newest_ns, self._received_s = 0, 0.0
+
+    def advance_to(self, timestamp_ns: int) -> None:
+        """Record the newest log entry's timestamp, which is a lower bound of the cluster's time."""
+        if timestamp_ns > self.now_ns:
+            self._newest_ns, self._received_s = timestamp_ns, self._monotonic()
+
+    @property
+    def now_ns(self) -> int:
+        """The cluster's time, or 0 before any node has responded."""
+        if not self._newest_ns:
+            return 0
+        return self._newest_ns + int((self._monotonic() - self._received_s) * 1e9)

@@ -4,16 +4,28 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Mapping
+from functools import cache
 
-from kibubu.feed.v1.feed_pb2 import FollowResponse, Shard
+from kibubu.feed.v1.feed_pb2 import FollowResponse, PlainPayments, Shard
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_IN
 
 from kibubu_client import Client
 from ussd_edge.menu.texts import Sentences
-from ussd_edge.sms.formatting import SHORT, SmsFormatters, Style
+from ussd_edge.septets import length, to_gsm
+from ussd_edge.sms.formatting import SHORT, SmsFormatter, SmsFormatters, Style, is_within, money, readable
 from ussd_edge.sms.interface import Sms
-from ussd_edge.sms.messages import messages_of
-from ussd_edge.sms.receipts import receipts_of
+from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
+from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, cut, messages_of
+from ussd_edge.sms.parties import AGENT_IS_PAYEE, AGENT_IS_PAYER, when_done
+from ussd_edge.sms.sentences import FULL_ENDING, SHORT_ENDING, Ending
 from ussd_edge.sms.shard_assignment import Place, ShardAssignment, place_of
+
+_COLUMNS = (
+    "position", "offset", "timestamp_ns", "kind", "currency", "receipt", "amount_minor", "payee", "reference",
+    "commission_minor", "payer_account", "payer_name", "payer_msisdn", "payer_language", "payer_available_minor",
+    "fee_minor", "payee_account", "payee_name", "payee_msisdn", "payee_language", "payee_available_minor",
+    "payee_fee_minor",
+)  # fmt: skip
 
 
 class Source:
@@ -37,3 +49,64 @@ class Source:
         if receipts and others:
             return sorted(receipts + others, key=lambda sms: place_of(sms.id))
         return receipts or others
+
+
+def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssignment) -> list[Sms]:
+    """Return the receipts of plain successful payments, in the short grammar. This is the fast path.
+
+    It reads the feed's columns, and produces the same messages as messages.py for a third of the work. A test
+    compares the two for every kind and language.
+    """
+    texts: list[Sms] = []
+    businesses = plain.payer[:] or [""] * len(plain.position)  # an older node does not send this column
+    for (
+        position, offset, made_ns, kind, currency, receipt, amount_minor, payee, reference, commission_minor,
+        payer_account, payer_name, payer_msisdn, payer_language, payer_available_minor, fee_minor,
+        payee_account, payee_name, payee_msisdn, payee_language, payee_available_minor, payee_fee_minor, payer,
+    ) in zip(*(getattr(plain, name)[:] for name in _COLUMNS), businesses, strict=True):  # fmt: skip
+        payers, payees = when_done(kind, payee, payer_msisdn)
+        place, fields = (position, offset), {"receipt": receipt, "reference": reference}
+        fields["amount"] = money(amount_minor, currency)
+        if payers and payer_msisdn and share.owes(place, "payer", payer_account):
+            writer = writers[payer_language, currency]
+            number = writer.number(payee if kind in AS_TYPED or not payee_msisdn else payee_msisdn)
+            name = number if kind in FOR_A_NUMBER else readable(payee_name)
+            fields["name"], fields["number"] = name or number, number if name else ""
+            text = _text(
+                writer, payers, fields, made_ns, payer_available_minor, fee_minor,
+                commission_minor if kind in AGENT_IS_PAYER else 0,
+                is_low=kind == PAYMENT_KIND_CASH_IN and payer_available_minor < amount_minor,
+            )  # fmt: skip
+            texts.append(Sms(f"{position}.{offset}.payer", payer_msisdn, text, made_ns))
+        if payees and payee_msisdn and share.owes(place, "payee", payee_account):
+            writer = writers[payee_language, currency]
+            name, number = readable(payer_name), payer or writer.number(payer_msisdn)
+            fields["name"], fields["number"] = name or number, number if name else ""
+            text = _text(
+                writer, payees, fields, made_ns, payee_available_minor, payee_fee_minor,
+                commission_minor if kind in AGENT_IS_PAYEE else 0, is_low=False,
+            )  # fmt: skip
+            texts.append(Sms(f"{position}.{offset}.payee", payee_msisdn, text, made_ns))
+    return texts
+
+
+def _text(
+    writer: SmsFormatter, news: str, fields: dict[str, str], made_ns: int, available_minor: int, fee_minor: int,
+    commission_minor: int, *, is_low: bool,
+) -> str:  # fmt: skip
+    currency, wanted = writer.currency, (True, fee_minor != 0, commission_minor != 0, is_low)
+    fields.update(writer.moment(made_ns))
+    fields["balance"] = money(available_minor, currency)
+    fields["fee"], fields["commission"] = money(fee_minor, currency), money(commission_minor, currency)
+    full = writer.say_all(_sentences(news, FULL_ENDING, wanted), fields)
+    if is_within(full, ONE_SMS_SEPTETS_MAX):
+        return full
+    may_fit = len(full) <= ONE_SMS_SEPTETS_MAX or not full.isascii()  # combining accents may merge with their letters
+    if may_fit and length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
+        return cut(full)
+    return cut(writer.say_all(_sentences(news, SHORT_ENDING, wanted), fields))
+
+
+@cache
+def _sentences(news: str, ending: Ending, wanted: tuple[bool, ...]) -> tuple[str, ...]:
+    return (news, *(sentence for sentence, is_wanted in zip(ending, wanted, strict=True) if is_wanted))

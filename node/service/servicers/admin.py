@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import secrets
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
@@ -21,7 +23,6 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import RateMeter
 from node.service.rpc.report_threads import IsOver, OneAtATime, ReportThreads
-from node.service.servicers.bootstrap import Beginning
 from node.storage.archiver.mover import Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.long_readers import ReaderCancelledError
@@ -31,6 +32,7 @@ from node.storage.damage import STORAGE_FAILURES
 
 CHECKPOINT_S_MAX = 30.0  # entries that are not checkpointed within this time are not verified
 _POLL_S = 0.01
+_TICKET_BYTES = 16
 
 
 class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
@@ -226,3 +228,34 @@ def _exported(batch: AppliedBatch) -> admin_pb2.ExportedEntry:
         expired=batch.expired,
         chain_hash=batch.chain_hash,
     )
+
+
+class Beginning:
+    """Bootstraps a new cluster, by allowing its empty nodes to vote.
+
+    An empty data folder may belong to a node that lost its votes and acknowledgements. Voting is then safe only if
+    no node has a ledger. The operator's command therefore first collects a ticket from every node, and then returns
+    each ticket to its node. A ticket is valid for the lifetime of its process, which forgets nothing, even if the
+    other nodes have elected a leader in the meantime.
+    """
+
+    def __init__(self, node_ids: Collection[str], consensus: Consensus, applied_position: Callable[[], int]) -> None:
+        self._node_ids, self._consensus, self._applied_position = sorted(node_ids), consensus, applied_position
+        self._ticket = secrets.token_bytes(_TICKET_BYTES)
+
+    def ticket(self, node_ids: Collection[str]) -> bytes:
+        """Return this node's bootstrap ticket, or b"" if the node has seen an election or holds a ledger.
+
+        Raises InvalidRequestError unless `node_ids` lists exactly the cluster's nodes.
+        """
+        if sorted(node_ids) != self._node_ids:
+            raise InvalidRequestError(f"node_ids: must be all nodes of the cluster, {', '.join(self._node_ids)}")
+        return b"" if self._consensus.status().term or self._applied_position() else self._ticket
+
+    async def take_vote(self, ticket: bytes) -> None:
+        """Make this node a voter. Raise InvalidRequestError unless this process issued the ticket."""
+        if not secrets.compare_digest(ticket, self._ticket):
+            raise InvalidRequestError("ticket: must be the one that this node gave since its last start")
+        self._consensus.begin()
+        while not self._consensus.status().voter:
+            await asyncio.sleep(_POLL_S)

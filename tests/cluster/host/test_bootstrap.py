@@ -25,7 +25,7 @@ from kibubu_admin.remote_layout import RemoteLayout
 from kibubu_client.errors import KibubuError, NotAppliedError
 from node.service.approvals.maker_checker_rules import two_persons_from
 from node.service.rpc.errors import InvalidRequestError
-from node.service.servicers.bootstrap import Beginning
+from node.service.servicers.admin import Beginning
 from tests.cluster.one_node import served
 from tests.consensus.harness import Cluster
 

@@ -20,7 +20,7 @@ from ussd_edge.smpp.deliver_sm import DeliverSm
 from ussd_edge.smpp.link import NotBoundError, SmppLink
 from ussd_edge.smpp.ussd import LinkSettings, UssdReply, submitted
 from ussd_edge.sms import config as outbox_config
-from ussd_edge.sms.gateways.parts import parts_of
+from ussd_edge.sms.gateways.smpp import parts_of
 
 RECEIVER, TRANSMITTER = 1, 2
 

@@ -21,7 +21,7 @@ from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.mandates import terms as rules
-from node.service.products.mandates.lookup import named_consent
+from node.service.products.mandates.reading import named_consent
 from node.service.products.mandates.store import IN_FORCE, OPEN, ConsentBook
 
 

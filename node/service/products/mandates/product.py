@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from kibubu.business.v1.accounts_pb2 import StoredConsent
 from kibubu.consents.v1 import consents_pb2_grpc
 from kibubu.feed.v1 import feed_pb2
+from kibubu.feed.v1.feed_pb2 import ConsentEvent
 from kibubu.raft.v1 import raft_pb2
 
 from node.service.operations.account_lookup import Delegation
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts, Notification, Product, Service
-from node.service.products.mandates.lookup import account_of_consent, link_allows_reading
-from node.service.products.mandates.notices import consent_notice
 from node.service.products.mandates.orders import AskConsentKind, ChangeConsentKind
+from node.service.products.mandates.reading import account_of_consent, link_allows_reading
 from node.service.products.mandates.servicer import ConsentsServicer
 from node.service.products.mandates.store import CONSENT
 from node.service.rpc.roles import ALL_METHODS
@@ -36,3 +37,14 @@ PRODUCT = Product(
     },
     delegations=[Delegation(account_of_consent, link_allows_reading)],
 )
+
+
+def consent_notice(stored: StoredConsent, view: LedgerView) -> ConsentEvent | None:
+    """Build the feed event that notifies a customer about a consent."""
+    if not stored.HasField("notice"):
+        return None
+    account, parties = stored.consent.account.account_number, view.parties
+    # Use the current number, because an earlier one may now belong to somebody else.
+    msisdn = parties.handle_of(account, "msisdn")
+    language = parties.language_of(account)
+    return ConsentEvent(consent=stored.notice, msisdn=msisdn, language=language, account_number=account)

@@ -23,8 +23,7 @@ from node.service.rpc.edge_limits import EdgeWatch
 from node.service.rpc.guard import Guard
 from node.service.servicers.payment_lookups import check_count
 from node.service.servicers.screens.dials import Dials
-from node.service.servicers.screens.paid_quotes import PaidQuotes
-from node.service.servicers.screens.quotes import Quotes
+from node.service.servicers.screens.quotes import PaidQuotes, Quotes
 
 
 class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):

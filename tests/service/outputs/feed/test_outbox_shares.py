@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S
-from node.service.outputs.feed.outbox_shares import Shares
+from node.service.outputs.feed.outbox_lease import Shares
 from node.service.outputs.feed.shards import WHOLE, Shard
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.ussd_edge.sms.gateways.sample import SMS
-from ussd_edge.sms.gateways.parts import parts_of
+from ussd_edge.sms.gateways.smpp import parts_of
 
 
 @pytest.mark.parametrize(

@@ -129,7 +129,7 @@ async def test_a_window_of_texts_goes_out_unanswered_and_one_more_waits() -> Non
 async def test_delivery_reports_are_taken_while_nothing_is_sent(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ussd_edge.sms.gateways.reports.REPORTS_AWAITED_MAX", 2)
+    monkeypatch.setattr("ussd_edge.sms.gateways.smpp.REPORTS_AWAITED_MAX", 2)
     as_text = b"id:%b sub:001 dlvrd:000 submit date:2407061703 done date:2407061704 stat:%b err:000 text:JOHN"
     reports = [
         deliver_sm(as_text % (b"m3", b"DELIVRD"), 0x04),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from smpplib import consts, smpp
 
-from ussd_edge.sms.gateways.submit_sm import SubmitSm
+from ussd_edge.sms.gateways.smpp import SubmitSm
 
 
 @pytest.mark.parametrize(("sender", "ton"), [("KIBUBU", 5), ("234", 3), ("K" * 20, 5), ("K" * 21, 5)])
