@@ -102,7 +102,7 @@ def test_who_got_a_wrong_send_reads_what_to_dial_and_gives_it_back(
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 2)
     session = secrets.token_hex(8)
     assert "\n1 700.00 Kamau" in dial(cluster, payer, "9*2", session)
-    assert "KES 700.00 can be recovered from Kamau." in dial(cluster, payer, "9*2*1", session)
+    assert "KES 700.00 can be recovered from Kamau " in dial(cluster, payer, "9*2*1", session)
     assert "KES 700.00 is on hold in Kamau's account" in dial(cluster, payer, f"9*2*1*{DEMO_PIN}", session)
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 4)
     (asked,) = [text for to, text in texts_to(cluster, payee) if "was sent by mistake" in text]
