@@ -57,9 +57,9 @@ def signers_of(chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certifi
     """Return the trusted CAs that signed the chain's first certificate, directly or through its intermediates."""
     link = chain[0]
     for _ in chain:
-        if signers := [one for one in trusted if _has_signed(one, link)]:
+        if signers := [one for one in trusted if has_signed(one, link)]:
             return signers
-        link = next((one for one in chain[1:] if _has_signed(one, link)), link)
+        link = next((one for one in chain[1:] if has_signed(one, link)), link)
     return []
 
 
@@ -133,7 +133,7 @@ def _extension(certificate: x509.Certificate, kind: type[Any]) -> list[Any]:
         return []
 
 
-def _has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
+def has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):

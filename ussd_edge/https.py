@@ -6,8 +6,8 @@ import functools
 from dataclasses import dataclass
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
+from kibubu_client.certificates import has_signed
 from kibubu_process.https import Issuers
 
 
@@ -37,7 +37,7 @@ def _is_proved(issuers: tuple[x509.Certificate, ...], name: str, certificate_der
         names = _names(certificate)
     except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         return False
-    return name.lower() in names and any(_is_issued(certificate, issuer) for issuer in issuers)
+    return name.lower() in names and any(has_signed(issuer, certificate) for issuer in issuers)
 
 
 def _names(certificate: x509.Certificate) -> set[str]:
@@ -46,11 +46,3 @@ def _names(certificate: x509.Certificate) -> set[str]:
         if isinstance(extension.value, x509.SubjectAlternativeName):
             names += extension.value.get_values_for_type(x509.DNSName)
     return {name.lower() for name in names}
-
-
-def _is_issued(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        return False
-    return True

@@ -23,12 +23,12 @@ def status(*, check: bool) -> None:
     """
     from cluster.operations import inspection
     from kibubu_admin.nodes import processes
-    from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
+    from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
     from kibubu_admin.nodes.settings_drift import setting_lines
 
     with usual_caller() as caller:
         layout = existing_layout()
-        found = inspection.node_statuses(layout, caller)
+        found = node_statuses(layout, caller)
         output.result(inspection.status_table(layout, found), nodes=found)
         output.result(inspection.services_line(layout))
         problems = [*map(str, wait_for_healthy_nodes(layout, caller, _PASSES_S)), *setting_lines(found)]

@@ -16,12 +16,11 @@ from msgspec.structs import replace
 from cluster.host.plan_state import RECORD, read_record, write_record
 from cluster.host.services import HostError
 from cluster.operations import fraud_mode
-from cluster.operations.inspection import node_statuses
 from cluster.setup import system_accounts
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
 from kibubu_admin.nodes.health import node_status, wait_healthy
 from kibubu_admin.progress import Say
 from kibubu_client.errors import KibubuError

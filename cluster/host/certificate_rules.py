@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from kibubu_admin.access.certificates import SERVER_ROLES, TRUST_DOMAIN
+from kibubu_client.certificates import has_signed
 from kibubu_client.channels import ANY_SERVER, name_of
 
 RENEW_BEFORE = datetime.timedelta(days=30)
@@ -50,7 +50,7 @@ def broken_rule(chain: Certificates, trusted: Certificates, role: str, name: str
 
 
 def is_usable_root(certificate: x509.Certificate) -> bool:
-    return _has_signed(certificate, certificate)
+    return _vouches_for(certificate, certificate)
 
 
 def _gives_role(name: x509.GeneralName) -> bool:
@@ -61,15 +61,11 @@ def _leads_to_root(certificate: x509.Certificate, candidates: Certificates, trus
     if certificate in trusted and certificate.issuer == certificate.subject:
         return True
     others = [one for one in candidates if one != certificate]
-    return any(_has_signed(one, certificate) and _leads_to_root(one, others, trusted) for one in others)
+    return any(_vouches_for(one, certificate) and _leads_to_root(one, others, trusted) for one in others)
 
 
-def _has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        return False
-    return _is_authority(authority) and _is_current(authority)
+def _vouches_for(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
+    return has_signed(authority, certificate) and _is_authority(authority) and _is_current(authority)
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:

@@ -29,10 +29,6 @@ Statuses = Mapping[str, admin_pb2.GetStatusResponse | None]  # None = the node d
 _Verified = admin_pb2.VerifyResponse | KibubuError
 
 
-def node_statuses(layout: Layout, caller: Caller) -> Statuses:
-    return {node_id: node_status(caller, layout.api_address(node_id)) for node_id in layout.node_ids}
-
-
 def status_table(layout: Layout, found: Statuses) -> Table:
     highest = max((status.commit_position for status in found.values() if status), default=0)
     table = Table(title="Kibubu cluster")

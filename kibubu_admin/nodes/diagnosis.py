@@ -56,8 +56,8 @@ def node_problems(layout: Layout, caller: Caller) -> list[NodeProblem]:
     The list is empty if every node votes, has free disk space, is connected to the others, follows the same leader, and
     has applied everything that was committed when this call began.
     """
-    committed = max((status.commit_position for status in _statuses(layout, caller).values() if status), default=0)
-    found = _statuses(layout, caller)
+    committed = max((status.commit_position for status in node_statuses(layout, caller).values() if status), default=0)
+    found = node_statuses(layout, caller)
     if behind := [node_id for node_id, status in found.items() if status and status.applied_position < committed]:
         time.sleep(_USUAL_LAG_S)
         found |= {node_id: node_status(caller, layout.api_address(node_id)) for node_id in behind}
@@ -72,7 +72,7 @@ def has_not_begun(found: Mapping[str, GetStatusResponse | None]) -> bool:
     return all(status is not None and not status.voter and not status.term for status in found.values())
 
 
-def _statuses(layout: Layout, caller: Caller) -> dict[str, GetStatusResponse | None]:
+def node_statuses(layout: Layout, caller: Caller) -> dict[str, GetStatusResponse | None]:
     return {node_id: node_status(caller, layout.api_address(node_id)) for node_id in layout.node_ids}
 
 

@@ -14,7 +14,7 @@ from node.service.operations.parties import key_of
 from node.service.operations.reading import Reading
 from node.service.operations.refusals import RefusedError
 from node.service.rpc.auth import person_of, role_of
-from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.codec import check_count
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 
@@ -28,12 +28,12 @@ class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
 
     async def SubmitOperations(self, request: pb.SubmitOperationsRequest, context: Any) -> pb.SubmitOperationsResponse:
         async with self._guard.call("SubmitOperations", context, leader_only=True):
-            _check_count("submissions", len(request.submissions), SUBMISSIONS_IN_CALL_MAX)
+            check_count("submissions", len(request.submissions), SUBMISSIONS_IN_CALL_MAX)
             return pb.SubmitOperationsResponse(answers=await self._operations.submit_all(request.submissions))
 
     async def GetOperations(self, request: pb.GetOperationsRequest, context: Any) -> pb.GetOperationsResponse:
         async with self._guard.call("GetOperations", context):
-            _check_count("lookups", len(request.lookups), LOOKUPS_IN_CALL_MAX)
+            check_count("lookups", len(request.lookups), LOOKUPS_IN_CALL_MAX)
             await self._barrier()
             return pb.GetOperationsResponse(answers=map(self._get, request.lookups))
 
@@ -65,8 +65,3 @@ def _operator(request: pb.ListOperationsRequest | pb.DecideOperationRequest, con
     if request.HasField("credential") or role_of(context.auth_context()) != "operator":
         return ""
     return person_of(context.auth_context())
-
-
-def _check_count(field: str, count: int, count_max: int) -> None:
-    if count > count_max:
-        raise InvalidRequestError(f"{field}: at most {count_max} in one call, is {count}")

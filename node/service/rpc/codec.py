@@ -32,6 +32,11 @@ def id_from_bytes(raw: bytes, field: str, *, may_be_empty: bool = False) -> int:
     return int.from_bytes(raw, "big")
 
 
+def check_count(field: str, count: int, count_max: int) -> None:
+    if count > count_max:
+        raise InvalidRequestError(f"{field}: at most {count_max} in one call, is {count}")
+
+
 def page_size(requested: int, default: int, maximum: int) -> int:
     """Return the requested page size, or `default` for 0. Raise InvalidRequestError if it is above `maximum`."""
     if requested > maximum:

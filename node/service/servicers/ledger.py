@@ -37,7 +37,14 @@ from node.service.payments.usage import usage_of
 from node.service.rpc.admission import Admission, Applied
 from node.service.rpc.audit_records import MANUAL_CODE
 from node.service.rpc.auth import person_of, role_of
-from node.service.rpc.codec import id_from_bytes, pack_transfers, page_size, result_messages, stored_message
+from node.service.rpc.codec import (
+    check_count,
+    id_from_bytes,
+    pack_transfers,
+    page_size,
+    result_messages,
+    stored_message,
+)
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -90,7 +97,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 raise InvalidRequestError(
                     f"transfers: {len(packed)} bytes is not a whole number of {TRANSFER.itemsize}-byte records"
                 )
-            _check_count("transfers", len(packed) // TRANSFER.itemsize, TRANSFERS_IN_CALL_MAX)
+            check_count("transfers", len(packed) // TRANSFER.itemsize, TRANSFERS_IN_CALL_MAX)
             if not packed:
                 return ledger_pb2.CreateTransfersPackedResponse()
             replies, proposal_id = await self._create(packed, context)
@@ -100,7 +107,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self, request: ledger_pb2.CreateTransfersRequest, context: Any
     ) -> ledger_pb2.CreateTransfersResponse:
         async with self._guard.call("CreateTransfers", context, leader_only=True):
-            _check_count("transfers", len(request.transfers), TRANSFERS_IN_CALL_MAX)
+            check_count("transfers", len(request.transfers), TRANSFERS_IN_CALL_MAX)
             if not request.transfers:
                 return ledger_pb2.CreateTransfersResponse()
             replies, proposal_id = await self._create(pack_transfers(request.transfers), context)
@@ -133,7 +140,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self, request: ledger_pb2.CreateAccountsRequest, context: Any
     ) -> ledger_pb2.CreateAccountsResponse:
         async with self._guard.call("CreateAccounts", context, leader_only=True):
-            _check_count("accounts", len(request.accounts), COMMANDS_IN_CALL_MAX)
+            check_count("accounts", len(request.accounts), COMMANDS_IN_CALL_MAX)
             commands = [creating(account, f"accounts[{i}]") for i, account in enumerate(request.accounts)]
             if not commands:
                 return ledger_pb2.CreateAccountsResponse()
@@ -174,7 +181,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self, request: ledger_pb2.UpdateAccountsRequest, context: Any
     ) -> ledger_pb2.UpdateAccountsResponse:
         async with self._guard.call("UpdateAccounts", context, leader_only=True):
-            _check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
+            check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
             commands = [
                 self._known_to_all(
                     self._key_ring.command(partial(changing, update, f"updates[{i}]")), update.account_number
@@ -223,7 +230,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self, request: ledger_pb2.LookupAccountsRequest, context: Any
     ) -> ledger_pb2.LookupAccountsResponse:
         async with self._guard.call("LookupAccounts", context):
-            _check_count("handles", len(request.handles) + len(request.account_numbers), LOOKUPS_IN_CALL_MAX)
+            check_count("handles", len(request.handles) + len(request.account_numbers), LOOKUPS_IN_CALL_MAX)
             position = await self._read_position(request.stale_ok)
             numbers = list(request.account_numbers)
             numbers += [self._by_handle(handle, f"handles[{i}]") for i, handle in enumerate(request.handles)]
@@ -239,7 +246,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self, request: ledger_pb2.LookupTransfersRequest, context: Any
     ) -> ledger_pb2.LookupTransfersResponse:
         async with self._guard.call("LookupTransfers", context):
-            _check_count("ids", len(request.ids), LOOKUPS_IN_CALL_MAX)
+            check_count("ids", len(request.ids), LOOKUPS_IN_CALL_MAX)
             ids = [id_from_bytes(raw, f"ids[{i}]") for i, raw in enumerate(request.ids)]
             position = await self._read_position(request.stale_ok)
             found = (stored_message(self._store.lookup_transfer(number)) for number in ids)
@@ -376,11 +383,6 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             sim_swap_time_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * 1_000_000_000,
             usage=usage_of(row, self._store.tiers, max(self._time_ns(), self._store.last_timestamp_ns)),
         )
-
-
-def _check_count(field: str, count: int, maximum: int) -> None:
-    if count > maximum:
-        raise InvalidRequestError(f"{field}: at most {maximum} in one call, is {count}")
 
 
 def _command_results(applied: Applied) -> Sequence[ledger_pb2.CommandResult]:

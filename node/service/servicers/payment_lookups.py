@@ -29,7 +29,7 @@ from node.service.products.reversals import disputes
 from node.service.products.reversals.reversible_payments import PaymentReturns
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
-from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -57,7 +57,7 @@ class HabitsServicer:
         # Every session calls this, so it skips the read barrier. It still needs the leader, because a lagging follower
         # could report that a customer has no account.
         async with self._guard.call("GetProfiles", context, leader_only=True):
-            check_count("phones", len(request.phones))
+            check_count("phones", len(request.phones), PAYMENTS_IN_CALL_MAX)
             as_of_ns = moment_ns(self._view)
             phones = [self._standings.phone(one.currency, one.msisdn) for one in request.phones]
             profiles = [profile_of(self._standings, one, as_of_ns) for one in phones]
@@ -66,7 +66,7 @@ class HabitsServicer:
     async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:
         # The quote that follows has the read barrier.
         async with self._guard.call("IdentifyNumbers", context, leader_only=True):
-            check_count("numbers", len(request.numbers))
+            check_count("numbers", len(request.numbers), PAYMENTS_IN_CALL_MAX)
             return p.IdentifyNumbersResponse(identities=[identity_of(self._view, one) for one in request.numbers])
 
     async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:
@@ -179,8 +179,3 @@ def _response(status: PaymentStatus, position: int = 0, *, pin_tries_left: int =
 
 def _disputed(status: PaymentStatus, reversal: p.Returnable | None = None) -> p.DisputeReversalResponse:
     return p.DisputeReversalResponse(status=status, status_name=status.name.lower(), reversal=reversal)
-
-
-def check_count(field: str, count: int, count_max: int = PAYMENTS_IN_CALL_MAX) -> None:
-    if count > count_max:
-        raise InvalidRequestError(f"{field}: at most {count_max} in one call, is {count}")

@@ -16,7 +16,7 @@ from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.receipts import place_of
 from node.service.accounts import blocks
 from node.service.accounts.customer_records import CUSTOMER
-from node.service.limits import RECENT_PAYMENTS_MAX
+from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
 from node.service.payments import manual_debits, pin_orders
 from node.service.payments.calls import Reply, response_of, unpacked
 from node.service.payments.mini_statement import recent_payments
@@ -28,11 +28,11 @@ from node.service.products.customers.new_pin import is_too_easy
 from node.service.products.vouchers import orders
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import role_of
-from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, ServiceError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.payment_lookups import HabitsServicer, check_count
+from node.service.servicers.payment_lookups import HabitsServicer
 from node.service.settings.key_ring import KeyRing, KeySource
 
 
@@ -62,7 +62,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         self, request: payments_pb2.QuotePaymentsRequest, context: Any
     ) -> payments_pb2.QuotePaymentsResponse:
         async with self._guard.call("QuotePayments", context):
-            check_count("payments", len(request.payments))
+            check_count("payments", len(request.payments), PAYMENTS_IN_CALL_MAX)
             await self._barrier()
             quotes = await asyncio.gather(*(self._quoted(one, context) for one in request.payments))
             return payments_pb2.QuotePaymentsResponse(quotes=quotes)
@@ -90,7 +90,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         self, request: payments_pb2.MakePaymentsRequest, context: Any
     ) -> payments_pb2.MakePaymentsResponse:
         async with self._guard.call("MakePayments", context, leader_only=True):
-            check_count("payments", len(request.payments))
+            check_count("payments", len(request.payments), PAYMENTS_IN_CALL_MAX)
             return response_of(await self._pay_all(request.payments))
 
     async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Reply]:
@@ -301,7 +301,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         self, request: payments_pb2.GetLanguagesRequest, context: Any
     ) -> payments_pb2.GetLanguagesResponse:
         async with self._guard.call("GetLanguages", context):
-            check_count("customers", len(request.customers))
+            check_count("customers", len(request.customers), PAYMENTS_IN_CALL_MAX)
             return payments_pb2.GetLanguagesResponse(languages=[self._language(one) for one in request.customers])
 
     def _language(self, customer: payments_pb2.GetLanguageRequest) -> payments_pb2.GetLanguageResponse:

@@ -15,13 +15,13 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
 from node.consensus.contract import Consensus
-from node.service.limits import HABITS_IN_CALL_MAX, SCREEN_READ_AGE_S_MAX
+from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, SCREEN_READ_AGE_S_MAX
 from node.service.payments.recent_payees import HistoryCache, RecentPayees
 from node.service.payments.view import LedgerView
 from node.service.rpc.auth import role_of
+from node.service.rpc.codec import check_count
 from node.service.rpc.edge_limits import EdgeWatch
 from node.service.rpc.guard import Guard
-from node.service.servicers.payment_lookups import check_count
 from node.service.servicers.screens.dials import Dials
 from node.service.servicers.screens.quotes import PaidQuotes, Quotes
 
@@ -66,7 +66,7 @@ class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
         is_counted = bool(edge) and await self._edges.admit(edge, request, context)
         async with self._guard.call("ScreenRead", context):
             dials, quotes, queries = list(request.dials), list(request.quotes), list(request.habits)
-            check_count("dials, quotes and habits", len(dials) + len(quotes) + len(queries))
+            check_count("dials, quotes and habits", len(dials) + len(quotes) + len(queries), PAYMENTS_IN_CALL_MAX)
             check_count("habits", len(queries), HABITS_IN_CALL_MAX)
             self._dials.answer(dials, response)
             payers = self._quotes.answer(quotes, response)
