@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Callable, Iterator
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 
@@ -21,8 +22,7 @@ from cluster.bench.accounts import run_with_client
 from cluster.bench.load import PAID_MINOR, Payers
 from cluster.bench.meters import FOLLOWERS, LEADER, NOISE_CORES, Meter, Reading, cost
 from cluster.bench.run import check_books
-from cluster.bench.sms_check import Owed, judged, most_within, per_second
-from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Gateway, mock_gateway
+from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Arrival, Gateway, mock_gateway
 from cluster.bench.sms_outboxes import Outboxes, begin_book
 from cluster.environment import layout_from_environment
 from cluster.harness.temporary_cluster import temporary_cluster
@@ -42,6 +42,8 @@ _PAYMENTS_IN_FLIGHT = 256
 _POLL_S = 0.1
 _OPENING_MINOR = 10_000_000
 _ACCOUNTS_IN_CALL = 500
+Owed = Mapping[tuple[bytes, bytes], int]  # phone and receipt -> position of the payment in the log
+COUNTED_SHARE = 0.9  # The rate uses this share of the messages, because the last ones wait for slow answers.
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +193,48 @@ def main(
         check_books(layout, caller, click.echo)
     if problems:
         raise click.ClickException("; ".join(problems))
+
+
+# Checks the SMS messages that a gateway received: none missing, each phone's in order, and how many duplicated.
+
+
+@dataclass(frozen=True, slots=True)
+class DeliveryCheck:
+    lost: int
+    twice: int
+    out_of_order: int  # First arrived after a later message to the same phone.
+    unknown: int
+
+    def problems(self, twice_max: int) -> list[str]:
+        counts = {"lost": self.lost, "out of order": self.out_of_order, "of no payment": self.unknown}
+        found = [f"{count:,} texts {what}" for what, count in counts.items() if count]
+        return found + ([f"{self.twice:,} texts twice, where {twice_max:,} may"] if self.twice > twice_max else [])
+
+
+def judged(owed: Owed, arrivals: Sequence[Arrival]) -> DeliveryCheck:
+    seen, newest = set[tuple[bytes, bytes]](), dict[bytes, int]()
+    twice = out_of_order = unknown = 0
+    for phone, receipt, _ in arrivals:
+        position = owed.get((phone, receipt))
+        if position is None:
+            unknown += 1
+        elif (phone, receipt) in seen:
+            twice += 1
+        else:
+            seen.add((phone, receipt))
+            out_of_order += position < newest.get(phone, 0)
+            newest[phone] = max(position, newest.get(phone, 0))
+    return DeliveryCheck(len(owed) - len(seen), twice, out_of_order, unknown)
+
+
+def per_second(arrivals: Sequence[Arrival]) -> float:
+    counted = int(COUNTED_SHARE * len(arrivals))
+    return counted / max(arrivals[counted][2] - arrivals[0][2], 1e-9)
+
+
+def most_within(arrivals: Sequence[Arrival], span_s: float) -> int:
+    times_s = [at_s for _, _, at_s in arrivals]
+    return max((bisect_right(times_s, at_s + span_s) - first for first, at_s in enumerate(times_s)), default=0)
 
 
 if __name__ == "__main__":

@@ -5,18 +5,25 @@ Only a demo ledger gets it. All IDs are fixed, so seeding twice changes nothing.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
+from itertools import permutations
 
-from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
+from kibubu.business.v1 import keys_pb2, keys_pb2_grpc, operations_pb2, operations_pb2_grpc
+from kibubu.business.v1.accounts_pb2 import PresentBill
+from kibubu.business.v1.common_pb2 import Credential, Party
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.setup import sandbox_history
+from cluster.json_fields import name_in
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, handles_of, look_up
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import SANDBOX_BUSINESS, AccountKind
+from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES, SANDBOX_BUSINESS, STATUS_OK, AccountKind
+from kibubu_client.records import pack_transfer, replies_from_bytes
+from node.ledger.statuses import Status
 
 BUSINESS = SANDBOX_BUSINESS
 CURRENCY = "KES"
@@ -35,6 +42,8 @@ PHONES = {
     TOO_LITTLE_MONEY: "too_little_money",
     "254708374149": "pays",  # the number in Daraja's examples
 }
+ROUNDS = 6  # With three accounts, each gets 24 lines.
+BILL_MINOR = 10_000_000
 
 
 def _customer(msisdn: str, behaviour: str) -> FirstAccount:
@@ -77,7 +86,7 @@ def seed(caller: Caller, say: Say) -> None:
     if missing:
         _check_room(caller)
         numbers = create_accounts(caller, list(ACCOUNTS))
-        sandbox_history.trade(caller, [numbers[account.value] for account in EXAMPLE_ACCOUNTS])
+        trade(caller, [numbers[account.value] for account in EXAMPLE_ACCOUNTS])
     rules = _document(caller, "fraud_rules")
     if not rules.found:
         _put_fraud_rules(caller)
@@ -86,7 +95,7 @@ def seed(caller: Caller, say: Say) -> None:
     for key in missing:
         _put_key(caller, *key)
     if missing:
-        sandbox_history.present_bill(caller, SECRET, EXAMPLE_ACCOUNTS[0].value, PAYS, EXAMPLE_BILL)
+        present_bill(caller, SECRET, EXAMPLE_ACCOUNTS[0].value, PAYS, EXAMPLE_BILL)
 
 
 def fraud_rules() -> bytes:
@@ -134,3 +143,48 @@ def _put_key(caller: Caller, key_id: str, secret: str, holder: str, rights: list
     key = keys_pb2.Key(key_id=key_id, business=BUSINESS, holder=holder, accounts=accounts, rights=rights)
     key.requests_per_s_max, key.repeats = REQUESTS_PER_S_MAX, keys_pb2.REPEATS_RETRY
     caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).PutKey, keys_pb2.PutKeyRequest(key=key, secret=secret))
+
+
+# Gives the sandbox some statement lines and a bill to read before anybody has paid. All IDs are fixed.
+
+
+def trade(caller: Caller, accounts: Sequence[int]) -> None:
+    """Have every account pay every other the same amounts, which leaves the balances unchanged. Raises SeedError."""
+    transfers = [
+        pack_transfer(
+            int.from_bytes(fixed_id(f"sandbox trade {number} {payer} {payee}"), "big"),
+            payer,
+            payee,
+            number * 10_000,
+            ledger=LEDGER_KES,
+            code=CODE_OPERATOR,
+            narrative=f"invoice {number}".encode(),
+        )
+        for number in range(1, ROUNDS + 1)
+        for payer, payee in permutations(accounts, 2)
+    ]
+    # Packed transfers do not count as manual debits, so they send no SMS.
+    request = ledger_pb2.CreateTransfersPackedRequest(transfers=b"".join(transfers))
+    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfersPacked, request)
+    for status in replies_from_bytes(answer.replies)["status"].tolist():
+        if status != STATUS_OK:
+            raise SeedError(f"its history: {name_in(Status, status)}")
+
+
+def present_bill(caller: Caller, secret: str, paybill: str, msisdn: str, reference: str) -> None:
+    """Present an example bill to a customer. Raises SeedError."""
+    bill = PresentBill(
+        biller=Party(kind="paybill", number=paybill),
+        customer=Party(kind="msisdn", number=msisdn),
+        reference=reference,
+        amount_minor=BILL_MINOR,
+        currency="KES",
+        description="Water",
+    )
+    request = operations_pb2.SubmitOperationsRequest()
+    request.submissions.add(
+        credential=Credential(secret=secret), idempotency_key=reference, order=operations_pb2.Order(present_bill=bill)
+    )
+    (answer,) = caller.leader(lambda c: operations_pb2_grpc.OperationsServiceStub(c).SubmitOperations, request).answers
+    if answer.operation.state != operations_pb2.STATE_COMPLETED:
+        raise SeedError(f"its bill: {answer.refusal.sentence or answer.operation.refusal.sentence}")

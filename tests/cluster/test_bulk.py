@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.salaries.payroll import hire, new_employer, write_payroll
+from cluster.bench.salaries.row import hire, new_employer, write_payroll
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup import demo

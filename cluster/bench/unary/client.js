@@ -2,7 +2,7 @@
 //
 // argv: one JSON object {proto, ca, cert, key, serverName, accounts, ledger, code, clients}.
 // stdin: lines "SECONDS ADDRESS"; stdout: for each one line of JSON {done, others, silenceS, counts}, counts being
-// [bucket, count] of the latencies in the layout of cluster/bench/histogram.py. Ends when stdin ends.
+// [bucket, count] of the latencies in the layout of cluster/bench/load.py. Ends when stdin ends.
 "use strict";
 
 const crypto = require("node:crypto");

@@ -7,8 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.bench.histogram import Histogram
-from cluster.bench.load import Tally
+from cluster.bench.load import Histogram, Tally
 from cluster.bench.measurement import Measurement, Run, summary
 from cluster.bench.meters import ROLES, Cost
 from cluster.bench.workloads import P99_CALLS_MIN, Workload

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.bench.histogram import BUCKETS, MICROSECONDS_MAX, Histogram, bucket_of, highest_us
+from cluster.bench.load import BUCKETS, MICROSECONDS_MAX, Histogram, bucket_of, highest_us
 
 Times = st.lists(st.integers(0, MICROSECONDS_MAX - 1), min_size=1, max_size=200)
 

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from cluster.bench.sms_check import DeliveryCheck, judged, most_within
 from cluster.bench.sms_gateway import HTTP, SMPP, mock_gateway
+from cluster.bench.texts import DeliveryCheck, judged, most_within
 from ussd_edge.smpp.link import Login
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
