@@ -1,1 +1,4 @@
-"""The door for businesses: the HTTP APIs of the field, translated into calls of the nodes. It keeps nothing."""
+"""The API edge serves the businesses' HTTP APIs and translates them into calls to the ledger nodes.
+
+It stores nothing.
+"""

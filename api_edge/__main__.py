@@ -1,4 +1,4 @@
-"""`python -m api_edge --config FILE`: the HTTP APIs for businesses, served by uvicorn (uvloop, httptools)."""
+"""Serves the HTTP APIs for businesses. Run it as `python -m api_edge --config FILE`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def main() -> int:
         app = build_app(make_client, config.settings, registry)
     except ValueError as error:
         refuse("api", error)
-    allow_files()  # each callback on its way has a connection
+    allow_files()  # each callback in flight needs its own connection
     rest_collector()
     http.serve(app.asgi, config.http_address, connections_max=CONNECTIONS_MAX, stop_s=STOP_S, tls=config.https)
     return 0

@@ -1,4 +1,4 @@
-"""Amounts as programs write them, "150.50" or 150.5, to minor units and back."""
+"""Converts amounts in requests, such as "150.50" or 150.5, to minor units and back."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from api_edge.refusals import invalid
 from kibubu_client.amounts import whole_minor
 from kibubu_client.currencies import currency_of
 
-# Java writes ten million as 1.0E7, so a JSON number may have an exponent. A text may not.
+# Java writes ten million as 1.0E7, so a JSON number may have an exponent. A string may not.
 _TEXT = re.compile(r"[0-9]{1,20}(?:\.[0-9]{1,20})?")
 _NUMBER = re.compile(_TEXT.pattern + r"(?:E[+-][0-9]{1,2})?")
 
 
 def amount_minor(value: object, currency: str, field: str, *, may_be_zero: bool = False) -> int:
-    """Nothing is rounded. Raises RefusedError."""
+    """Parse an amount into minor units, without rounding. Raises RefusedError if the amount is invalid."""
     text = str(value) if type(value) in (str, int, Decimal) else ""
-    if usual_minor := currency_of(currency).minor_of(text):  # nearly all, without the cost of a Decimal
+    if usual_minor := currency_of(currency).minor_of(text):  # handles most amounts without the cost of a Decimal
         return usual_minor
     if not (_NUMBER if type(value) is Decimal else _TEXT).fullmatch(text):
         raise invalid(field, "must be an amount such as 150 or 150.50, without sign or separators")
@@ -34,10 +34,10 @@ def amount_minor(value: object, currency: str, field: str, *, may_be_zero: bool 
 
 
 def amount_number(minor: int, currency: str) -> Decimal:
-    """With all decimals of the currency; `seam.json_bytes` writes it as a number."""
+    """Return the amount with all of the currency's decimals. `json_bytes` writes the result as a JSON number."""
     return Decimal(minor).scaleb(-currency_of(currency).exponent)
 
 
 def amount_text(minor: int, currency: str) -> str:
-    """`1234.50`."""
+    """Format an amount as a string such as `1234.50`."""
     return str(amount_number(minor, currency))

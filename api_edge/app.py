@@ -1,4 +1,4 @@
-"""The ASGI application: the dialects, the pages that describe them, health, and the work that runs beside them."""
+"""Builds the ASGI application: the API dialects, their documentation pages, health checks and background workers."""
 
 from __future__ import annotations
 
@@ -25,13 +25,16 @@ from kibubu_client import Client
 from kibubu_client.errors import InvalidRequestError, KibubuError, OlderReleaseError
 from kibubu_process.readiness import NO_LEADER, Readiness
 
-Worker = Callable[[Edge], Coroutine[Any, Any, None]]  # it runs until it is cancelled
+Worker = Callable[[Edge], Coroutine[Any, Any, None]]  # a background task that runs until it is cancelled
 _log = logging.getLogger("kibubu.api")
 
 
 class ApiApp:
-    """`asgi` is what a server runs. `make_client` is called once, when the event loop runs. Raises ValueError where
-    two routes have one path."""
+    """The API edge's application.
+
+    An HTTP server runs its `asgi` attribute. `make_client` is called once, after the event loop has started. Raises
+    ValueError if two routes have the same path.
+    """
 
     def __init__(
         self, make_client: Callable[[], Client], dialects: Sequence[Dialect], settings: EdgeSettings,
@@ -68,7 +71,7 @@ class ApiApp:
         write(_health(self._fault or await self.frame.edge.readiness.reason()), response)
 
     async def _work(self, worker: Worker) -> None:
-        """An edge that takes requests and sends no callbacks must not look well."""
+        """Run a background worker. If it fails, the health checks fail too, so that a broken edge is restarted."""
         try:
             await worker(self.frame.edge)
         except Exception as error:

@@ -1,5 +1,8 @@
-"""Which addresses an edge may call. A business chooses them, and must not reach the operator's own network so.
-Nothing here resolves a name or opens a socket."""
+"""Decides which URLs an edge may send callbacks to, to prevent server-side request forgery.
+
+Businesses choose the URLs, and must not be able to reach the operator's network through them. This module resolves no
+names and opens no sockets.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +18,17 @@ _VISIBLE = re.compile(r"[!-\[\]-~]+")  # no backslash: parsers disagree about wh
 _NAME = re.compile(r"(?:[a-z0-9_-]{1,63}\.)+[a-z][a-z0-9-]{0,62}")
 _PRIVATE_ENDINGS = (".localhost", ".local", ".internal", ".home.arpa")
 _UNICAST_V6 = ip_network("2000::/3")  # mapped, compatible and NAT64 forms of IPv4 lie outside it
-# Not every version of Python knows that these are not public; 6to4 and Teredo carry an IPv4 address inside.
+# Some Python versions treat these networks as public. 6to4 and Teredo addresses embed an IPv4 address.
 _SPECIAL = tuple(map(ip_network, ("192.0.0.0/24", "192.88.99.0/24", "2001::/23", "2002::/16", "3fff::/20")))
 NOT_PUBLIC = "must be a public address, not a private, loopback or link-local one"
 
 
 class AddressRules(Struct, frozen=True, forbid_unknown_fields=True):
-    allow_loopback: bool = False  # for development; there http will do
-    only_hosts: tuple[str, ...] = ()  # empty = any
+    allow_loopback: bool = False  # for development; loopback URLs may use plain HTTP
+    only_hosts: tuple[str, ...] = ()  # empty = any host
 
     def problem(self, url: str) -> str:
-        """The rule that an address breaks, "" = none. What its name stands for is judged at each connection."""
+        """Return the rule that the URL breaks, or "". The host's IP addresses are checked later, on each connection."""
         if len(url) > URL_CHARACTERS_MAX:
             return f"must have at most {URL_CHARACTERS_MAX} characters"
         try:

@@ -1,5 +1,8 @@
-"""Who calls: what the nodes have said of a credential, remembered for a few seconds; how often a key may ask, and how
-often an address may guess. The nodes check the credential again with every call, so nothing here can move money."""
+"""Authenticates callers, and limits each key's request rate and each address's wrong credentials.
+
+The nodes' verdict on a credential is cached for a few seconds. The nodes check the credential again on every call, so a
+stale cache entry cannot move money.
+"""
 
 from __future__ import annotations
 
@@ -22,19 +25,23 @@ Value = TypeVar("Value")
 
 
 class Callers:
-    """`address` is a function, because most requests never need it. Methods raise RefusedError and NotAppliedError."""
+    """A cache of checked credentials, with the rate limits that apply to them.
+
+    Methods take the client's address as a function, because most requests never need it. They raise RefusedError or
+    NotAppliedError.
+    """
 
     def __init__(self, client: Client, clock_s: Callable[[], float] = time.monotonic) -> None:
         self._client, self._clock_s = client, clock_s
-        # Right and wrong credentials are kept apart, so that guesses cannot push a business out.
+        # Valid and invalid credentials are cached separately, so that guesses cannot evict a business's entry.
         self._right: OrderedDict[bytes, tuple[Key, float]] = OrderedDict()  # with the time of the check
         self._wrong: OrderedDict[bytes, float] = OrderedDict()
         self._checks: dict[bytes, asyncio.Task[CheckCredentialResponse]] = {}
-        self._rates: dict[int, RateLimit] = {}  # by requests a second
+        self._rates: dict[int, RateLimit] = {}  # keyed by the allowed requests per second
         self._guesses = RateLimit(limits.GUESSES_PER_MINUTE_MAX, 60.0, keys_max=limits.ADDRESSES_MAX)
 
     async def admit(self, credential: Credential, address: Callable[[], str]) -> Key:
-        """The caller's key, with this request counted against its rate."""
+        """Return the API key that the credential belongs to, and count this request against the key's rate limit."""
         shown, now_s = credential.SerializeToString(), self._clock_s()
         key, check_time_s = self._right.get(shown, (None, 0.0))
         if key is None or now_s - check_time_s >= limits.KEY_STALE_S:
@@ -70,7 +77,11 @@ class Callers:
             raise rate_limited(f"This key may make {per_s} requests a second.", rate.wait_s(key.key_id, now_s))
 
     def _slow_guessing(self, shown: bytes, address: str, now_s: float) -> None:
-        """The same wrong credential again is no guess, but a program with an old secret or an ended token."""
+        """Refuse a credential that was just found invalid, or an address that has tried too many.
+
+        Repeating the same invalid credential does not count as a guess: it is usually a program with an old secret or
+        an expired token.
+        """
         if shown in self._wrong and now_s - self._wrong[shown] < limits.KEY_FRESH_S:
             raise unauthenticated()
         if wait_s := self._guesses.wait_s(_network_of(address), now_s):
@@ -104,7 +115,7 @@ class Callers:
         try:
             return await self._client.check_credential(credential, issue_token=issue_token)
         except UnknownOutcomeError as error:
-            raise NotAppliedError(str(error)) from error  # a check changes nothing
+            raise NotAppliedError(str(error)) from error  # a credential check changes nothing, so it is safe to retry
 
 
 def _proven(response: CheckCredentialResponse) -> CheckCredentialResponse:
@@ -121,7 +132,10 @@ def _remember(cache: OrderedDict[bytes, Value], shown: bytes, value: Value) -> N
 
 
 def _network_of(address: str) -> str:
-    """Whoever has one IPv6 address has the whole /64."""
+    """Return the rate-limit key for an address.
+
+    IPv6 addresses are grouped by /64, which one client usually controls.
+    """
     try:
         found = ipaddress.IPv6Address(address)
     except ValueError:

@@ -1,4 +1,4 @@
-"""The edge's configuration: what its file may hold, and what the process makes of it."""
+"""Defines the API edge's configuration file and turns it into the settings of the process."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ class ApiConfig:
 
 
 def load_config(path: Path) -> ApiConfig:
-    """Raises ConfigError."""
+    """Read and validate the configuration file. Raises ConfigError if it is invalid."""
     with reading(path, ApiFile) as file:
         https = server_context(file.https)
         _check_exposure(file, ends_tls=https is not None)

@@ -1,4 +1,4 @@
-"""Reads the credential that a request shows. Whether it proves anything, the nodes say."""
+"""Extracts the credential from a request's headers. The nodes decide whether it is valid."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ class Headers(Protocol):
 
 
 def usual_credential(request: Headers) -> Credential | None:
-    """A Bearer token, or Basic with the key's id and secret. Without either, X-API-Key holds the secret alone."""
+    """Return the request's credential, or None.
+
+    It is a Bearer token, Basic authentication with the key's ID and secret, or, without an Authorization header, the
+    secret alone in X-API-Key.
+    """
     authorization = request.header("authorization")
     if not authorization:
         return secret_credential(request.header("x-api-key"))
@@ -25,7 +29,10 @@ def usual_credential(request: Headers) -> Credential | None:
 
 @lru_cache(AUTHORIZATIONS_REMEMBERED_MAX)
 def _of_authorization(authorization: str) -> Credential | None:
-    """Requests with the same header share it, so nobody changes it."""
+    """Parse an Authorization header.
+
+    The result is cached and shared between requests, so callers must not modify it.
+    """
     scheme, _, value = authorization.partition(" ")
     scheme, value = scheme.lower(), value.strip()
     if scheme == "bearer" and value:

@@ -1,5 +1,7 @@
-"""The members of a JSON object, a form or a query, each read by its rule. A refusal names the member by its whole
-path, as `payer.partyId` or `rows[3].amount`."""
+"""Reads and validates the members of a JSON object, form or query string.
+
+An error names the member by its full path, such as `payer.partyId` or `rows[3].amount`.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +18,15 @@ from kibubu_client.phones import MsisdnError, read_phone
 
 _INTEGER = re.compile(r"-?[0-9]{1,19}")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_YEARS = range(1970, 2262)  # what 64 bits of nanoseconds hold
+_YEARS = range(1970, 2262)  # the range of a 64-bit count of nanoseconds
 
 
 class Fields:
-    """A member without a default is required. Null and the empty text count as absent, and unknown members are
-    ignored. Every method raises RefusedError."""
+    """Typed access to the members of one request object.
+
+    A member without a default is required. Null and the empty string count as absent, and unknown members are ignored.
+    The reading methods raise RefusedError for an invalid member.
+    """
 
     __slots__ = ("_prefix", "values")
 
@@ -51,7 +56,10 @@ class Fields:
     def text(
         self, name: str, default: str | None = None, *, length_max: int = TEXT_CHARACTERS_MAX, or_number: bool = False
     ) -> str:
-        """`or_number`: a whole number stands for its digits, as clients write short codes."""
+        """Read a string.
+
+        With `or_number`, an integer is accepted as its digits, because clients send short codes so.
+        """
         value = self.value(name, default)
         if or_number and type(value) is int:
             value = str(value)
@@ -68,7 +76,7 @@ class Fields:
         return value
 
     def integer(self, name: str, low: int, high: int, default: int | None = None) -> int:
-        """As a number or as its digits."""
+        """Read an integer from `low` to `high`, given as a JSON number or a string of digits."""
         if default is not None and name not in self:
             return default
         value = self.value(name)
@@ -93,14 +101,14 @@ class Fields:
         return amount_minor(self.value(name), currency, self._prefix + name)
 
     def phone(self, name: str, currency: str) -> str:
-        """E.164 digits, from any form that is usual in the currency's country."""
+        """Read a phone number in any format that is usual in the currency's country, and return its E.164 digits."""
         try:
             return read_phone(self.text(name, or_number=True), currency)
         except MsisdnError:
             raise self.invalid(name, "must be a mobile number, as 254712345678") from None
 
     def time_ns(self, name: str, default: int | None = None) -> int:
-        """ISO 8601; without an offset it is UTC."""
+        """Read an ISO 8601 time as nanoseconds since the epoch. A time without an offset is UTC."""
         if default is not None and name not in self:
             return default
         try:
@@ -116,13 +124,13 @@ class Fields:
 
 
 def objects_in(value: Any, path: str = "body", count_max: int = LIST_ITEMS_MAX) -> list[Fields]:
-    """Of a list that is not empty. Raises RefusedError."""
+    """Return Fields for each object in a list. Raises RefusedError unless the list has 1 to `count_max` objects."""
     if not isinstance(value, list) or not 0 < len(value) <= count_max:
         raise invalid(path, f"must be a list of 1 to {count_max} objects")
     return [Fields(item, f"{path}[{index}]") for index, item in enumerate(value)]
 
 
 def time_text(time_ns: int) -> str:
-    """As `Fields.time_ns` reads it, to the millisecond."""
+    """Format a time as ISO 8601 in UTC, to the millisecond."""
     moment = _EPOCH + timedelta(microseconds=time_ns // 1_000)
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -1,5 +1,7 @@
-"""What every request goes through, whatever its dialect: the caller, the limits, the handler, and an answer in the
-dialect's shape that says whether anything happened."""
+"""Runs the steps that every request passes in any dialect: limits, authentication, the handler and metrics.
+
+Errors become responses in the dialect's format that say whether the request had any effect.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +30,14 @@ from api_edge.request import Edge, Request
 from api_edge.seam import Dialect, Response, Route
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, OlderReleaseError, UnknownOutcomeError
 
-APPLIED_HEADER = "Kibubu-Applied"  # of a refusal: "no" or "unknown"
+APPLIED_HEADER = "Kibubu-Applied"  # set on refusals: "no" (nothing changed) or "unknown"
 NO_OPERATION = "none"
 _INVALID_ARGUMENT = "invalid_argument: "
 _log = logging.getLogger("kibubu.api")
 
 
 class Frame:
-    edge: Edge  # set when the event loop runs
+    edge: Edge  # set once the event loop is running
 
     def __init__(self, metrics: EdgeMetrics) -> None:
         self._metrics = metrics
@@ -60,7 +62,7 @@ class Frame:
         return response
 
     def without_route(self, http: falcon.asgi.Request, dialect: Dialect, methods: Sequence[str] = ()) -> Response:
-        """`methods`: those that the path has."""
+        """Return the error response for an unknown path or, if the path supports `methods`, for a wrong method."""
         refusal, headers = not_found("path", "there is no such operation; see /docs").refusal, {}
         if methods:
             refusal = refused(common.REASON_METHOD_NOT_ALLOWED, "method", f"must be {' or '.join(methods)}").refusal
@@ -69,7 +71,10 @@ class Frame:
         return _refuse(dialect, refusal, Request(http, self.edge, dialect.name, {}), headers)
 
     async def _admit(self, http: falcon.asgi.Request, request: Request, dialect: Dialect, route: Route) -> None:
-        """The body comes last, so that no stranger's is read."""
+        """Check the limits and the credential, then read the body.
+
+        The body of a caller who fails them is never read.
+        """
         if len(http.path) + len(http.query_string) > limits.TARGET_CHARACTERS_MAX:
             raise invalid("path", f"must have at most {limits.TARGET_CHARACTERS_MAX} characters with its query")
         if self._under_way > limits.REQUESTS_AT_ONCE_MAX:
@@ -81,7 +86,7 @@ class Frame:
             request.credential, request.key = credential, await self.edge.callers.admit(credential, request.address)
         if route.method == "GET":
             return
-        self._under_way -= 1  # a slow sender holds its connection, but no place of those who wait for the nodes
+        self._under_way -= 1  # a slow upload must not use up the capacity for requests to the nodes
         try:
             request.body, request.json_values_max = await _body(http, route.body_bytes_max), route.json_values_max
         finally:
@@ -99,7 +104,7 @@ async def _body(http: falcon.asgi.Request, bytes_max: int) -> bytes:
 
 
 def _refusal_for(error: Exception, request: Request, route: Route) -> tuple[Refusal, str]:
-    """With its outcome for the metrics."""
+    """Convert an exception into a refusal and the outcome label for the metrics."""
     if isinstance(error, RefusedError):
         return error.refusal, reason_name(error.refusal)
     if isinstance(error, InvalidRequestError) and str(error).startswith(_INVALID_ARGUMENT):
@@ -111,7 +116,7 @@ def _refusal_for(error: Exception, request: Request, route: Route) -> tuple[Refu
     elif isinstance(error, InvalidRequestError):
         why = "The ledger refuses this server."
     elif not isinstance(error, NotAppliedError | UnknownOutcomeError):
-        # Where it happened, never what the error says: that may quote the request.
+        # Log the traceback but not the error's message, which may quote the request.
         where = "".join(traceback.format_tb(error.__traceback__))
         _log.error("%s %s failed: %s\n%s", request.dialect, route.operation, type(error).__name__, where)
         why, outcome = "This server has a fault.", "fault"

@@ -1,4 +1,4 @@
-"""Reads a body as JSON within the limits. A number with a point or an exponent becomes a Decimal, never a float."""
+"""Parses JSON request bodies within size limits. Numbers with a point or an exponent become Decimals, never floats."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _TOO_DEEP = f"must be nested at most {JSON_DEPTH_MAX} deep"
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Of two amounts in one object, the caller's program may mean the one and its log show the other."""
+    """Build an object, refusing duplicate members. With two amounts, the caller might mean one and log the other."""
     members = dict(pairs)
     if len(members) < len(pairs):
         for name, _ in pairs:
@@ -31,16 +31,16 @@ _decode = json.JSONDecoder(parse_float=Decimal, parse_constant=_no_constant, obj
 
 
 def read_json(body: bytes, values_max: int = JSON_VALUES_MAX) -> Any:
-    """Raises RefusedError."""
+    """Parse a request body as JSON. Raises RefusedError if it is missing, malformed or over a limit."""
     if not body:
         raise missing("body")
     try:
         value = _decode(body.decode().removeprefix("\ufeff"))
-        # Most bodies have too few brackets and commas to break a limit, and need no walk.
+        # Most bodies have too few brackets and commas to exceed a limit, and need not be traversed.
         brackets = body.count(b"{") + body.count(b"[")
         if brackets > JSON_DEPTH_MAX or brackets + body.count(b",") >= values_max:
             _check_size(value, values_max)
-        if b"\\u" in body:  # it may be half of a surrogate pair, which nothing behind the edge can encode
+        if b"\\u" in body:  # an escape may be a lone surrogate, which later steps could not encode
             json.dumps(value, ensure_ascii=False, default=str).encode()
     except json.JSONDecodeError as error:
         raise invalid("body", f"must be JSON (line {error.lineno}, column {error.colno}: {error.msg})") from None

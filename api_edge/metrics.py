@@ -1,4 +1,4 @@
-"""What the edge counts. Every label comes from the code, never from a request, so none can be personal."""
+"""Defines the API edge's Prometheus metrics. Labels never come from a request, so they cannot contain personal data."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ class EdgeMetrics:
             "kibubu_api_request_seconds", "Time to answer an API request", ["dialect", "operation"], buckets=_SECONDS,
             registry=registry,
         )  # fmt: skip
-        self._series: dict[tuple[str, str, str], tuple[Counter, Histogram]] = {}  # finding costs more than counting
+        self._series: dict[tuple[str, str, str], tuple[Counter, Histogram]] = {}  # `labels()` costs more than counting
 
     def count(self, dialect: str, operation: str, outcome: str, seconds: float) -> None:
         labels = (dialect, operation, outcome)
         series = self._series.get(labels)
         if series is None:
             series = self._series[labels] = self._requests.labels(*labels), self._seconds.labels(dialect, operation)
-            for one in _IN_ALERTS:  # Prometheus sees no increase in a counter's first value
+            for one in _IN_ALERTS:  # start at 0, or Prometheus would miss the first increase
                 self._requests.labels(dialect, operation, one)
         series[0].inc()
         series[1].observe(seconds)

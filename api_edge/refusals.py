@@ -1,4 +1,7 @@
-"""How anything in the edge says no: one exception around the nodes' own Refusal, which a dialect puts in its shape."""
+"""Defines RefusedError, with which any part of the edge refuses a request, and builds the common refusals.
+
+The exception wraps the nodes' Refusal message, which each dialect renders in its own error format.
+"""
 
 from __future__ import annotations
 
@@ -30,23 +33,23 @@ class RefusedError(Exception):
 
 
 def status_of(refusal: Refusal) -> int:
-    """The usual HTTP status."""
+    """Return the standard HTTP status for a refusal's reason."""
     return _STATUSES.get(refusal.reason, 400)
 
 
 def reason_name(refusal: Refusal) -> str:
-    """As `insufficient_funds`; `unspecified` for a reason of a newer release."""
+    """Return the reason's name, such as `insufficient_funds`, or `unspecified` for a reason from a newer release."""
     return _NAMES.get(refusal.reason, "unspecified")
 
 
 def renamed(refusal: Refusal, names: Mapping[str, str]) -> str:
-    """`field: rule`, with a dialect's name for a field of the nodes' messages."""
+    """Return the refusal's message as `field: rule`, with the field renamed to the dialect's name for it."""
     field = names.get(refusal.field, refusal.field)
     return f"{field}: {refusal.sentence.removeprefix(f'{refusal.field}: ')}" if field else refusal.sentence
 
 
 def refused(reason: Reason.ValueType, field: str, rule: str) -> RefusedError:
-    """The sentence is `field: rule`."""
+    """Return a RefusedError whose message is `field: rule`."""
     return RefusedError(Refusal(reason=reason, field=field, sentence=f"{field}: {rule}" if field else rule))
 
 

@@ -1,4 +1,4 @@
-"""A request as a dialect's handler sees it, with its way to the nodes."""
+"""Defines the request object that handlers receive, with methods to read its input and to call the nodes."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from kibubu_process.readiness import Readiness
 from kibubu_process.trail import TRAIL, submission_span_id
 
 _NO_CREDENTIAL, _NO_KEY = Credential(), Key()
-_url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always name the same address
+_url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always use the same URL
 
 
 @dataclass(frozen=True, slots=True)
 class Edge:
-    """What lives as long as the edge serves."""
+    """The long-lived objects that all requests of an edge share."""
 
     client: Client
     callers: Callers
@@ -43,17 +43,20 @@ class Edge:
 
 
 class Request:
-    """Its methods raise RefusedError, and those that ask the nodes also the client's errors."""
+    """One HTTP request, with its caller's credential and API key.
+
+    Methods raise RefusedError for invalid input. Those that call the nodes also raise the client's errors.
+    """
 
     def __init__(self, http: falcon.asgi.Request, edge: Edge, dialect: str, params: Mapping[str, str]) -> None:
         self._http = http
         self.edge = edge
         self.dialect = dialect
-        self.params = params  # of the path, decoded
+        self.params = params  # the decoded path parameters
         self.body = b""
-        self.credential, self.key = _NO_CREDENTIAL, _NO_KEY  # they stay empty on a public route
+        self.credential, self.key = _NO_CREDENTIAL, _NO_KEY  # both stay empty on a public route
         self.json_values_max = JSON_VALUES_MAX
-        self.has_submitted = False  # from then on, no failure may say that nothing happened
+        self.has_submitted = False  # once set, no error response may claim that nothing happened
 
     @property
     def client(self) -> Client:
@@ -74,18 +77,18 @@ class Request:
 
     @property
     def path(self) -> str:
-        """With its prefix."""
+        """Return the request's path, including the dialect's prefix."""
         return self._http.path
 
     def address(self) -> str:
         return caller_address(self._http.scope, self.edge.settings.trusted_proxies)
 
     def header(self, name: str) -> str:
-        """Empty if it is absent."""
+        """Return a header's value, or "" if the header is absent."""
         return self._http.get_header(name) or ""
 
     def query(self) -> Fields:
-        """A parameter that is given twice is a list, which every reader refuses."""
+        """Return the query parameters. A repeated parameter becomes a list, which the typed readers refuse."""
         return Fields(self._http.params)
 
     def json(self) -> Any:
@@ -101,13 +104,13 @@ class Request:
             raise invalid("body", f"must be a form in UTF-8 of at most {self.json_values_max} fields") from None
 
     def checked_url(self, url: str, field: str) -> str:
-        """An address that this edge may call back; the empty one passes."""
+        """Return the URL if it is empty or an allowed callback address. Otherwise raise RefusedError for `field`."""
         if url and (rule := _url_problem(self.edge.settings.callbacks, url[: URL_CHARACTERS_MAX + 1])):
             raise invalid(field, rule)
         return url
 
     async def token(self, credential: Credential | None = None) -> CheckCredentialResponse:
-        """A new token for the key's id and secret, by default those of Basic authentication."""
+        """Issue a new access token for a key's ID and secret, by default those in the request's headers."""
         credential = credential or usual_credential(self)
         if credential is None:
             raise unauthenticated("must be Basic, with the key's id and secret")
@@ -119,7 +122,10 @@ class Request:
         rights: Sequence[Right.ValueType] | None = None, attempt_id: bytes = b"", short_code: str = "",
         expire_s: int = 0,
     ) -> Answer:  # fmt: skip
-        """Returns once the operation is in the log. `callback_field`: the dialect's name for the address."""
+        """Submit an order, and return once its operation is committed to the log.
+
+        `callback_field` is the dialect's name for the callback URL, used in error messages.
+        """
         submission = Submission(
             dialect=self.dialect, idempotency_key=idempotency_key, context=context, content=content,
             callback_url=self.checked_url(callback_url, callback_field), keeps_refusals=keeps_refusals,
@@ -138,7 +144,7 @@ class Request:
         return answer
 
     def _note_submission(self, order: Order, answer: Answer, started_ns: int) -> None:
-        """The leader gives an operation its id, which its payment has too."""
+        """Record the submission as a trace span. The trace ID is the operation's ID, which its payment shares."""
         operation_id = answer.operation.operation_id
         span_id = 0 if answer.duplicate else submission_span_id(operation_id)
         step = TRAIL.begin(operation_id, started_ns=started_ns, span_id=span_id)
@@ -148,7 +154,7 @@ class Request:
     async def operation(
         self, *, operation_id: bytes | None = None, idempotency_key: str | None = None, receipt: str | None = None
     ) -> Operation:
-        """By one of the three."""
+        """Fetch an operation by its ID, its idempotency key or its receipt. Pass exactly one of them."""
         by: dict[str, Any] = {"operation_id": operation_id, "idempotency_key": idempotency_key, "receipt": receipt}
         answer = await self.edge.client.get_operation(Lookup(credential=self.credential, dialect=self.dialect, **by))
         raise_refusal(answer)
@@ -156,6 +162,6 @@ class Request:
 
 
 def raise_refusal(response: Any) -> None:
-    """Of any response of the nodes that has the field `refusal`."""
+    """Raise RefusedError if the `refusal` field of a node's response is set."""
     if response.HasField("refusal"):
         raise RefusedError(response.refusal)

@@ -1,4 +1,4 @@
-"""Gives the dialects' routes to Falcon's router, and says whose a path without a route is."""
+"""Registers the dialects' routes with Falcon, and decides which dialect's error format an unknown path gets."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> li
 
 def write(response: Response, http: falcon.asgi.Response) -> None:
     http.status, http.data, http.content_type = response.status, response.body, response.content_type
-    http.set_header("cache-control", "no-store")  # answers hold tokens, names and balances
+    http.set_header("cache-control", "no-store")  # responses contain tokens, names and balances
     if response.headers:
         http.set_headers(response.headers)
 
 
 class _Path:
-    """A resource of Falcon that takes every method, so that a wrong one is refused in the dialect's shape."""
+    """A Falcon resource that accepts every HTTP method, so that a wrong method is refused in the dialect's format."""
 
     def __init__(self, frame: Frame, dialect: Dialect) -> None:
         self._frame, self.dialect = frame, dialect
@@ -44,9 +44,13 @@ class _Path:
 def add_routes(
     app: falcon.asgi.App[Any, Any], frame: Frame, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
 ) -> None:
-    """The first dialect answers for paths that are nobody's. Raises ValueError where two routes have one path."""
+    """Register every dialect's routes under each of its prefixes.
+
+    The first dialect handles unknown paths that are under no dialect's prefix. Raises ValueError if two routes have the
+    same path.
+    """
     paths: dict[str, _Path] = {}
-    owners: dict[str, Dialect] = {}  # by the beginning of a path
+    owners: dict[str, Dialect] = {}  # keyed by path prefix
     for dialect in dialects:
         for prefix, route in _mounted(dialect, configured):
             template, names = _by_place(prefix + route.path)
@@ -72,7 +76,10 @@ def _mounted(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> Itera
 
 
 def _by_place(path: str) -> tuple[str, dict[str, str]]:
-    """Falcon wants one name for all parameters at the same place of a path; the field's APIs have several."""
+    """Rename a path's parameters after their positions, and return the new template and the original names.
+
+    Falcon requires one name for all parameters at the same position, but the providers' APIs use several.
+    """
     segments, names = path.rstrip("/").split("/"), {}
     for place, segment in enumerate(segments):
         if segment.startswith("{"):

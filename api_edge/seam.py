@@ -1,7 +1,8 @@
-"""What a dialect is to the edge. A folder of api_edge/dialects exports one as DIALECT, and nothing else names it.
+"""Defines the interface between the edge and an API dialect. Each subpackage of api_edge/dialects exports one DIALECT.
 
-The frame finds the route, knows the caller, holds it to its rate, reads the body within its limit and counts the
-answer. A handler only translates. It refuses by raising RefusedError, and lets the client's errors pass.
+The edge finds the route, authenticates the caller, applies the rate limit, reads the body and records metrics. A
+handler only translates between the dialect and the nodes. It refuses a request by raising RefusedError, and lets the
+client's errors propagate.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ class Rendered(NamedTuple):
     method: str = "POST"
     content_type: str = "application/json"
     headers: tuple[tuple[str, str], ...] = ()
-    url: str = ""  # instead of the event's
+    url: str = ""  # if set, replaces the event's URL
 
 
 RenderCallback = Callable[[callbacks_pb2.Event], Rendered | None]
-"""The same event gives the same bytes. None = the dialect sends nothing for it."""
+"""Renders an event as a callback, always with the same bytes, or returns None if the dialect sends nothing for it."""
 ReadValidation = Callable[[bytes], callbacks_pb2.Verdict | None]
-"""Reads the body of an answer. None = it is not understood, and the registered default decides."""
+"""Parses the response to a validation request. None means that it is unreadable, and the registered default applies."""
 
 JSON = "application/json"
 _encode = msgspec.json.Encoder(decimal_format="number").encode
@@ -46,7 +47,7 @@ class Response(msgspec.Struct, frozen=True):
 
 
 def json_bytes(value: object) -> bytes:
-    """A Decimal is written as a number, digit for digit."""
+    """Encode a value as JSON. A Decimal is written as a number with exactly its digits."""
     return _encode(value)
 
 
@@ -60,10 +61,10 @@ Handler = Callable[[Request], Awaitable[Response]]
 @dataclass(frozen=True, slots=True)
 class Route:
     method: str
-    path: str  # as /accounts/{name}/balance; a parameter is a whole segment, and a fixed segment wins over it
-    operation: str  # its name in the metrics
+    path: str  # such as /accounts/{name}/balance; a parameter is a whole segment, and fixed segments match first
+    operation: str  # the route's label in the metrics
     handler: Handler
-    is_public: bool = False  # it needs no credential, or calls Request.token itself
+    is_public: bool = False  # the route needs no credential, or its handler calls Request.token
     is_at_root: bool = False  # the dialect's prefixes do not apply
     body_bytes_max: int = BODY_BYTES_MAX
     json_values_max: int = JSON_VALUES_MAX
@@ -71,14 +72,14 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    name: str  # that of its folder
+    name: str  # the name of the dialect's package
     title: str
     routes: Sequence[Route]
-    # Any refusal in the dialect's shape, the frame's own too. `refusals.status_of` has the usual HTTP status.
+    # Renders any refusal in the dialect's error format. `refusals.status_of` gives the standard HTTP status.
     refuse: Callable[[Refusal, Request], Response]
-    # Its OpenAPI 3.0 document, with paths as the routes have them. The frame adds `servers`.
+    # Returns the dialect's OpenAPI 3.0 document, with paths that have no prefix. The edge adds `servers`.
     openapi: Callable[[], Mapping[str, Any]]
-    prefixes: Sequence[str] = ("",)  # every route is served under each, and under those of the configuration
+    prefixes: Sequence[str] = ("",)  # every route is served under each of these and the configured prefixes
     credential: Callable[[Request], Credential | None] = usual_credential
     render_callback: RenderCallback | None = None
     read_validation: ReadValidation | None = None

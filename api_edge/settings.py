@@ -1,4 +1,4 @@
-"""What the requests of one edge share."""
+"""Defines the settings that apply to all requests of one edge."""
 
 from __future__ import annotations
 
@@ -18,5 +18,5 @@ class EdgeSettings:
     is_sandbox: bool = False
     sandbox: Sandbox | None = None
     trusted_proxies: tuple[Network, ...] = ()
-    prefixes: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by dialect, beside its own
+    prefixes: Mapping[str, Sequence[str]] = field(default_factory=dict)  # additional path prefixes, by dialect
     push_expire_s: int = PUSH_EXPIRE_S_DEFAULT

@@ -1,4 +1,4 @@
-"""The one place that puts an edge together."""
+"""Assembles an API edge from its dialects and background workers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def build_app(
     registry: CollectorRegistry,
     more_workers: Sequence[Worker] = (),
 ) -> ApiApp:
-    """Raises ValueError where two routes have one path."""
+    """Build the application with all dialects and workers. Raises ValueError if two routes have the same path."""
     dialects = [own_dialect(), *discover().values()]
     workers: list[Worker] = [Attempts(dialects, registry).run, *more_workers]
     if settings.sandbox is not None:

@@ -1,1 +1,1 @@
-"""Carries out the callbacks that the leader says are due."""
+"""Sends the callbacks (webhooks) that the leader reports as due."""

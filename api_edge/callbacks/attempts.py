@@ -1,4 +1,6 @@
-"""One attempt: its dialect renders the event, it is signed and sent, and the answer becomes a report."""
+"""Makes one attempt to deliver a callback: renders the event in its dialect, signs and sends it, and reports the
+result.
+"""
 
 from __future__ import annotations
 
@@ -37,13 +39,16 @@ class Attempts:
         }
 
     async def run(self, edge: Edge) -> None:
-        """For as long as the edge serves."""
+        """Claim and send callbacks until the task is cancelled."""
         sender = Sender(edge.settings.callbacks)
         async with aclosing(sender):
             await Courier(edge.client, lambda parcel: self.make(sender, parcel)).run()
 
     async def make(self, sender: Sender, parcel: Parcel) -> Report:
-        """A fault of this edge is a failed attempt like any other: a later one may reach a newer edge."""
+        """Attempt one callback and return the report for the leader.
+
+        An internal error counts as a failed attempt, because a retry may reach an edge of a newer release.
+        """
         try:
             return await self._make(sender, parcel)
         except Exception as error:
@@ -75,7 +80,10 @@ class Attempts:
 
 
 def _verdict(dialect: Dialect, event: Event, answer: Answer) -> Verdict | None:
-    """A readable refusal counts with any HTTP status. An acceptance counts only with 2xx."""
+    """Read the business's verdict from its response to a validation request, or return None.
+
+    A rejection counts with any HTTP status, but an acceptance only with 2xx.
+    """
     if event.HasField("validation") and answer.status and dialect.read_validation is not None:
         with suppress(RefusedError):
             verdict = dialect.read_validation(answer.body)
@@ -85,5 +93,5 @@ def _verdict(dialect: Dialect, event: Event, answer: Answer) -> Verdict | None:
 
 
 def _masked(code: bytes, body: bytes) -> bytes:
-    """An authorisation code is money, and must not get into the log. A receiver may echo it."""
+    """Mask an authorisation code in a request or response body. The code can be spent, so it must not reach the log."""
     return body.replace(code, b"*" * len(code)) if code else body

@@ -10,8 +10,8 @@ from typing import NamedTuple, cast
 
 import httptools
 
-ANSWER_BYTES_MAX = 4_096  # of the body that is kept
-RECEIVED_BYTES_MAX = 64 * 1_024  # of one answer, including its headers and any interim answers
+ANSWER_BYTES_MAX = 4_096  # how much of the response body is kept
+RECEIVED_BYTES_MAX = 64 * 1_024  # for one response, including its headers and any interim responses
 TIMED_OUT, BROKEN = "no answer in time", "the connection broke, or the answer was not HTTP"
 _FRAMING = (b"content-length", b"transfer-encoding")
 _FINAL_STATUS_MIN = 200
@@ -25,7 +25,7 @@ class Answer(NamedTuple):
 
 class Connection(asyncio.Protocol):
     def __init__(self) -> None:
-        self.received_bytes = 0  # since the last request
+        self.received_bytes = 0  # counted since the last request
         self._parser = httptools.HttpResponseParser(self)
         self._parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)  # small servers end lines with LF
         self._answer: asyncio.Future[Answer] | None = None
@@ -36,7 +36,7 @@ class Connection(asyncio.Protocol):
         return not self._transport.is_closing()
 
     async def exchange(self, request: bytes, deadline_s: float) -> Answer:
-        """Sends a request and returns its answer, or as much of it as has arrived by this time of the event loop."""
+        """Send a request and return the response, or as much of it as has arrived by `deadline_s` (event loop time)."""
         if not self.is_open:
             return Answer(error=BROKEN)
         loop = asyncio.get_running_loop()
@@ -54,7 +54,7 @@ class Connection(asyncio.Protocol):
             timer.cancel()
 
     def close(self, error: str = BROKEN) -> None:
-        """A request that is still waiting gets `error`."""
+        """Close the connection. A request that still awaits its response ends with `error`."""
         self._transport.abort()
         self._finish(error)
 
@@ -78,13 +78,13 @@ class Connection(asyncio.Protocol):
             self.close()
 
     def connection_lost(self, error: Exception | None) -> None:
-        """A body without a stated length ends with its connection."""
+        """End the current request. For a response without a stated length, this is the normal end of the body."""
         self._finish("" if self._status and not self._is_framed else BROKEN)
 
     # --- called by the parser ---------------------------------------------------------------------------------------
 
     def on_message_begin(self) -> None:
-        if self._answer is None:  # the next request must not take this for its own answer
+        if self._answer is None:  # an unsolicited response must not be attributed to the next request
             self.close()
 
     def on_header(self, name: bytes, value: bytes) -> None:

@@ -1,5 +1,7 @@
-"""Claims parcels from the leader, sends each, and reports what came of it. It keeps nothing: what it has not reported
-when it dies, the leader gives to another edge."""
+"""Claims due callbacks from the leader, sends them, and reports the results.
+
+The courier stores nothing. If it dies, the leader gives its unreported callbacks to another edge.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +16,10 @@ from kibubu_client.callbacks import CallbackCalls
 from kibubu_client.errors import KibubuError
 
 _log = logging.getLogger("kibubu.api")
-IN_FLIGHT_MAX = 4_096  # slow receivers are served only while half of it is free
+IN_FLIGHT_MAX = 4_096  # slow receivers are served only while half of this capacity is free
 REPORT_BYTES_MAX = 512 * 1_024
-GATHER_S = 0.02  # reports of so long share a call and a log entry
-PAUSE_S = 1.0  # after the nodes could not be reached
+GATHER_S = 0.02  # reports within this time share one call and one log entry
+PAUSE_S = 1.0  # the delay after the nodes could not be reached
 STOP_GRACE_S = 1.0
 
 
@@ -75,7 +77,7 @@ class Courier:
         task.add_done_callback(self._tasks.discard)
 
     async def _finish(self) -> None:
-        """What is nearly done need not be sent twice."""
+        """Give the attempts in flight a short time to finish, so that they are not sent twice, and then cancel them."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + STOP_GRACE_S
         while self._tasks and loop.time() < end_s:

@@ -24,8 +24,8 @@ from api_edge.callbacks.connection import BROKEN, TIMED_OUT, Answer, Connection
 LOOKUPS_AT_ONCE_MAX = 128
 LOOKUP_REMEMBERED_S = 10.0
 URLS_REMEMBERED_MAX = 4_096
-IDLE_CONNECTION_S = 4.0  # many servers close theirs after five seconds
-NEXT_ADDRESS_S = 0.25  # after which a host's next address is tried as well (RFC 8305)
+IDLE_CONNECTION_S = 4.0  # many servers close idle connections after five seconds
+NEXT_ADDRESS_S = 0.25  # the delay before a host's next IP address is tried as well (RFC 8305)
 _PORTS = {"http": 80, "https": 443}
 _HEADERS = "User-Agent: Kibubu\r\nAccept: */*\r\nAccept-Encoding: identity\r\n"
 
@@ -39,7 +39,7 @@ class _Origin(NamedTuple):
 
 
 class _NotSentError(Exception):
-    """Its text is shown to the business, so it never names an address of the operator's network."""
+    """A callback could not be sent. The business sees the message, so it must not name an internal address."""
 
 
 def system_lookup(host: str) -> list[str]:
@@ -47,7 +47,9 @@ def system_lookup(host: str) -> list[str]:
 
 
 class _Resolver:
-    """Has threads of its own: the loop's four would soon all wait for dead name servers."""
+    """Resolves host names on its own thread pool, because dead name servers would soon block the loop's four
+    threads.
+    """
 
     def __init__(self, lookup: Lookup) -> None:
         self._lookup = lookup
@@ -118,7 +120,7 @@ class Sender:
         self, rules: AddressRules, *, lookup: Lookup = system_lookup,
         new_socket: Callable[[Any], socket.socket] = _new_socket, trust: ssl.SSLContext | None = None,
     ) -> None:  # fmt: skip
-        """`trust`: instead of the system's certificate authorities."""
+        """Create a sender. `trust`, if given, replaces the system's certificate authorities."""
         self._rules, self._new_socket, self._trust = rules, new_socket, trust or _system_trust()
         self._resolver, self._pool = _Resolver(lookup), _Pool()
         self._checked_url = lru_cache(URLS_REMEMBERED_MAX)(self._check_url)
@@ -126,10 +128,13 @@ class Sender:
     async def aclose(self) -> None:
         self._pool.close()
         self._resolver.close()
-        await asyncio.sleep(0)  # transports close their sockets in the next turn of the loop
+        await asyncio.sleep(0)  # transports close their sockets in the next iteration of the loop
 
     async def send(self, method: str, url: str, headers: Mapping[str, str], body: bytes, timeout_s: float) -> Answer:
-        """A status counts even if the body behind it never ends. Raises ValueError for a line break in a header."""
+        """Send one request and return the response or the error.
+
+        The HTTP status is returned even if the body never ends. Raises ValueError if a header contains a line break.
+        """
         loop = asyncio.get_running_loop()
         now_s = loop.time()
         try:
@@ -181,7 +186,10 @@ class Sender:
         return connection
 
     async def _allowed_addresses(self, origin: _Origin) -> list[Any]:
-        """Returns them in the form of `socket.getaddrinfo`. They are numeric, so nothing is resolved a second time."""
+        """Return the host's permitted IP addresses in the format of `socket.getaddrinfo`.
+
+        They are numeric, so the name is not resolved again between the check and the connection.
+        """
         ips = [origin.host] if _is_ip(origin.host) else await self._resolver.resolve(origin.host)
         if not ips:
             raise _NotSentError("the host's name was not found")

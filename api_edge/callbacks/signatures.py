@@ -1,4 +1,4 @@
-"""The headers of the Standard Webhooks convention."""
+"""Signs callbacks with the headers of the Standard Webhooks convention."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 
 def signed_headers(keys: Iterable[bytes], event_id: str, time_s: int, body: bytes) -> dict[str, str]:
-    """One signature for each key: a receiver needs to know only one of them."""
+    """Return the webhook headers with one signature for each key. A receiver needs to verify only one of them."""
     content = f"{event_id}.{time_s}.".encode() + body
     signatures = " ".join("v1," + b64encode(hmac.digest(key, content, "sha256")).decode() for key in keys)
     return {"webhook-id": event_id, "webhook-timestamp": str(time_s), "webhook-signature": signatures}

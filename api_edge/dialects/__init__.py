@@ -1,4 +1,7 @@
-"""A folder for each dialect, whose package exports DIALECT (api_edge/seam.py). They are found, not listed."""
+"""Discovers the API dialects.
+
+A dialect is a provider's HTTP API, in a subpackage that exports DIALECT (api_edge/seam.py).
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,10 @@ from api_edge.seam import Dialect
 
 
 def discover() -> dict[str, Dialect]:
-    """By name. Raises ValueError for a folder that holds no dialect of its own name."""
+    """Import all dialects and return them by name.
+
+    Raises ValueError if a subpackage exports no dialect of its own name.
+    """
     found = {}
     for name in sorted(module.name for module in pkgutil.iter_modules(__path__) if module.ispkg):
         dialect = getattr(importlib.import_module(f"{__name__}.{name}"), "DIALECT", None)

@@ -1,5 +1,7 @@
-"""Kibubu's own routes, under /kibubu/v1: what a business needs and no dialect has. A file of this folder that has
-routes exports them as ENDPOINTS (described.py)."""
+"""Serves Kibubu's own routes under /kibubu/v1, for features that the providers' APIs lack.
+
+Each module with routes exports them as ENDPOINTS (api_edge/own/described.py).
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ def own_dialect() -> Dialect:
 
 
 def _refuse(refusal: Refusal, request: Request) -> Response:
-    """The shape of OAuth 2.0 (RFC 6749, 5.2), with the field beside it."""
+    """Return an error response in the format of OAuth 2.0 (RFC 6749, 5.2), with an additional `field` member."""
     error = {"error": reason_name(refusal), "error_description": refusal.sentence, "field": refusal.field}
     if request.path == f"{PREFIX}/token":
         error["error"] = _oauth_error(error["error"], refusal.field)

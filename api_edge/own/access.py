@@ -1,4 +1,4 @@
-"""A token by OAuth 2.0's client credentials (RFC 6749, 4.4), and what the caller's key may do."""
+"""Issues access tokens by OAuth 2.0 client credentials (RFC 6749, 4.4), and describes the caller's API key."""
 
 from __future__ import annotations
 

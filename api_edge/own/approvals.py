@@ -1,4 +1,4 @@
-"""A business's second person sees what waits, whichever dialect has asked for it, and decides."""
+"""Lets a business list, approve, reject and cancel pending operations from any dialect (maker-checker)."""
 
 from __future__ import annotations
 
@@ -57,10 +57,10 @@ def _operation_id(request: Request) -> bytes:
 
 
 def _described(operation: operations.Operation) -> dict[str, Any]:
-    """What it does not have is left out."""
+    """Return an operation as a JSON object, omitting empty members."""
     payment, batch = operation.transaction, operation.batch
     money = payment if payment.currency else operation.spending
-    if operation.order.HasField("submit_batch"):  # its spending is only what it has paid in the end
+    if operation.order.HasField("submit_batch"):  # a batch's `spending` holds only what was finally paid
         money = operations.Spending(amount_minor=batch.total_minor, currency=batch.currency)
     described = {
         "id": str(uuid.UUID(bytes=operation.operation_id)),

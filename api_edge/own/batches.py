@@ -1,4 +1,4 @@
-"""The second person reads whom a batch pays before approving it. The dialects show rows only once they have ended."""
+"""Lets an approver list a batch's unpaid rows before approving it. The dialects show only paid and rejected rows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A biller presents a bill. The dialects read bills and pay them, and none says where they come from."""
+"""Lets a biller present bills. The providers' APIs can read and pay bills, but cannot create them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def present_bill(request: Request) -> Response:
         order.minimum_minor = fields.amount_minor("minimum", currency, 0)
     if order.minimum_minor > order.amount_minor:
         raise fields.invalid("minimum", "must not be more than the amount")
-    # The reference makes a repeat harmless, so the caller needs no idempotency key.
+    # Presenting the same reference again is harmless, so the caller needs no idempotency key.
     operation = (await request.submit(Order(present_bill=order), uuid.uuid4().hex)).operation
     raise_refusal(operation)
     bill = operation.bill

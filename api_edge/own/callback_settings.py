@@ -1,4 +1,4 @@
-"""A business's signing secrets, and the addresses that its callbacks go to."""
+"""Lets a business manage its callback signing secrets and callback URLs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from api_edge.refusals import not_found
 from api_edge.request import Request, raise_refusal
 from api_edge.seam import Response, Route, json_response
 
-_UINT32_MAX = 2**32 - 1  # the node has the real limit
+_UINT32_MAX = 2**32 - 1  # the node enforces the real limit
 
 
 async def get_secrets(request: Request) -> Response:

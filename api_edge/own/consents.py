@@ -1,4 +1,4 @@
-"""Routes with which a business lists and cancels its mandates, links and authorisation codes."""
+"""Lets a business list and cancel its mandates, links and authorisation codes."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def cancel_consent(request: Request) -> Response:
 
 
 def _described(consent: Consent) -> dict[str, Any]:
-    """Members that the consent does not have are left out."""
+    """Return a consent as a JSON object, omitting empty members."""
     terms = consent.terms
     allows = {"pull": terms.may_pull, "push": terms.may_push, "read": terms.may_read}
     described = {

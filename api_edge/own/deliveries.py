@@ -1,4 +1,4 @@
-"""A business sees its callbacks, and has them sent again."""
+"""Lets a business inspect its callback deliveries and have them sent again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each of Kibubu's own routes with its description, from which the OpenAPI document is made."""
+"""Builds an OpenAPI document from routes that are annotated with summaries and examples."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SECURITY = {
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """`answer` and `body` are examples, and their schemas follow from them."""
+    """A route with its OpenAPI description. `answer` and `body` are examples, from which the schemas are derived."""
 
     route: Route
     tag: str
@@ -30,16 +30,19 @@ class Endpoint:
     answer: object
     body: object = None
     query: Mapping[str, str] = field(default_factory=dict)  # the meaning of each parameter
-    headers: Mapping[str, str] = field(default_factory=dict)  # likewise
+    headers: Mapping[str, str] = field(default_factory=dict)  # the meaning of each header
     status: int = 200
     body_type: str = JSON
-    required: Sequence[str] = ()  # members of the body, and parameters
+    required: Sequence[str] = ()  # the names of the required body members and parameters
 
 
 def document_of(
     endpoints: Sequence[Endpoint], title: str = "Kibubu's own routes", about: str = _ABOUT, error: object = _ERROR
 ) -> dict[str, Any]:
-    """A dialect without a published document gives its own title, and an example of its errors."""
+    """Return the OpenAPI document of the endpoints.
+
+    The defaults describe Kibubu's own routes; a dialect passes its own title, introduction and example error.
+    """
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:
         paths.setdefault(endpoint.route.path, {})[endpoint.route.method.lower()] = _operation(endpoint, error)

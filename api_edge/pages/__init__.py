@@ -1,5 +1,7 @@
-"""/docs, where a developer reads and tries every dialect, and /openapi/NAME.json. Swagger UI comes from an installed
-package, and the page's policy lets it load nothing from another host."""
+"""Serves /docs, where developers read and try every dialect, and the documents at /openapi/NAME.json.
+
+Swagger UI comes from an installed package, and the content security policy forbids loading anything from another host.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,7 @@ _HEADERS = {
 
 
 class _Page:
-    """It is made when it is first asked for."""
+    """A static page that is built on its first request and then cached."""
 
     def __init__(self, make: Callable[[], bytes], content_type: str = JSON) -> None:
         self._make, self._content_type = cache(make), content_type
@@ -53,7 +55,7 @@ def add_pages(
 
 
 def _document(dialect: Dialect, prefixes: Sequence[str]) -> bytes:
-    """Servers are relative, so that the document is right behind any proxy."""
+    """Return a dialect's OpenAPI document as JSON. Its server URLs are relative, so that it works behind any proxy."""
     document: dict[str, Any] = {**dialect.openapi(), "servers": [{"url": prefix or "/"} for prefix in prefixes]}
     at_root = {route.path for route in dialect.routes if route.is_at_root}
     document["paths"] = {

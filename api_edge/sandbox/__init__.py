@@ -1,1 +1,1 @@
-"""For development: phones that answer by themselves, through the calls that a USSD edge makes for a person."""
+"""Simulates customers' phones for development. They answer requests through the same calls that a USSD edge makes."""

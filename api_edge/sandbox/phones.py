@@ -1,4 +1,4 @@
-"""One phone of the sandbox, and what its owner does with whatever waits there."""
+"""Simulates one sandbox phone, whose owner answers requests to pay, reversals and consents with a fixed behaviour."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from kibubu_client.ids import id_bytes, new_id
 from kibubu_client.records import pack_transfer
 
 Behaviour = Literal["pays", "wrong_pin", "cancels", "no_answer", "too_little_money"]
-POLL_S = 5.0  # for what did not come through this edge
-CONSENTS_KEPT_MAX = 40  # fewer than an account may have: the owner ends the oldest, so there is always room
-_CODE_OPERATOR = 1_001  # as of `kibubu transfer`
+POLL_S = 5.0  # polling finds requests that came through another edge
+CONSENTS_KEPT_MAX = 40  # below an account's limit; the phone cancels older consents to make room
+_CODE_OPERATOR = 1_001  # the transfer code that `kibubu transfer` uses
 _log = logging.getLogger("kibubu.api")
 
 
@@ -37,7 +37,10 @@ class Phone:
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        """A customer may have few open requests, and a test sends hundreds. So each waits for the answer before."""
+        """Wait until the phone has answered its earlier requests, and wake it when the block ends.
+
+        A customer may have only a few open requests, and a test may send hundreds.
+        """
         async with self._turn:
             await self._is_idle.wait()
             yield
@@ -81,7 +84,7 @@ class Phone:
         payment = Payment(kind=payments_pb2.PAYMENT_KIND_PAY_REQUEST, original_payment_id=request_id)
         if self.behaviour != "cancels" and (await self.pay(payment)).receipt:
             return
-        # One that a failed try leaves open would be tried again at every look.
+        # Decline a request that is still open, or the phone would retry it at every poll.
         if (await self._client.pay_request(request_id)).state == payments_pb2.PAY_REQUEST_STATE_OPEN:
             await self._client.decline_pay_request(request_id, self.msisdn)
 
@@ -96,7 +99,11 @@ class Phone:
             await self._client.end_consent(self.msisdn, self.currency, number)
 
     async def _typed_pin(self) -> str:
-        """Before a wrong one the owner checks the balance with the right one, so the tries never add up to a lock."""
+        """Return the PIN that this phone enters.
+
+        Before a wrong PIN, it checks its balance with the right one, so that the failed attempts never lock the
+        account.
+        """
         if self.behaviour != "wrong_pin":
             return self._pin
         check = payments_pb2.CheckBalanceRequest(
@@ -106,7 +113,7 @@ class Phone:
         return self._pin[:-1] + str(9 - int(self._pin[-1]))
 
     async def _empty_account(self) -> None:
-        """Whatever it was paid meanwhile goes back to the issuer."""
+        """Transfer the phone's available balance to the issuance account, so that its next payment lacks funds."""
         handles = [
             ledger_pb2.Handle(key="msisdn", value=self.msisdn),
             ledger_pb2.Handle(key="system", value=f"{self.currency}/issuance"),

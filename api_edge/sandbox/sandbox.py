@@ -1,7 +1,7 @@
-"""What an edge has only in development: the phones, and keys that callers make for themselves.
+"""Provides the development features of an edge: simulated phones, and API keys that callers create themselves.
 
-It calls the nodes with a certificate of its own, an operator's. That of a USSD edge would be shut out for its many
-wrong PINs, and could make no key.
+The sandbox calls the nodes with its own operator certificate. A USSD edge's certificate would be blocked for its many
+wrong PINs, and could not create keys.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from kibubu_client import Client
 from kibubu_client.errors import KibubuError
 from kibubu_client.phones import currency_of_phone, normalised
 
-BUSINESS = "sandbox"  # only its keys make others
+BUSINESS = "sandbox"  # only this business's keys may be copied
 SIMULATIONS_AT_ONCE_MAX = 100
 EXAMPLE_PHONE = "44012345678"  # GSMA's examples use it; it is not a valid mobile number, so no account can have it
 
@@ -42,12 +42,12 @@ class Sandbox:
             await asyncio.Future()
 
     def replace_example_phone(self, party: Party) -> None:
-        """Makes the phone number of GSMA's examples name the first sandbox phone that pays."""
+        """Replace the phone number of GSMA's examples with the first sandbox phone that pays."""
         if party.kind == "msisdn" and party.number.lstrip("+ ") == EXAMPLE_PHONE:
             party.number = next((msisdn for msisdn, does in self._behaviours.items() if does == "pays"), party.number)
 
     async def submit(self, client: Client, submission: Submission) -> Answer:
-        """Submits through the edge's own client, and lets the phones that may be concerned look at once."""
+        """Submit an order through the edge's client, and wake the sandbox phones that may have to answer it."""
         order = submission.order
         parties = [order.pay.payer, order.pay.payee, order.quotation.payer, order.quotation.payee]
         for party in (*parties, *(row.payee for row in order.submit_batch.rows)):
@@ -62,7 +62,10 @@ class Sandbox:
         return answer
 
     async def simulate(self, payment: Payment, phone_field: str) -> None:
-        """A phone pays unasked. Nobody waits for the outcome, since the caller's own server may have to validate it."""
+        """Start a payment from a sandbox phone and return without its outcome.
+
+        Waiting could deadlock, because the caller's own server may have to validate the payment.
+        """
         phone = self._phones.get(payment.payer_msisdn)
         if phone is None or phone.behaviour != "pays":
             paying = ", ".join(msisdn for msisdn, behaviour in self._behaviours.items() if behaviour == "pays")
@@ -77,12 +80,15 @@ class Sandbox:
         self._tasks.create_task(self._pay(phone, payment))
 
     async def _pay(self, phone: Phone, payment: Payment) -> None:
-        with contextlib.suppress(KibubuError):  # it has no confirmation then, as when a real phone gets no answer
+        with contextlib.suppress(KibubuError):  # a failed payment simply produces no confirmation
             await phone.pay(payment)
         self._simulations -= 1
 
     async def copy_key(self, original: Key, key_id: str, field: str) -> str:
-        """Makes a key that may do what the original may, or gives such a copy a new secret. Returns the secret."""
+        """Create a key with the same access as `original`, or give an existing copy a new secret.
+
+        Returns the secret.
+        """
         before = await self._client.get_key(key_id)
         holder = f"copy of {original.key_id}"
         if original.business != BUSINESS or (before.version and before.holder != holder):

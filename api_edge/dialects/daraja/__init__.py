@@ -1,4 +1,4 @@
-"""Daraja, the API of M-Pesa in Kenya. docs/integrate/daraja.md says where this one differs."""
+"""Implements Daraja, the API of M-Pesa in Kenya. docs/integrate/daraja.md lists the differences from the original."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""C2B: a business validates what customers are about to pay it, and hears of what they have paid."""
+"""Implements Daraja's C2B API, in which a business validates incoming payments and receives their confirmations."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def simulate(request: Request) -> Response:
 
 
 def _accepted(description: str) -> Response:
-    """The missing letter is Daraja's."""
+    """Return a success response. The misspelling `OriginatorCoversationID` is Daraja's own."""
     answer = {"OriginatorCoversationID": str(uuid.uuid4()), "ResponseCode": "0", "ResponseDescription": description}
     return json_response(200, answer)
 

@@ -1,4 +1,4 @@
-"""Refusals in Daraja's two vocabularies: the error of a request, and the result of what was accepted."""
+"""Translates refusals into Daraja's error codes, for refused requests, and result codes, for accepted ones."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ _FIELDS_OF_KINDS = {
 
 
 def refuse(refusal: Refusal, request: Request) -> Response:
-    """The HTTP status is the usual one, also where Daraja's code begins with 500."""
+    """Return a Daraja error response. The HTTP status is the standard one even if Daraja's code begins with 500."""
     kind = next((kind for kind in _FIELDS_OF_KINDS if f"/mpesa/{kind}" in request.path), "")
     sentence = _sentence(refusal, kind)
     code, title = _ERRORS.get(refusal.reason, ("400.002.02", ""))
@@ -76,7 +76,7 @@ def refuse(refusal: Refusal, request: Request) -> Response:
 
 
 def result_of(operation: Operation, kind: Kind) -> tuple[int | str, str]:
-    """ResultCode and ResultDesc."""
+    """Return an operation's ResultCode and ResultDesc."""
     if operation.state == STATE_COMPLETED:
         return 0, "The service request is processed successfully."
     if operation.state == STATE_PENDING:

@@ -1,4 +1,4 @@
-"""What an operation keeps for its callback, and how Daraja writes ids, times and parties."""
+"""Defines the Daraja data stored with an operation, and converts IDs, times and parties to Daraja's formats."""
 
 from __future__ import annotations
 
@@ -24,12 +24,15 @@ _ID = re.compile(r"(?:ws_CO|AG_[0-9]{8})_([0-9a-f]{32})")
 
 
 class DarajaContext(msgspec.Struct, frozen=True, omit_defaults=True):
-    """It is stored for ever, so a new field needs a default."""
+    """The request details needed to render an operation's callback.
+
+    It is stored permanently, so new fields need defaults.
+    """
 
     kind: Kind
     timeout_url: str = ""
     occasion: str = ""
-    parameters: dict[str, str | int] = {}  # the answer to an enquiry
+    parameters: dict[str, str | int] = {}  # the result of a balance or status enquiry
 
 
 def context_of(operation: Operation) -> DarajaContext:
@@ -45,7 +48,7 @@ def conversation_id(operation: Operation) -> str:
 
 
 def operation_id_in(text: str) -> bytes:
-    """Of a checkout or conversation id; empty = it is neither."""
+    """Return the operation ID inside a checkout or conversation ID, or empty bytes if the text is neither."""
     match = _ID.fullmatch(text)
     return bytes.fromhex(match[1]) if match else b""
 
@@ -54,7 +57,7 @@ def timestamp(time_ns: int, currency: str) -> int:
     return _digits(time_ns // 1_000_000_000 + clock_of(currency).offset_s)
 
 
-@lru_cache(maxsize=64)  # under load, thousands of callbacks are of the same second
+@lru_cache(maxsize=64)  # under load, thousands of callbacks share the same second
 def _digits(local_s: int) -> int:
     return int(time.strftime("%Y%m%d%H%M%S", time.gmtime(local_s)))
 
@@ -70,7 +73,11 @@ def public_name(party: Party) -> str:
 
 
 def own_account(request: Request, fields: Fields, name: str, preferred_kind: str = "paybill") -> KeyAccount:
-    """Daraja names no currency, so this account gives it. A till and a paybill may have the same number."""
+    """Return the key's account whose short code is in the field `name`, or raise RefusedError.
+
+    Daraja requests have no currency, so this account determines it. `preferred_kind` decides between a till and a
+    paybill with the same number.
+    """
     number = fields.text(name, or_number=True)
     accounts = [account for account in request.key.accounts if account.number == number]
     if not accounts:

@@ -1,4 +1,4 @@
-"""The requests whose result goes to a ResultURL: B2C, B2B, reversal, balance and status."""
+"""Handles the Daraja requests whose result goes to a ResultURL: B2C, B2B, reversal, balance and status."""
 
 from __future__ import annotations
 
@@ -95,7 +95,10 @@ async def status(request: Request) -> Response:
 
 
 async def _original(request: Request, fields: Fields) -> Operation:
-    """Tries each name that the query gives: libraries require TransactionID, so callers send a placeholder there."""
+    """Find the operation that a status query refers to, trying each identifier that the query gives.
+
+    Client libraries require TransactionID, so callers often send a placeholder in it.
+    """
     references = [fields.text(name) for name in _CONVERSATION_FIELDS if name in fields]
     lookups: list[dict[str, Any]] = []
     if "TransactionID" in fields or not references:
@@ -137,14 +140,18 @@ def _result_url(fields: Fields) -> str:
 
 def _context(request: Request, fields: Fields, kind: Kind, parameters: dict[str, str | int]) -> DarajaContext:
     timeout_url = fields.text("QueueTimeOutURL", "", length_max=URL_CHARACTERS_MAX)
-    occasion = fields.text("Occasion" if "Occasion" in fields else "Occassion", "", or_number=True)  # Daraja has both
+    # Daraja uses both spellings
+    occasion = fields.text("Occasion" if "Occasion" in fields else "Occassion", "", or_number=True)
     return DarajaContext(kind, request.checked_url(timeout_url, "QueueTimeOutURL"), occasion, parameters)
 
 
 async def _move(
     request: Request, fields: Fields, kind: Kind, order: Order, terms: list[object], short_code: str = ""
 ) -> Response:
-    """The content leaves out SecurityCredential, which libraries encrypt anew for each try."""
+    """Submit a payment or reversal and return Daraja's acknowledgement.
+
+    Retries are compared without SecurityCredential, because client libraries encrypt it again for each attempt.
+    """
     url, context = _result_url(fields), _context(request, fields, kind, {})
     content = json_bytes([kind, *terms, fields.text("CommandID", ""), _remarks(fields), context.occasion, url])
 
@@ -160,7 +167,10 @@ async def _move(
 
 
 async def _report(request: Request, fields: Fields, order: Order, parameters: dict[str, str | int]) -> Response:
-    """An enquiry moves nothing, so each gets a fresh answer. It is an operation for the sake of its callback."""
+    """Submit an enquiry's result as an operation, so that it is delivered as a callback.
+
+    An enquiry moves no money, so each one gets a new idempotency key and a fresh result.
+    """
     context = json_bytes(_context(request, fields, "enquiry", parameters))
     answer = await request.submit(
         order, str(uuid.uuid4()), callback_url=_result_url(fields), callback_field="ResultURL", context=context,

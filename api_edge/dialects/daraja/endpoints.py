@@ -1,4 +1,4 @@
-"""Daraja's paths, each with an example that the sandbox takes. The OpenAPI document is made of them."""
+"""Lists Daraja's routes, each with an example that works in the sandbox. The OpenAPI document is built from them."""
 
 from __future__ import annotations
 

@@ -34,7 +34,10 @@ _NS = 1_000_000_000
 Submit = Callable[[str, bytes], Awaitable[Answer]]
 """Submits the request with an idempotency key and an attempt ID."""
 IsRetry = Callable[[Request, Operation], Awaitable[bool]]
-"""Whether the request is a retry of an earlier equal operation, or else a new one. Raises RefusedError to refuse it."""
+"""Decides whether a request is a retry of an earlier equal operation (True) or a new one.
+
+Raises RefusedError to refuse it.
+"""
 
 
 def given_key(request: Request, fields: Fields) -> str:
@@ -57,7 +60,7 @@ async def submit_once(request: Request, content: bytes, submit: Submit, is_retry
         answer = await submit(content_key(content, serial), attempt_id)
         if not answer.duplicate or answer.operation.attempt_id == attempt_id:
             return answer.operation
-        request.has_submitted = False  # it has only found an earlier request
+        request.has_submitted = False  # this call only found an earlier operation
         newest = await _newest_serial(request, content, serial)
         if newest == serial and await is_retry(request, answer.operation):
             return answer.operation
@@ -65,7 +68,10 @@ async def submit_once(request: Request, content: bytes, submit: Submit, is_retry
 
 
 async def is_retry_of_push(request: Request, earlier: Operation) -> bool:
-    """A new prompt cannot pay twice, because it needs the PIN. So only a prompt that is still open counts."""
+    """Return whether an STK push is a retry of an earlier equal one.
+
+    Only a push that the customer has not answered counts, because a new prompt needs the PIN and so cannot pay twice.
+    """
     if earlier.wait != WAIT_CUSTOMER:
         return False
     if request.key.repeats in (REPEATS_REFUSE, REPEATS_PAY):
@@ -74,7 +80,10 @@ async def is_retry_of_push(request: Request, earlier: Operation) -> bool:
 
 
 async def is_retry_of_payment(arrival_ns: int, request: Request, earlier: Operation) -> bool:
-    """`arrival_ns` is when the request reached this edge. A result that was sent later cannot have prompted it."""
+    """Return whether a payment request is a retry of an earlier equal one, or raise RefusedError for a duplicate.
+
+    `arrival_ns` is when the request reached this edge. A result that was sent later cannot have prompted the request.
+    """
     repeats = request.key.repeats
     accepts_retries = repeats not in (REPEATS_REFUSE, REPEATS_PAY)  # a node of release 0.2.0 reports no setting
     if earlier.state == STATE_PENDING:
@@ -115,7 +124,10 @@ async def _attempted_delivery(request: Request, operation: Operation) -> Deliver
 
 
 async def _delivery(request: Request, operation: Operation) -> Delivery | None:
-    """A callback is queued when its operation ends, so it is among the first ones after that moment."""
+    """Find an operation's callback delivery.
+
+    It is queued when the operation ends, so the search starts at that time.
+    """
     query = ListDeliveriesRequest(
         credential=request.credential, since_time_ns=operation.end_time_ns, page_size=_DELIVERIES_PER_PAGE
     )
@@ -132,7 +144,10 @@ async def _delivery(request: Request, operation: Operation) -> Delivery | None:
 
 
 async def _newest_serial(request: Request, content: bytes, serial: int) -> int:
-    """At least `serial`. They have no gaps, so steps that double and then halve find it."""
+    """Return the highest serial number used for this content, at least `serial`.
+
+    Serial numbers have no gaps, so an exponential search finds it.
+    """
     step = 1
     while await _exists(request, content_key(content, serial + step)):
         serial, step = serial + step, 2 * step
@@ -146,5 +161,5 @@ async def _exists(request: Request, key: str) -> bool:
     try:
         await request.operation(idempotency_key=key)
     except RefusedError:
-        return False  # if it is only hidden from this key, submitting finds it
+        return False  # if the operation exists but this key cannot read it, submitting still finds it
     return True

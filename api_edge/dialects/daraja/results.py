@@ -1,4 +1,4 @@
-"""What is sent to a ResultURL, or to the QueueTimeOutURL where nobody decided in time."""
+"""Renders the results that go to a ResultURL, or to the QueueTimeOutURL if the operation expired."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _items(values: Mapping[str, object]) -> list[dict[str, object]]:
 
 
 def _references(operation: Operation, context: DarajaContext) -> object:
-    """Daraja has a list for B2B, and a single item elsewhere."""
+    """Return the ReferenceItem, which Daraja sends as a list for B2B and as a single item otherwise."""
     item = {"Occasion": context.occasion} if context.occasion else {"QueueTimeoutURL": context.timeout_url}
     if context.kind == "b2b":
         return _items({"BillReferenceNumber": operation.order.pay.reference, **item})
@@ -55,7 +55,7 @@ def _balance_line(name: str, currency: str, current_minor: int, available_minor:
 
 
 def _balance_after(paid: Transaction) -> str:
-    """Empty for a key that may not read it."""
+    """Format the balance after a payment, or return "" if the key may not read it."""
     is_known = paid.HasField("balance_minor")
     return _balance_line("Utility", paid.currency, paid.balance_minor, paid.balance_minor) if is_known else ""
 
@@ -101,7 +101,11 @@ _PARAMETERS = {"b2c": _of_b2c, "b2b": _of_b2b, "reversal": _of_reversal}
 
 
 def of_balance(account: Account, now_ns: int) -> dict[str, str | int]:
-    """A short code has one account here. It stands where Daraja's payments come in and go out."""
+    """Return the parameters of a balance result.
+
+    A short code has only one account in Kibubu. It is reported as Daraja's Utility account, through which payments
+    flow, and the other accounts are zero.
+    """
     currency, balance = account.currency, account.balance
     lines = (
         *(_balance_line(name, currency, 0, 0) for name in ("Working", "Float")),

@@ -1,4 +1,4 @@
-"""STK push: a request to pay, which the customer answers with the PIN."""
+"""Implements STK push: a request to pay, which the customer approves with the PIN."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from api_edge.fields import Fields
 from api_edge.request import Request
 from api_edge.seam import Rendered, Response, json_bytes, json_response
 
-_ORDER_EXPIRE_S = 60  # retries are compared by the order, so the edge's setting is passed beside it
+_ORDER_EXPIRE_S = 60  # fixed, because retries are compared by their order; the configured expiry is passed separately
 ACCOUNT_KINDS = {"CustomerPayBillOnline": "paybill", "CustomerBuyGoodsOnline": "till"}
 _SUCCESS = "Success. Request accepted for processing"
 ACCEPTED = {"ResponseCode": "0", "ResponseDescription": _SUCCESS, "CustomerMessage": _SUCCESS}

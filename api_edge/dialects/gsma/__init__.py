@@ -1,4 +1,4 @@
-"""The GSMA Mobile Money API 1.2. See docs/integrate/gsma.md."""
+"""Implements the GSMA Mobile Money API 1.2. See docs/integrate/gsma.md."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from api_edge.dialects.gsma.routes import ROUTES
 from api_edge.request import Request
 from api_edge.seam import Dialect, Response, json_response
 
-# GSMA's own clients have the simulator's two base paths built in, and take only another host.
+# GSMA's SDKs hard-code the simulator's two base paths and allow only the host to be changed.
 PREFIXES = ("/v1.2/mm", "/simulator/v1.2/passthrough/mm", "/2/oauth/simulator/v1.2/mm")
 _FIELDS = FIELDS | {"reference": "billReference"}
 
 
 def _refuse(refusal: Refusal, request: Request) -> Response:
-    if refusal.reason == REASON_NO_CONSENT:  # of a read; a payment without one fails as an operation
+    if refusal.reason == REASON_NO_CONSENT:  # only reads get here; a payment without a consent fails as an operation
         refusal = Refusal(reason=REASON_FORBIDDEN, field=refusal.field, sentence=refusal.sentence)
     return json_response(http_status(refusal), error_object(refusal, time.time_ns(), _FIELDS))
 

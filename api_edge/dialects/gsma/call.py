@@ -1,4 +1,4 @@
-"""A request that has been read by the specification, and what all handlers do with one."""
+"""Represents a GSMA request that has been parsed against the specification, with helpers that all handlers use."""
 
 from __future__ import annotations
 
@@ -36,12 +36,14 @@ _canonical = msgspec.json.Encoder(order="sorted").encode
 class Call:
     request: Request
     endpoint: GsmaEndpoint
-    parameters: Json  # of path, query and headers, by the specification's names
+    parameters: Json  # path, query and header parameters, under the specification's names
     body: Any
 
     @property
     def identifiers(self) -> Identifiers:
-        """Of the account in the path, in either of its forms."""
+        """Return the account identifiers in the path, which gives them as `accountId` or as a type and an
+        identifier.
+        """
         if "identifier" in self.parameters:
             return [{"key": self.parameters["identifierType"], "value": self.parameters["identifier"]}]
         parts = [part.partition("@") for part in self.parameters.get("accountId", "").split("$") if part]
@@ -68,11 +70,12 @@ class Call:
             offset=self.parameters.get("offset", 0),
             limit=limit,
             from_time_ns=time_ns_of(self.parameters.get("fromDateTime")),
-            to_time_ns=last_ns and last_ns + MILLISECOND_NS,  # what answers show with this very time is included
+            # includes items that responses show with exactly this time
+            to_time_ns=last_ns and last_ns + MILLISECOND_NS,
         )
 
     def changes(self, readers: Mapping[str, Reader]) -> Json:
-        """The new values of a JSON Patch, which may touch only these members."""
+        """Return the new values in a JSON Patch body, by member. Only the members in `readers` may be changed."""
         changes = {}
         for index, step in enumerate(self.body):
             name = step["path"].removeprefix("/")
@@ -82,7 +85,7 @@ class Call:
         return changes
 
     async def account(self, party: Party | None = None, *, needs_balance: bool = False) -> Account:
-        """By default that of the path."""
+        """Fetch an account from the nodes, by default the account in the request's path."""
         query = GetAccountRequest(
             credential=self.request.credential, account=party or self.party, needs_balance=needs_balance
         )
@@ -91,7 +94,9 @@ class Call:
         return response.account
 
     async def require_account(self, party: Party | None = None) -> None:
-        """A POST below an account that does not exist is 404, unless it repeats one from when the account did."""
+        """Raise RefusedError (404) if the account does not exist, unless the request is a retry of a stored
+        operation.
+        """
         try:
             await self.account(party)
         except RefusedError:
@@ -108,7 +113,10 @@ class Call:
             raise
 
     async def operation(self, field: str, resource: Resource | None = None) -> Operation:
-        """The operation of this dialect that a parameter names. With `resource`, one that asked for such an object."""
+        """Return the GSMA operation whose ID is in the parameter `field`, or raise RefusedError (404).
+
+        If `resource` is given, the operation must be one that created such a resource.
+        """
         operation_id = operation_id_of(self.parameters[field])
         operation = await self.find(operation_id=operation_id) if operation_id else None
         if operation is None or operation.dialect != NAME:
@@ -120,8 +128,11 @@ class Call:
     async def accept(
         self, context: GsmaContext, translate: Callable[[], Order | Awaitable[Order]], short_code: str = ""
     ) -> Response:
-        """Whatever is valid by the specification is answered 202. What cannot be translated fails as an operation, so
-        that it has a request state and a callback like any other."""
+        """Translate the request into an order, submit it, and respond 202 with its request state.
+
+        A request that is valid by the specification but cannot be translated is stored as a failed operation, so that
+        it has a request state and a callback like any other.
+        """
         try:
             order = translate()
             if not isinstance(order, Order):

@@ -1,4 +1,4 @@
-"""What is sent with PUT to a request's X-Callback-URL when it has ended."""
+"""Renders the callback that is sent with PUT to a request's X-Callback-URL when its operation ends."""
 
 from __future__ import annotations
 
@@ -28,18 +28,21 @@ _OBJECTS: dict[Resource, Callable[[Operation], Json]] = {
 
 
 def render_callback(event: Event) -> Rendered | None:
-    """The references stand in every body, since the signature does not cover headers."""
+    """Render the callback for a finished operation, or return None for other events.
+
+    The correlation IDs are repeated in the body, because the signature does not cover headers.
+    """
     if not event.HasField("operation"):
         return None
     operation = event.operation
     context = context_of(operation)
     if has_failed(operation):
-        # Clients read a request state with `error`, and the specification has the bare error. This is both.
+        # SDKs expect a request state with `error`, but the specification has the bare error. This body is both.
         body = request_state(operation)
         body |= body["error"]
     else:
         body = {"result": "success"} if context.is_patch else _OBJECTS[context.resource](operation)
-    # The key that the edge draws for a request without X-CorrelationID has no hyphens.
+    # Without X-CorrelationID, the edge generated a key that has no hyphens. That key is not reported.
     correlation_id = operation.idempotency_key if operation_id_of(operation.idempotency_key) else ""
     body |= present(
         serverCorrelationId=reference_of(operation.operation_id),

@@ -1,4 +1,4 @@
-"""What this dialect keeps in an operation, so that any edge can answer about it at any later time."""
+"""Defines the GSMA data stored with an operation, from which any edge can later build responses about it."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from kibubu.business.v1.operations_pb2 import Operation
 from api_edge.dialects.gsma.interface import NAME, Json
 
 Resource = Literal["transaction", "quotation", "batch", "account", "mandate", "link", "code", "bill_payment"]
-# A code pays, an ID number with a date of birth resets a PIN, and fees are the tariff's to say.
+# These are never stored: a code can be spent, an ID number and date of birth can reset a PIN, and the tariff sets fees.
 _NOT_KEPT = frozenset(("oneTimeCode", "idNumber", "dateOfBirth", "fees"))
 _WITH_PERSONS = frozenset(("senderKyc", "recipientKyc", "identity", "identityKyc", "idDocument"))
 
 
 class GsmaContext(msgspec.Struct, array_like=True, frozen=True):
-    """It is stored as an array, so new members go to the end and have defaults."""
+    """The GSMA request details of an operation. It is stored as an array, so add new fields last, with defaults."""
 
     version: int = 1
     resource: Resource = "transaction"
     echo: Json = {}  # the request's body
-    account: str = ""  # of the request's path, as key@value$key@value
-    reference: str = ""  # of the object, where that is not the operation's own
+    account: str = ""  # the account in the request's path, as key@value$key@value
+    reference: str = ""  # the object's reference, if it differs from the operation's ID
     is_patch: bool = False
 
 
@@ -31,7 +31,7 @@ _decode = msgspec.json.Decoder(GsmaContext).decode
 
 
 def context_of(holder: Operation | Consent) -> GsmaContext:
-    """An empty one for what was made in another dialect, or on a phone."""
+    """Decode the stored GSMA context. Returns an empty context for objects created in another dialect or on a phone."""
     return _decode(holder.context) if holder.dialect == NAME and holder.context else GsmaContext()
 
 

@@ -1,4 +1,4 @@
-"""Refusals as the specification's error objects."""
+"""Translates refusals into the GSMA specification's error objects and HTTP statuses."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _REASONS = {
     ("internal", "genericError"): (common.REASON_OPERATOR_FAULT, common.REASON_UNSPECIFIED),
 }  # fmt: skip
 CODES = {reason: code for code, reasons in _REASONS.items() for reason in reasons}
-# The nodes name the fields of their own messages.
+# Maps the field names in the nodes' refusals to the specification's field names.
 FIELDS = {
     "payer": "debitParty", "payee": "creditParty", "amount_minor": "amount", "purpose": "type", "code": "oneTimeCode",
     "reference": "requestingOrganisationTransactionReference", "consent_id": "debitParty", "account": "accountId",
@@ -65,7 +65,10 @@ FIELDS = {
 
 
 def refused(reason: Reason.ValueType, field: str, rule: str, code: str = "") -> RefusedError:
-    """`code` is for what the specification tells more exactly than the reason does."""
+    """Return a refusal with its GSMA category and code.
+
+    `code` overrides the reason's usual code with a more exact one.
+    """
     category, usual_code = CODES[reason]
     error = refusals.refused(reason, field, rule)
     error.refusal.gsma_category, error.refusal.gsma_code = category, code or usual_code
@@ -102,7 +105,7 @@ def http_status(refusal: Refusal) -> int:
 def error_object(refusal: Refusal, time_ns: int, fields: Mapping[str, str] = FIELDS) -> Json:
     category, code = _code(refusal)
     field, sentence = refusal.field, refusal.sentence
-    if refusal.rule or not refusal.gsma_code:  # else `refused` has made it, with the specification's name
+    if refusal.rule or not refusal.gsma_code:  # otherwise `refused` created it, and it already has the GSMA field name
         field = fields.get(field.rpartition(".")[2], field)
     if field:
         sentence = f"{field}: " + sentence.removeprefix(f"{refusal.field}: ")
@@ -116,5 +119,5 @@ def error_object(refusal: Refusal, time_ns: int, fields: Mapping[str, str] = FIE
 
 
 def pairs(**values: str) -> list[Json]:
-    """The specification's list of keys and values, in which no value may be empty."""
+    """Return the values as the specification's list of key-value pairs, omitting empty values, which it forbids."""
     return [{"key": key, "value": value[:TEXT_CHARACTERS_MAX]} for key, value in values.items() if value]

@@ -1,4 +1,7 @@
-"""The specification's operations and schemas, from which routes, checks of requests and the OpenAPI document follow."""
+"""Loads the specification's operations and schemas.
+
+Routes, request validation and the OpenAPI document are derived from them.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +42,6 @@ _interface = msgspec.json.decode(files(__package__).joinpath("interface.json").r
 SOURCE, ENDPOINTS = _interface.source, _interface.operations
 PARAMETERS, SCHEMAS = _interface.parameters, _interface.schemas
 
-# The specification gives this amount no type, and makes this one filter of a list mandatory.
+# Two corrections: the specification gives amountLimit no type, and makes the codeState filter mandatory.
 SCHEMAS["requestDebitMandate"]["properties"]["amountLimit"] = schema_reference("amount")
 PARAMETERS["codeState"]["required"] = False

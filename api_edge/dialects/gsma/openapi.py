@@ -1,4 +1,4 @@
-"""The OpenAPI document of what is served, with examples that work in the sandbox."""
+"""Builds the GSMA dialect's OpenAPI document, with examples that work in the sandbox."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def _errors() -> Json:
 
 
 def _operation(name: str, endpoint: GsmaEndpoint) -> Json:
-    # A decision about a transaction is made at once, which the specification allows beside 202.
+    # A decision about a transaction takes effect immediately, so it returns 204, which the specification allows.
     status = 204 if name == "transactionsTransactionReferencePATCH" else endpoint.status
     operation: Json = {
         "operationId": name,

@@ -1,7 +1,7 @@
-"""Turns a schema into a function that reads a caller's value, and returns it so that it is valid by that schema.
+"""Compiles each schema into a function that validates a caller's value and normalises it to fit the schema.
 
-A validator would not do: GSMA's own clients send moments for days, counts as text and null for what they leave out,
-and answers echo the request. Members that the schema does not name are dropped.
+A plain validator is not enough. GSMA's SDKs send timestamps for dates, counts as strings and null for omitted members,
+and responses echo the request. Members that the schema does not name are dropped.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from api_edge.dialects.gsma.errors import absent, malformed
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 
 Reader = Callable[[Any, str], Any]
-"""Takes the value and the name of its field, which is empty for a whole body. Raises RefusedError."""
+"""Normalises a value, given the name of its field (empty for a whole body).
+
+Raises RefusedError if the value is invalid.
+"""
 
 COUNT_MAX = 2**31 - 1
 _CHOICES_SHOWN_MAX = 9
@@ -48,7 +51,7 @@ def reader(schema: Json) -> Reader:
 
 def _object(schema: Json) -> Reader:
     members = {name: reader(member) for name, member in schema["properties"].items()}
-    # The specification has `batchdescription` where its clients send `batchDescription`.
+    # The specification has `batchdescription`, but GSMA's SDKs send `batchDescription`.
     spellings = {name.replace("description", "Description"): name for name in members} | {n: n for n in members}
     required = schema.get("required", ())
 
@@ -69,7 +72,7 @@ def _object(schema: Json) -> Reader:
 
 
 def _with_any_of(schema: Json, alternatives: list[Json]) -> Reader:
-    """An object that needs at least one member of the alternatives."""
+    """Return a reader for an object that must have at least one of the members in `alternatives`."""
     optional = {name: member for one in alternatives for name, member in one["properties"].items()}
     read_object = _object(schema | {"properties": schema["properties"] | optional})
 
@@ -157,7 +160,10 @@ def _amount(value: Any, field: str) -> str:
 
 
 def _moment(value: Any, field: str) -> str:
-    """Without a zone it is UTC. The plus of a zone arrives as a space where a query has not escaped it."""
+    """Normalise a date or timestamp, assuming UTC if it has no zone.
+
+    A space before the zone is read as a plus sign that a query string did not escape.
+    """
     found = _MOMENT.fullmatch(value.upper()) if type(value) is str else None
     text = f"{found[1]}T{found[2] or '00:00:00'}{(found[3] or 'Z').replace(' ', '+')}" if found else ""
     try:

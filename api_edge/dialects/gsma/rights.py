@@ -12,7 +12,7 @@ from api_edge.dialects.gsma.context import GsmaContext
 
 
 def rights_for(context: GsmaContext) -> tuple[Right.ValueType, ...]:
-    """The key needs at least one of the returned rights."""
+    """Return the rights that allow this request. The key needs at least one of them."""
     match context.resource, context.echo.get("type"):
         case "batch", _:
             return (RIGHT_APPROVE,) if context.is_patch else (RIGHT_PAY_OUT,)

@@ -1,4 +1,4 @@
-"""A route for each operation of the specification. Its handler gets only what is valid by the specification."""
+"""Creates a route for each operation of the GSMA specification. Requests are validated before they reach a handler."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from api_edge.seam import Response, Route
 
 TOKEN_PATH = "/v1/oauth/accesstoken"
 Handler = Callable[[Call], Awaitable[Response]]
-"""Its docstring is its summary in the OpenAPI document."""
+"""Handles one GSMA operation. The handler's docstring becomes the operation's summary in the OpenAPI document."""
 
 _HANDLERS: dict[str, Handler] = {
     "POST /transactions": transactions.create_transaction,
@@ -89,7 +89,7 @@ _PLACES: dict[str, Callable[[Request, str], Any]] = {
 
 
 def handler_of(endpoint: GsmaEndpoint) -> Handler:
-    """The two ways to name an account in a path share theirs."""
+    """Return an endpoint's handler. Both forms of identifying an account in a path use the same handler."""
     path = re.sub(r"(/\{\w+\})+", "/*", endpoint.path)
     return _HANDLERS[f"{endpoint.method} {path}"]
 
@@ -113,7 +113,7 @@ def _route(name: str, endpoint: GsmaEndpoint) -> Route:
         return Call(request, endpoint, parameters, body)
 
     async def answer(request: Request) -> Response:
-        # Other requests must not wait while thousands of rows are read.
+        # Parse a large batch in a thread, so that other requests do not wait for it.
         is_large = len(request.body) > BODY_BYTES_MAX
         return await handler(await asyncio.to_thread(read, request) if is_large else read(request))
 

@@ -1,4 +1,4 @@
-"""An operation as a request state, and the way from it to its object."""
+"""Represents an operation as a GSMA request state, and builds the reference and link to the object that it creates."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.times import time_text
 from api_edge.dialects.gsma.values import reference_of, value_of
 
-POLL_LIMIT = 100  # advice to clients; only the key's rate is enforced
+POLL_LIMIT = 100  # advice to clients; only the key's rate limit is enforced
 STATUSES = {pb.STATE_PENDING: "pending", pb.STATE_COMPLETED: "completed", pb.STATE_FAILED: "failed"}
 _WAITS = {
     pb.WAIT_CUSTOMER: "The customer has not yet answered on the phone.",
@@ -49,8 +49,11 @@ _OWN_FIELDS = {
 
 
 def object_reference(operation: Operation, context: GsmaContext) -> str:
-    """It never changes. Clients take all after the seventh character of a new account's for its phone number; a
-    registration that was refused at once has no account, and is found by its own id in that place."""
+    """Return the operation's objectReference, which never changes.
+
+    SDKs read a new account's phone number from the text after `msisdn@`. A registration that was refused immediately
+    has no account, so its operation ID stands there instead.
+    """
     if context.resource == "account" and not context.is_patch and operation.ended_at_once and has_failed(operation):
         return f"msisdn@{reference_of(operation.operation_id)}"
     return context.reference or reference_of(operation.operation_id)
@@ -67,7 +70,10 @@ def link_of(operation: Operation) -> str:
 
 
 def first_state(operation: Operation, context: GsmaContext) -> Json:
-    """The body of the 202. It has only what never changes, so that a repeat gets the same bytes."""
+    """Return the body of the 202 response.
+
+    It contains only values that never change, so a retry gets identical bytes.
+    """
     return {
         "serverCorrelationId": reference_of(operation.operation_id),
         "status": "pending",

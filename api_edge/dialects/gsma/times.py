@@ -1,4 +1,4 @@
-"""Moments as the specification writes them (RFC 3339), to nanoseconds and back."""
+"""Converts between the specification's RFC 3339 timestamps and nanoseconds since the epoch."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 MILLISECOND_NS = 1_000_000
 _TIME_NS_MAX = 2**63 - 1 - MILLISECOND_NS
-_SECONDS_REMEMBERED_MAX = 512  # a request is called back within minutes
+_SECONDS_REMEMBERED_MAX = 512  # a callback usually follows its request within minutes
 
 
 def time_text(time_ns: int) -> str:
@@ -23,7 +23,7 @@ def _second_text(second: int) -> str:
 
 
 def time_ns_of(text: str | None) -> int:
-    """Of a moment that has been checked; 0 = none. One beyond the ledger's times becomes the nearest of them."""
+    """Convert a validated timestamp to nanoseconds, clamped to the ledger's range. None becomes 0."""
     if text is None:
         return 0
     return min(max((datetime.fromisoformat(text) - _EPOCH) // _MICROSECOND * 1_000, 1), _TIME_NS_MAX)

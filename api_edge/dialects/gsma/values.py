@@ -1,4 +1,4 @@
-"""References, amounts and parties, from the specification's forms to the nodes' and back."""
+"""Converts references, amounts and parties between the GSMA formats and the nodes' messages."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from api_edge.dialects.gsma.interface import PARAMETERS, Json
 from kibubu_client.currencies import CURRENCIES
 
 Identifiers = Sequence[Json]
-"""The keys and values that together name one account."""
+"""The key-value pairs that together identify one account."""
 
 CONSENT_KEYS = ("mandatereference", "linkref")
 _KINDS = {
@@ -27,18 +27,20 @@ _UUID = re.compile(PARAMETERS["serverCorrelationId"]["schema"]["pattern"])
 
 
 def reference_of(operation_id: bytes) -> str:
-    """An operation, and what it has made, is known to callers by its id in the form of a UUID."""
+    """Format an operation ID as a UUID. Callers use it as the reference of the operation and of the object it
+    creates.
+    """
     digits = operation_id.hex()
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
 
 def operation_id_of(reference: str) -> bytes:
-    """Empty if the reference is no UUID."""
+    """Return the operation ID that a reference encodes, or empty bytes if the reference is not a UUID."""
     return bytes.fromhex(reference.replace("-", "")) if _UUID.fullmatch(reference) else b""
 
 
 def minor_of(body: Json, amount_field: str = "amount", currency_field: str = "currency") -> int:
-    """0 if the body has no such amount."""
+    """Return the body's amount in minor units, or 0 if the body has no such field."""
     if amount_field not in body:
         return 0
     if currency_field not in body:
@@ -64,8 +66,11 @@ def names_an_account_here(identifiers: Identifiers) -> bool:
 
 
 def party_of(identifiers: Identifiers, field: str) -> Party:
-    """No identifiers mean the key's first account. One that cannot be checked, such as an IBAN, is refused even beside
-    a phone number: the caller may mean an account elsewhere."""
+    """Convert GSMA account identifiers into a Party.
+
+    An empty list means the key's first account. An identifier that Kibubu cannot check, such as an IBAN, is refused
+    even beside a phone number, because the caller may mean an account at another institution.
+    """
     parties = []
     for identifier in identifiers:
         key = identifier["key"].lower()
@@ -82,7 +87,7 @@ def party_of(identifiers: Identifiers, field: str) -> Party:
 
 
 def identifiers_of(party: Party) -> list[Json]:
-    if not party.number:  # the specification wants one also for the operator, or for an account that was not found
+    if not party.number:  # the specification requires an identifier even for the operator or an unknown account
         return [{"key": "accountcategory", "value": "unnamed"}]
     if party.kind == "msisdn":
         return [{"key": "msisdn", "value": "+" + party.number.removeprefix("+")}]
@@ -92,5 +97,5 @@ def identifiers_of(party: Party) -> list[Json]:
 
 
 def present(**members: object) -> Json:
-    """The members that are not empty. The specification has no null."""
+    """Return the members whose values are not empty, because the specification does not allow null."""
     return {name: value for name, value in members.items() if value}

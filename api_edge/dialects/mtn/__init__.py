@@ -1,4 +1,4 @@
-"""MTN MoMo's collection, disbursement and remittance. docs/integrate/mtn.md says where this one differs."""
+"""Implements MTN MoMo's collection, disbursement and remittance APIs. docs/integrate/mtn.md lists the differences."""
 
 from __future__ import annotations
 

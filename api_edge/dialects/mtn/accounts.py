@@ -1,4 +1,4 @@
-"""The balance of the key's account, and whether somebody has an account and under which name."""
+"""Handles MTN's account queries: the key's balance, and an account holder's status and name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Refusals in MTN's vocabulary, which is the same for the error of a request and the reason of a failed payment."""
+"""Translates refusals into MTN's codes, which serve both as request errors and as reasons for failed payments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Requests to pay or withdraw, transfers, deposits and refunds: each is posted under a UUID, and read under it."""
+"""Handles MTN's requests to pay or withdraw, transfers, deposits and refunds.
+
+Each is created and read by the caller's UUID.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +33,12 @@ _NOTES = ("externalId", "payerMessage", "payeeNote")
 
 
 class MtnContext(msgspec.Struct, frozen=True):
-    """It is stored for ever, so a new field needs a default."""
+    """The request details needed to report on an MTN operation.
 
-    resource: str  # as collection/requesttopay
+    It is stored permanently, so new fields need defaults.
+    """
+
+    resource: str  # such as collection/requesttopay
     echo: dict[str, Any]
 
 
@@ -83,7 +89,8 @@ def _pay(request: Request, fields: Fields, other_side: str, *, prefers_agent: bo
         payee=payee,
         amount_minor=fields.amount_minor("amount", account.currency),
         currency=account.currency,
-        reference=fields.text("externalId", reference_id(request)[:8], or_number=True),  # a paybill needs one
+        # a payment to a paybill needs a reference
+        reference=fields.text("externalId", reference_id(request)[:8], or_number=True),
     )
     return Order(pay=pay)
 
@@ -107,7 +114,11 @@ async def read(resource: str, request: Request) -> Response:
 
 
 async def find(request: Request, fields: Fields, name: str, resource: str) -> Operation:
-    """Only of this resource: a shop must not take a transfer that it made for a payment that it got."""
+    """Return the operation whose UUID is in the field `name`, or raise RefusedError.
+
+    The operation must belong to `resource`, so that a shop cannot mistake a transfer that it made for a payment that it
+    received.
+    """
     try:
         operation = await request.operation(idempotency_key=uuid_in(fields.text(name), name))
         if context_of(operation).resource == resource:
@@ -141,5 +152,6 @@ def _shown(operation: Operation) -> dict[str, Any]:
         shown["financialTransactionId"] = operation.transaction.receipt
     elif operation.state == operations.STATE_FAILED:
         error = error_of(operation.refusal)
-        shown |= {"reason": error["code"], "reasonMessage": error["message"]}  # libraries read the reason as a text
+        # client libraries expect `reason` to be a string
+        shown |= {"reason": error["code"], "reasonMessage": error["message"]}
     return shown

@@ -1,4 +1,4 @@
-"""What several of MTN's requests have in common: references, parties, and the account that a currency stands for."""
+"""Parses what several MTN requests share: reference IDs, parties, and the business's account for a currency."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from api_edge.refusals import invalid, refused
 from api_edge.request import Request
 
 _PARTY_KINDS = {"MSISDN": "msisdn", "PARTY_CODE": "short_code"}
-_SANDBOX_CURRENCY = "EUR"  # MTN's sandbox takes no other, so libraries send it by default
+_SANDBOX_CURRENCY = "EUR"  # MTN's sandbox accepts only this currency, so client libraries send it by default
 
 
 def uuid_in(text: str, field: str) -> str:
-    """In one spelling, since it is an idempotency key."""
+    """Parse a UUID and return its canonical spelling, because it is used as an idempotency key."""
     try:
         return str(uuid.UUID(text))
     except ValueError:
@@ -29,7 +29,7 @@ def reference_id(request: Request) -> str:
 
 
 def party_in(fields: Fields, name: str) -> Party:
-    """`name` holds the number, and `name` + Type its kind."""
+    """Read a party whose number is in the field `name` and whose kind is in the field `name` + "Type"."""
     kind = _PARTY_KINDS.get(fields.text(f"{name}Type").upper())
     if kind is None:
         raise fields.invalid(f"{name}Type", f"must be one of {', '.join(_PARTY_KINDS)}")
@@ -37,7 +37,11 @@ def party_in(fields: Fields, name: str) -> Party:
 
 
 def own_account(request: Request, currency: str = "", *, prefers_agent: bool = False) -> KeyAccount:
-    """MTN names no account, so it is the key's first till or paybill in that currency, else its first agent."""
+    """Choose the business's account for a request, because MTN requests do not name one.
+
+    It is the key's first till or paybill in the currency, or else its first agent account. `prefers_agent` reverses
+    that order.
+    """
     is_any = not currency or (request.is_sandbox and currency == _SANDBOX_CURRENCY)
     accounts = [account for account in request.key.accounts if is_any or account.currency == currency]
     if not accounts:

@@ -1,4 +1,7 @@
-"""Tokens, and the sandbox's API users. There the subscription key is a key's secret, and a user a copy of that key."""
+"""Issues MTN access tokens and manages the sandbox's API users.
+
+In the sandbox, MTN's subscription key is an API key's secret, and an API user is a copy of that key.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""A module for each kind of object of the specification: its handlers, its orders, and how it is shown."""
+"""Implements the GSMA resources. Each module has one resource's handlers, orders and JSON representation."""

@@ -1,4 +1,4 @@
-"""Accounts: registering a customer, names, status, balances, and the check of an identity."""
+"""Implements GSMA accounts: customer registration, names, status, balances and identity verification."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def create_account(call: Call) -> Response:
 
 
 async def get_account(call: Call) -> Response:
-    """An account, as far as the key may see it"""
+    """Get an account, with the details that the key may see"""
     if operation_id := operation_id_of(value_of(call.identifiers, "msisdn")):
         operation = await call.find(operation_id=operation_id)
         if operation is None or not has_failed(operation) or "identity" not in context_of(operation).echo:
@@ -77,17 +77,17 @@ async def update_identity(call: Call) -> Response:
 
 
 async def get_status(call: Call) -> Response:
-    """Whether an account can pay and be paid"""
+    """Get whether an account can pay and be paid"""
     return json_response(200, _status(await call.account(), "subStatus"))
 
 
 async def get_name(call: Call) -> Response:
-    """The name of an account's holder"""
+    """Get the name of an account's holder"""
     return json_response(200, {"name": _name(await call.account())})
 
 
 async def get_balance(call: Call) -> Response:
-    """The balance of one of the key's accounts, or of a customer who has allowed it"""
+    """Get the balance of one of the key's accounts, or of a customer who has allowed it"""
     account = await call.account(needs_balance=True)
     return json_response(200, {"accountStatus": _STATUSES[account.status][0], **_balances(account)})
 
@@ -133,7 +133,7 @@ def registered_account(operation: Operation) -> Json:
 
 
 def _account_object(account: pb.Account, echo: Json) -> Json:
-    """`echo` is its registration, where this business has made it."""
+    """Build the GSMA account object. `echo` is the registration request, if this business registered the account."""
     identifiers = None if account.party.number else echo.get("accountIdentifiers")
     return {
         **echo,

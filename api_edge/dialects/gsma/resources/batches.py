@@ -1,4 +1,4 @@
-"""Batches of disbursements, their approval, and what became of each row."""
+"""Implements GSMA batch transactions: submitting and approving disbursements, and listing each row's result."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ROWS_MAX = 10_000
 ORDER_BYTES_MAX = 1_024 * 1_024  # a batch travels to the nodes in one message
 BATCH_BYTES_MAX = 8 * 1_024 * 1_024
 BATCH_VALUES_MAX = 40 * ROWS_MAX
-_REFERENCE = "ref"  # in a row's context
+_REFERENCE = "ref"  # the key of the caller's reference in a row's context
 _CHANGES = {"batchStatus": reader({"enum": ["approved", "rejected"]})}
 
 
@@ -48,18 +48,18 @@ async def update_batch(call: Call) -> Response:
 
 
 async def get_batch(call: Call) -> Response:
-    """A batch and its counts"""
+    """Get a batch and its counts"""
     return json_response(200, batch_object(await call.operation("batchId", "batch")))
 
 
 async def list_completions(call: Call) -> Response:
-    """The rows of a batch that are paid"""
+    """List the paid rows of a batch"""
     response = await _rows(call, are_paid=True)
     return list_response([_completion(row) for row in response.rows], response)
 
 
 async def list_rejections(call: Call) -> Response:
-    """The rows of a batch that will not be paid"""
+    """List the rejected rows of a batch"""
     response = await _rows(call, are_paid=False)
     return list_response([_rejection(row) for row in response.rows], response)
 
@@ -75,7 +75,10 @@ def _order(body: Json) -> Order:
 
 
 def _row(transaction: Json) -> pb.BatchRow:
-    """Its context has only what the row itself cannot tell, so that thousands fit one message."""
+    """Convert a transaction into a batch row, or into a rejected row if it is invalid.
+
+    The context holds only what the row's own fields lack, so that thousands of rows fit in one message.
+    """
     reference, echo = visible_reference(transaction), present(customData=transaction.get("customData"))
     if transaction.get(CALLERS_REFERENCE, "") != reference:
         echo[_REFERENCE] = transaction.get(CALLERS_REFERENCE, "")
@@ -110,7 +113,7 @@ async def _rows(call: Call, *, are_paid: bool) -> pb.GetPayoutBatchResponse:
         window=call.window,
     )
     operation = await call.operation("batchId", "batch")
-    if has_failed(operation) and not operation.batch.rows:  # it was refused as a whole
+    if has_failed(operation) and not operation.batch.rows:  # the whole batch was refused
         return pb.GetPayoutBatchResponse()
     response = await call.request.client.payout_batch(query)
     raise_refusal(response)
@@ -136,8 +139,11 @@ def _rejection(row: pb.BatchRow) -> Json:
 
 
 def batch_object(operation: Operation) -> Json:
-    """The specification demands the dates of approval and completion from the start, so until then they repeat the
-    date before them."""
+    """Build the GSMA batch object.
+
+    The specification always requires the approval and completion dates, so until those events happen, each repeats the
+    date of the previous stage.
+    """
     batch = operation.batch
     is_approved = batch.state in (pb.PAYOUT_BATCH_STATE_APPROVED, pb.PAYOUT_BATCH_STATE_COMPLETED)
     is_pending = operation.state == STATE_PENDING

@@ -1,4 +1,4 @@
-"""Bill companies, which are the paybills, their bills, and the payments of those."""
+"""Implements GSMA bill companies (paybills), their bills, and bill payments."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from api_edge.seam import Response, json_response
 
 
 async def list_companies(call: Call) -> Response:
-    """The companies that take bill payments; below an account, those that have a bill for it"""
+    """List the bill companies; under an account, only those that have a bill for it"""
     query = pb.ListBillersRequest(credential=call.request.credential, account=_account(call), window=call.window)
     response = await call.request.client.billers(query)
     raise_refusal(response)
@@ -29,7 +29,7 @@ async def list_companies(call: Call) -> Response:
 
 
 async def get_company(call: Call) -> Response:
-    """A bill company, by its paybill number"""
+    """Get a bill company by its paybill number"""
     query = pb.ListBillersRequest(credential=call.request.credential, paybill=call.parameters["serviceProvider"])
     response = await call.request.client.billers(query)
     raise_refusal(response)
@@ -39,14 +39,14 @@ async def get_company(call: Call) -> Response:
 
 
 async def list_bills(call: Call) -> Response:
-    """The bills of a company or of a customer, newest first"""
+    """List the bills of a company or of a customer, newest first"""
     response = await call.request.client.bills(_query(call))
     raise_refusal(response)
     return list_response([_bill(bill) for bill in response.bills], response)
 
 
 async def list_bill_payments(call: Call) -> Response:
-    """The payments of a bill, or of all bills of an account, newest first"""
+    """List the payments of a bill, or of all bills of an account, newest first"""
     response = await call.request.client.bill_payments(_query(call))
     raise_refusal(response)
     operations = await operations_of(call, response.entries)
@@ -54,14 +54,14 @@ async def list_bill_payments(call: Call) -> Response:
 
 
 async def create_bill_payment(call: Call) -> Response:
-    """Pay a bill; a customer is asked on the phone"""
+    """Pay a bill; a customer must confirm on their phone"""
     if call.identifiers:
         await call.require_account(_parties(call)[0])
     return await call.accept(GsmaContext(resource="bill_payment", echo=call.body), lambda: _order(call))
 
 
 def _parties(call: Call) -> list[Party]:
-    """The path of a payment may name both sides: the customer, and after it the company as `serviceprovider`."""
+    """Return the parties in the path: the account, followed by the bill company if `serviceprovider` also names one."""
     company = value_of(call.identifiers, "serviceprovider")
     others = without(call.identifiers, "serviceprovider", "consumerno")
     return (
@@ -99,7 +99,7 @@ async def _order(call: Call) -> Order:
     if not pay.reference:
         raise absent("customerReference")
     if not company and (await call.account()).party.kind == "paybill":
-        pay.payee.CopyFrom(account)  # the business pays a bill of its own
+        pay.payee.CopyFrom(account)  # the path names the biller, so the business itself is the payer
     else:
         pay.MergeFrom(Pay(payer=account, payee=company[0] if company else _own_paybill(call)))
     return Order(pay=pay)

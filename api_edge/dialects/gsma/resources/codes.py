@@ -1,4 +1,4 @@
-"""Authorisation codes: one payment that the customer has approved beforehand."""
+"""Implements GSMA authorisation codes. A code allows one payment that the customer has approved in advance."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _STATES = {
 }
 _STATE_NAMES = {state: name for name, states in _STATES.items() for state in states}
 _REDEEMERS = {"withdrawal": ("agent",), "merchantpay": ("till", "paybill"), "billpay": ("paybill",)}
-_NOT_OFFERED = {  # who asks for these would rely on them
+_NOT_OFFERED = {  # refused rather than ignored, because a caller who sets these would rely on them
     "holdFundsIndicator": "must be false: no money is held for a code",
     "redemptionChannels": "must be empty: limit a code by accounts or transaction types",
 }
@@ -37,17 +37,17 @@ async def create_code(call: Call) -> Response:
 
 
 async def get_code(call: Call) -> Response:
-    """An authorisation code, by itself or by its objectReference"""
+    """Get an authorisation code, by the code itself or by its objectReference"""
     return json_response(200, code_object(await _CODE.read(call)))
 
 
 async def update_code(call: Call) -> Response:
-    """Set the codeState to cancelled"""
+    """Cancel an authorisation code by setting its codeState to cancelled"""
     return await _CODE.change(call, call.changes(_CHANGES)["codeState"], {})
 
 
 async def list_codes(call: Call) -> Response:
-    """The codes that this business has asked of an account, newest first"""
+    """List the codes that this business has requested from an account, newest first"""
     query = ListConsentsRequest(
         credential=call.request.credential, account=call.party, kind=_CODE.kind, window=call.window
     )
@@ -71,7 +71,10 @@ def _ask(body: Json) -> AskConsent:
 
 
 def _redeemers(body: Json) -> list[Party]:
-    """The kind of the account that is paid settles the type of a payment, so named accounts leave none to choose."""
+    """Return who may redeem the code: the named accounts, or else the account kinds of the named transaction types.
+
+    Named accounts take precedence, because the payee's kind of account determines the transaction type.
+    """
     if accounts := body.get("redemptionAccountIdentifiers"):
         return [party_of([one], "redemptionAccountIdentifiers") for one in accounts]
     types = [one["transactionType"] for one in body.get("redemptionTransactionTypes", ())]
@@ -82,7 +85,9 @@ def _redeemers(body: Json) -> list[Party]:
 
 
 def code_object(consent: Consent) -> Json:
-    """It shows only what is enforced: no money is held for a code, and the ledger knows no channels."""
+    """Build the GSMA authorisation code object, omitting restrictions that the ledger does not enforce, such as
+    channels.
+    """
     code = consent_object(consent)
     code.pop("redemptionChannels", None)
     if code.get("redemptionAccountIdentifiers"):

@@ -1,4 +1,4 @@
-"""What mandates, links and authorisation codes have in common: to the nodes each is a consent."""
+"""Implements what GSMA mandates, links and authorisation codes share. The nodes treat each of them as a consent."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ _NEW_STATES = {
     "inactive": consents.CONSENT_STATE_PAUSED,
     "cancelled": consents.CONSENT_STATE_CANCELLED,
 }
-read_new_status = reader({"enum": list(_NEW_STATES)})  # the specification has no way to end a mandate or link
+read_new_status = reader({"enum": list(_NEW_STATES)})  # adds `cancelled`, which the specification lacks
 
 
 class Instrument(NamedTuple):
     resource: Resource
     kind: consents.ConsentKind.ValueType
-    parameter: str  # that names one in a path
+    parameter: str  # the path parameter that holds the reference
 
     async def ask(self, call: Call, translate: Callable[[Json], pb.AskConsent]) -> Response:
         def order() -> Order:
@@ -44,7 +44,11 @@ class Instrument(NamedTuple):
         return await call.accept(GsmaContext(resource=self.resource, echo=call.body, account=call.account_id), order)
 
     async def read(self, call: Call) -> pb.Consent:
-        """One that was refused before any phone was asked has no state, and only the caller's own terms."""
+        """Fetch the consent that the path refers to.
+
+        If its request was refused before the customer was asked, the result has no state and contains only the caller's
+        original request.
+        """
         reference = call.parameters[self.parameter]
         query = pb.GetConsentRequest(credential=call.request.credential, account=call.party)
         if operation_id_of(reference):
@@ -92,7 +96,9 @@ def activity_of(consent: pb.Consent) -> str:
 
 
 def consent_object(consent: pb.Consent) -> Json:
-    """The specification's states cannot tell one that waits from one that was declined, so customData does."""
+    """Build the members that all consent objects share. customData reports the exact state, because the specification's
+    states cannot distinguish a pending consent from a declined one.
+    """
     echo = context_of(consent).echo
     state = consents.ConsentState.Name(consent.state).removeprefix("CONSENT_STATE_") if consent.state else "refused"
     custom_data = [*echo.get("customData", ()), *pairs(consentState=state.lower())]

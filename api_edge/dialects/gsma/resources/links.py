@@ -1,4 +1,4 @@
-"""Links between a customer's account and one at the business."""
+"""Implements GSMA account links, which connect a customer's account to an account of the business."""
 
 from __future__ import annotations
 
@@ -28,18 +28,21 @@ async def create_link(call: Call) -> Response:
 
 
 async def get_link(call: Call) -> Response:
-    """A link"""
+    """Get a link"""
     return json_response(200, link_object(await _LINK.read(call)))
 
 
 async def update_link(call: Call) -> Response:
-    """Change mode or status"""
+    """Change a link's mode or status"""
     changes = call.changes(_CHANGES)
     return await _LINK.change(call, changes.get("status", ""), _terms(changes["mode"]) if "mode" in changes else {})
 
 
 def _ask(body: Json) -> AskConsent:
-    """A source in the business's own books, such as a bank account, is settled through the key's first account."""
+    """Build the order for a link.
+
+    A source outside Kibubu, such as a bank account, settles through the key's first account.
+    """
     source = body["sourceAccountIdentifiers"]
     return AskConsent(
         payee=party_of(source if names_an_account_here(source) else (), "sourceAccountIdentifiers"),

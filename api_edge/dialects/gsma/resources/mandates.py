@@ -1,4 +1,4 @@
-"""Debit mandates: a customer lets a business take payments."""
+"""Implements GSMA debit mandates, with which a customer allows a business to collect payments."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def create_mandate(call: Call) -> Response:
 
 
 async def get_mandate(call: Call) -> Response:
-    """A debit mandate"""
+    """Get a debit mandate"""
     return json_response(200, mandate_object(await _MANDATE.read(call)))
 
 
@@ -77,6 +77,6 @@ def mandate_object(consent: Consent) -> Json:
         if names and mandate.get("frequencyType") not in names:
             mandate["frequencyType"] = names[0]
         mandate.setdefault("payee", identifiers_of(consent.payee))
-        mandate.pop("numberOfPayments", None)  # a change may have lifted the bound
+        mandate.pop("numberOfPayments", None)  # a change may have removed the limit
         mandate |= present(currency=consent.currency, **{n: getattr(consent.terms, t) for n, t in _TERMS.items()})
     return mandate | {"mandateReference": consent_reference(consent), "mandateStatus": activity_of(consent)}

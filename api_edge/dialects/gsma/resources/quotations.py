@@ -1,4 +1,4 @@
-"""What a payment would cost, and what would arrive abroad."""
+"""Implements GSMA quotations: the fee of a payment and, for an international one, the amount that arrives."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _DELIVERY = "directtoaccount"
 
 
 async def create_quotation(call: Call) -> Response:
-    """Ask for the fee of a payment, and for the rate of one that goes abroad"""
+    """Request a payment's fee and, if it is international, its exchange rate"""
     return await call.accept(GsmaContext(resource="quotation", echo=echo_of(call.body)), lambda: _order(call.body))
 
 
 async def get_quotation(call: Call) -> Response:
-    """A quotation"""
+    """Get a quotation"""
     return json_response(200, quotation_object(await call.operation("quotationReference", "quotation")))
 
 
@@ -84,6 +84,9 @@ def _quote(operation: Operation) -> Json:
 
 
 def _rate(rate: str) -> str:
-    """Empty for a rate such as 29, which the specification cannot write: it wants four characters and no last zero."""
+    """Format an exchange rate, or return "" if the specification cannot represent it.
+
+    The schema requires at least four characters and no trailing zero, which excludes a rate such as 29.
+    """
     text, schema = f"{Decimal(rate).normalize():f}", SCHEMAS["fxRate"]
     return text if len(text) >= schema["minLength"] and re.fullmatch(schema["pattern"], text) else ""

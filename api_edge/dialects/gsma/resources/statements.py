@@ -1,4 +1,4 @@
-"""What has been paid: single transactions, and an account's statement as transactions or as entries."""
+"""Implements reading GSMA transactions and statement entries, singly or as an account's statement."""
 
 from __future__ import annotations
 
@@ -38,22 +38,22 @@ _OF_AN_ENTRY = SCHEMAS["responseStatementEntries"]["properties"]
 
 
 async def get_transaction(call: Call) -> Response:
-    """A transaction, by its reference or its receipt"""
+    """Get a transaction by its reference or receipt"""
     return json_response(200, await _transaction(call))
 
 
 async def get_entry(call: Call) -> Response:
-    """An entry of a statement, by its reference or its receipt"""
+    """Get a statement entry by its reference or receipt"""
     return json_response(200, _as_entry(await _transaction(call)))
 
 
 async def list_transactions(call: Call) -> Response:
-    """The transactions in an account's statement, newest first"""
+    """List an account's transactions, newest first"""
     return list_response(*await _statement(call, "transactionType"))
 
 
 async def list_entries(call: Call) -> Response:
-    """An account's statement, newest first"""
+    """List an account's statement entries, newest first"""
     transactions, page = await _statement(call, "displayType")
     return list_response([_as_entry(transaction) for transaction in transactions], page)
 
@@ -81,7 +81,10 @@ async def _statement(call: Call, type_field: str) -> tuple[list[Json], Counted]:
 
 
 async def operations_of(call: Call, entries: Sequence[Entry]) -> list[Operation | None]:
-    """For each entry, the operation that has the caller's own references. The client joins the look-ups."""
+    """Return each entry's operation, which holds the caller's own references, or None.
+
+    The client batches the lookups.
+    """
 
     async def of_entry(entry: Entry) -> Operation | None:
         operation = await call.find(operation_id=entry.operation_id) if entry.operation_id else None
@@ -91,7 +94,10 @@ async def operations_of(call: Call, entries: Sequence[Entry]) -> list[Operation 
 
 
 def _line(entry: Entry, operation: Operation | None) -> Json:
-    """Type, status and time are the statement's, since lists are filtered by them."""
+    """Build a GSMA transaction from a statement entry and its operation, if it has one.
+
+    Type, status and time always come from the entry, because lists are filtered by them.
+    """
     shown = {
         "transactionReference": entry.entry_id,
         "debitParty": identifiers_of(entry.payer),

@@ -1,4 +1,4 @@
-"""The heartbeat, request states, and the way to an answer that was lost."""
+"""Implements the GSMA supporting APIs: the heartbeat, request states, and recovery of a lost response."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ _CHANGES = {"status": reader({"enum": ["failed"]})}
 
 
 async def get_heartbeat(call: Call) -> Response:
-    """Whether the ledger answers"""
+    """Check whether the ledger is available"""
     obstacle = await call.request.edge.readiness.reason()
     return json_response(200, {"serviceStatus": "unavailable" if obstacle else "available"})
 
 
 async def get_request_state(call: Call) -> Response:
-    """How far a request is, and why it has failed"""
+    """Get the state of a request, and its error if it failed"""
     return json_response(200, request_state(await call.operation("serverCorrelationId")))
 
 
 async def update_request_state(call: Call) -> Response:
-    """Withdraw a request that still waits for a person, by setting its status to failed"""
+    """Cancel a request that still awaits a person's decision, by setting its status to failed"""
     call.changes(_CHANGES)
     return await decide(call, await call.operation("serverCorrelationId"), DECISION_CANCEL)
 
 
 async def get_response(call: Call) -> Response:
-    """The link to what became of a request, by its X-CorrelationID"""
+    """Get the link to a request's result, by its X-CorrelationID"""
     operation = await call.find(idempotency_key=call.parameters["clientCorrelationId"].lower())
     if operation is None:
         raise unknown("clientCorrelationId")

@@ -1,4 +1,4 @@
-"""Transactions of every type, refunds and reversals."""
+"""Implements creating and deciding GSMA transactions of every type, including refunds and reversals."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from api_edge.seam import Response
 from kibubu_client.phones import REGION_OF, country_of, normalised
 
 CALLERS_REFERENCE = "requestingOrganisationTransactionReference"
-REFERENCE_CHARACTERS_MAX = 140  # of what payer and payee read; answers have the caller's whole text
+REFERENCE_CHARACTERS_MAX = 140  # the part that payer and payee see; responses echo the caller's whole text
 KINDS_OF_TYPE = {
     "merchantpay": (
         payments.PAYMENT_KIND_PAY_TILL,
@@ -70,7 +70,7 @@ _NO_CURRENCY = "XXX"  # ISO 4217
 
 
 async def create_transaction(call: Call) -> Response:
-    """Pay, or ask for a payment"""
+    """Make or request a payment"""
     body = call.body | present(type=call.parameters.get("transactionType"))
     return await call.accept(GsmaContext(echo=echo_of(body)), lambda: _order(body), _refunding_account(call, body))
 
@@ -90,7 +90,7 @@ async def create_reversal(call: Call) -> Response:
 
 
 async def update_transaction(call: Call) -> Response:
-    """Set the transactionStatus of one that waits: approved or rejected as the second person, or cancelled"""
+    """Set a pending transaction's transactionStatus: approved or rejected by the second approver, or cancelled"""
     *_, status = call.changes(_CHANGES).values()
     operation = await find_transaction(call)
     if operation is None:
@@ -107,7 +107,7 @@ async def decide(call: Call, operation: Operation, decision: pb.Decision.ValueTy
 
 
 async def find_transaction(call: Call) -> Operation | None:
-    """By our reference, or by its receipt."""
+    """Return the operation of the transaction in the path, found by Kibubu's reference or by receipt, or None."""
     reference = call.parameters["transactionReference"]
     operation_id = operation_id_of(reference)
     operation = await (call.find(operation_id=operation_id) if operation_id else call.find(receipt=reference))
@@ -170,7 +170,7 @@ def visible_reference(body: Json) -> str:
 
 
 def currency_abroad(pay: Pay, receiving_country: str) -> str:
-    """That of the receiving country, or else of the payee's phone number."""
+    """Return the currency of the receiving country, which defaults to the country of the payee's phone number."""
     country = receiving_country or country_of(normalised(pay.payee.number, pay.currency))
     if country not in _CURRENCY_OF_COUNTRY:
         field = "receivingCountry" if receiving_country else "creditParty"
@@ -192,7 +192,7 @@ def fees_of(currency: str, **fees_minor: int) -> list[Json]:
 
 
 def transaction_object(operation: Operation) -> Json:
-    """What the caller has sent, and from the ledger all that it has not."""
+    """Build the GSMA transaction object from the caller's original request, completed with data from the ledger."""
     payment, context = operation.transaction, context_of(operation)
     echo, currency = context.echo, payment.currency or _NO_CURRENCY
     if context.resource == "bill_payment":
@@ -210,7 +210,7 @@ def transaction_object(operation: Operation) -> Json:
         "type": type_of(payment.kind, payment.payee),
         **booked,
         **(echo or present(descriptionText=payment.reference, originalTransactionReference=payment.original_receipt)),
-        **(booked if payment.original_payment_id else {}),  # money goes back the way it came, and perhaps not all of it
+        **(booked if payment.original_payment_id else {}),  # a reversal reports the ledger's parties and amount
         **present(
             transactionReceipt=payment.receipt,
             fees=fees_of(currency, debitParty=payment.fee_minor, creditParty=payment.payee_fee_minor),
