@@ -75,7 +75,7 @@ class ApiApp:
         try:
             await worker(self.frame.edge)
         except Exception as error:
-            self._fault = f"work in the background has failed with {type(error).__name__}: restart this edge"
+            self._fault = f"a background task has failed with {type(error).__name__}: restart this edge"
             _log.error("%s\n%s", self._fault, "".join(traceback.format_tb(error.__traceback__)))
 
 

@@ -39,7 +39,7 @@ class AddressRules(Struct, frozen=True, forbid_unknown_fields=True):
         if not host or port == 0 or not _VISIBLE.fullmatch(url):
             return "must be a URL in ASCII, such as https://shop.example/paid"
         if "@" in parts.netloc:
-            return "must not hold a user or password"
+            return "must not contain a user name or password"
         address = _literal("127.0.0.1" if host == "localhost" else host)
         if not (self._allows(address) if address is not None else _is_public_name(host)):
             return NOT_PUBLIC

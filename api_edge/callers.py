@@ -56,7 +56,7 @@ class Callers:
 
     async def token(self, credential: Credential, address: Callable[[], str]) -> CheckCredentialResponse:
         if credential.token:
-            raise unauthenticated("must hold the key's id and secret: a token gets no other token")
+            raise unauthenticated("must contain the key's ID and secret: a token cannot be exchanged for another token")
         await self.admit(credential, address)
         now_s = self._clock_s()
         grant = _proven(await self._ask(credential, issue_token=True))

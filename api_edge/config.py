@@ -105,13 +105,13 @@ def _check_exposure(file: ApiFile, *, ends_tls: bool) -> None:
     is_local = is_loopback(host_and_port(file.listen.http)[0])
     if not (is_local or ends_tls or file.behind_tls):
         raise ConfigError(
-            "listen.http: secrets would cross the network in the clear; name https.cert and https.key, or put a TLS "
-            "proxy in front and say behind_tls = true"
+            "listen.http: secrets would cross the network in the clear; set https.cert and https.key, or "
+            "put a TLS proxy in front and set behind_tls = true"
         )
     if file.development.loopback_callbacks and (file.behind_tls or file.trusted_proxies or not is_local):
         raise ConfigError(
-            "development.loopback_callbacks: whoever has a key could call this machine's own services; leave it out, "
-            "or let listen.http be a loopback address without a proxy"
+            "development.loopback_callbacks: anyone with an API key could call this machine's own "
+            "services; remove the setting, or make listen.http a loopback address without a proxy"
         )
 
 
@@ -122,14 +122,14 @@ def _sandbox(file: ApiFile) -> Sandbox | None:
     if not file.development.sandbox:
         raise ConfigError("sandbox: needs development.sandbox = true")
     if not all(map(currency_of_phone, table.phones)):
-        raise ConfigError("sandbox.phones: each must be a mobile number, as 254700000001")
+        raise ConfigError("sandbox.phones: each must be a mobile number, such as 254700000001")
     tls = TlsFiles(table.tls.ca, table.tls.cert, table.tls.key)
     return Sandbox(partial(Client, file.nodes, tls), table.pin, table.phones)
 
 
 def _settings(file: ApiFile) -> EdgeSettings:
     if unknown := file.prefixes.keys() - discover().keys():
-        raise ConfigError(f"prefixes.{min(unknown)}: unknown; there are {', '.join(discover())}")
+        raise ConfigError(f"prefixes.{min(unknown)}: unknown dialect; the dialects are {', '.join(discover())}")
     return EdgeSettings(
         callbacks=AddressRules(file.development.loopback_callbacks, file.callbacks.only_hosts),
         is_sandbox=file.development.sandbox,

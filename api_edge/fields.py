@@ -64,7 +64,7 @@ class Fields:
         if or_number and type(value) is int:
             value = str(value)
         if not isinstance(value, str):
-            raise self.invalid(name, "must be a text")
+            raise self.invalid(name, "must be a string")
         if len(value) > length_max:
             raise self.invalid(name, f"must have at most {length_max} characters")
         return value
@@ -105,7 +105,7 @@ class Fields:
         try:
             return read_phone(self.text(name, or_number=True), currency)
         except MsisdnError:
-            raise self.invalid(name, "must be a mobile number, as 254712345678") from None
+            raise self.invalid(name, "must be a mobile number, such as 254712345678") from None
 
     def time_ns(self, name: str, default: int | None = None) -> int:
         """Read an ISO 8601 time as nanoseconds since the epoch. A time without an offset is UTC."""

@@ -78,11 +78,11 @@ class Frame:
         if len(http.path) + len(http.query_string) > limits.TARGET_CHARACTERS_MAX:
             raise invalid("path", f"must have at most {limits.TARGET_CHARACTERS_MAX} characters with its query")
         if self._under_way > limits.REQUESTS_AT_ONCE_MAX:
-            raise RefusedError(unavailable("This server has all the requests that it can take."))
+            raise RefusedError(unavailable("This server is overloaded."))
         if not route.is_public:
             credential = dialect.credential(request)
             if credential is None:
-                raise unauthenticated("must be a Bearer token, or Basic with the key's id and secret")
+                raise unauthenticated("must be a Bearer token, or Basic with the key's ID and secret")
             request.credential, request.key = credential, await self.edge.callers.admit(credential, request.address)
         if route.method == "GET":
             return
@@ -110,16 +110,16 @@ def _refusal_for(error: Exception, request: Request, route: Route) -> tuple[Refu
     if isinstance(error, InvalidRequestError) and str(error).startswith(_INVALID_ARGUMENT):
         field, _, rule = str(error).removeprefix(_INVALID_ARGUMENT).partition(": ")
         return (invalid(field, rule) if rule else invalid("", field)).refusal, "invalid"
-    why, outcome = "The ledger gave no answer in time.", ""
+    why, outcome = "The ledger did not respond in time.", ""
     if isinstance(error, OlderReleaseError):
         why, outcome = "The ledger still runs an older release, which lacks this operation.", "older_release"
     elif isinstance(error, InvalidRequestError):
-        why = "The ledger refuses this server."
+        why = "The ledger refused this server's call."
     elif not isinstance(error, NotAppliedError | UnknownOutcomeError):
         # Log the traceback but not the error's message, which may quote the request.
         where = "".join(traceback.format_tb(error.__traceback__))
         _log.error("%s %s failed: %s\n%s", request.dialect, route.operation, type(error).__name__, where)
-        why, outcome = "This server has a fault.", "fault"
+        why, outcome = "This server had an internal error.", "fault"
     did_nothing = route.method == "GET" or isinstance(error, NotAppliedError | InvalidRequestError)
     refusal = unavailable(why) if did_nothing and not request.has_submitted else unknown_outcome(why)
     return refusal, outcome or reason_name(refusal)

@@ -49,7 +49,7 @@ def read_json(body: bytes, values_max: int = JSON_VALUES_MAX) -> Any:
     except RecursionError:
         raise invalid("body", _TOO_DEEP) from None
     except (ValueError, ArithmeticError):
-        raise invalid("body", "must have no number of such length") from None
+        raise invalid("body", "must not contain a number that is too long or too large") from None
     return value
 
 

@@ -61,11 +61,11 @@ def missing(field: str) -> RefusedError:
     return refused(common.REASON_MISSING, field, "is required")
 
 
-def not_found(field: str, rule: str = "there is none") -> RefusedError:
+def not_found(field: str, rule: str = "was not found") -> RefusedError:
     return refused(common.REASON_NOT_FOUND, field, rule)
 
 
-def unauthenticated(rule: str = "the credential is wrong, has ended or was withdrawn") -> RefusedError:
+def unauthenticated(rule: str = "the credential is wrong, has expired or was revoked") -> RefusedError:
     return refused(common.REASON_UNAUTHENTICATED, "Authorization", rule)
 
 

@@ -113,7 +113,7 @@ class Request:
         """Issue a new access token for a key's ID and secret, by default those in the request's headers."""
         credential = credential or usual_credential(self)
         if credential is None:
-            raise unauthenticated("must be Basic, with the key's id and secret")
+            raise unauthenticated("must be Basic, with the key's ID and secret")
         return await self.edge.callers.token(credential, self.address)
 
     async def submit(

@@ -52,9 +52,15 @@ class Attempts:
         try:
             return await self._make(sender, parcel)
         except Exception as error:
-            _log.error("a callback in the dialect %r was not made: %s", parcel.event.dialect, type(error).__name__)
+            _log.error(
+                "could not prepare a callback in the dialect %r; it counts as a failed attempt: %s",
+                parcel.event.dialect,
+                type(error).__name__,
+            )
             self._counters.get(parcel.event.dialect, self._counters[_UNKNOWN])["not_rendered"].inc()
-            attempt = Attempt(send_time_ns=time.time_ns(), error="a fault of ours; nothing is wrong with the address")
+            attempt = Attempt(
+                send_time_ns=time.time_ns(), error="an internal error in Kibubu; nothing is wrong with the address"
+            )
             return Report(ticket=parcel.ticket, attempt=attempt)
 
     async def _make(self, sender: Sender, parcel: Parcel) -> Report:

@@ -45,7 +45,7 @@ class Courier:
         try:
             parcels = await self._client.claim_parcels(room, max(room - self._in_flight_max // 2, 0))
         except KibubuError as error:
-            _log.warning("no callbacks could be claimed: %s", type(error).__name__)
+            _log.warning("could not claim callbacks from the leader, and will try again: %s", type(error).__name__)
             await asyncio.sleep(PAUSE_S)
             return
         self._in_flight += len(parcels)
@@ -67,7 +67,11 @@ class Courier:
         try:
             await self._client.report_attempts(reports)
         except KibubuError as error:
-            _log.warning("%d callbacks may be sent again: %s", len(reports), type(error).__name__)
+            _log.warning(
+                "could not report %d callback attempts to the leader, so they may be sent again: %s",
+                len(reports),
+                type(error).__name__,
+            )
         finally:
             self._in_flight -= len(reports)
 

@@ -159,7 +159,7 @@ class Sender:
         parts = urlsplit(url)  # nothing is decoded: a token in the URL must arrive as it was given
         origin = _Origin(parts.hostname or "", parts.port or _PORTS[parts.scheme], parts.scheme == "https")
         if not self._rules.may_resolve(origin.host):
-            raise _NotSentError("the address is not among the hosts that the operator lets callbacks go to")
+            raise _NotSentError("the address is not among the hosts that the operator allows for callbacks")
         name = f"[{origin.host}]" if ":" in origin.host else origin.host.removesuffix(".")
         port = "" if origin.port == _PORTS[parts.scheme] else f":{origin.port}"
         query = f"?{parts.query}" if parts.query else ""
@@ -179,7 +179,9 @@ class Sender:
         except TimeoutError:
             raise _NotSentError(TIMED_OUT) from None
         except ssl.SSLError:
-            sentence = "TLS failed: the certificate must be valid for the host, and from a known authority"
+            sentence = (
+                "TLS failed: the certificate must be valid for the host, and issued by a trusted certificate authority"
+            )
             raise _NotSentError(sentence) from None
         except OSError:
             raise _NotSentError("no connection could be made") from None

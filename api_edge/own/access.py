@@ -46,7 +46,7 @@ ENDPOINTS = (
     Endpoint(
         Route("POST", "/token", "createToken", create_token, is_public=True),
         "Access",
-        "A token for every dialect and every edge",
+        "Get an access token that works in every dialect and on every edge",
         answer={"access_token": "...", "token_type": "Bearer", "expires_in": 3600},
         body={"grant_type": "client_credentials"},
         body_type="application/x-www-form-urlencoded",
@@ -54,7 +54,7 @@ ENDPOINTS = (
     Endpoint(
         Route("GET", "/key", "getKey", get_key),
         "Access",
-        "What this key may do",
+        "Get this key's accounts, rights and limits",
         answer={
             "id": "0b9f6c1e-5a53-4c7e-9d0a-3f1f4b6f8a21",
             "business": "mama-mboga",

@@ -53,7 +53,7 @@ def _operation_id(request: Request) -> bytes:
     try:
         return uuid.UUID(request.params["id"]).bytes
     except ValueError:
-        raise invalid("id", "must be the id of an operation, a UUID") from None
+        raise invalid("id", "must be an operation's ID, which is a UUID") from None
 
 
 def _described(operation: operations.Operation) -> dict[str, Any]:
@@ -94,7 +94,7 @@ def described_party(party: Party) -> dict[str, str]:
     return {"kind": party.kind, "number": party.number, "name": party.name} if party.number else {}
 
 
-_TAG = "Second person"
+_TAG = "Approvals"
 _EXAMPLE = {
     "id": "7d1c0c52-8f0e-41b7-a2c4-6b1e9a0d5f33",
     "idempotency_key": "invoice-2027-0142",
@@ -109,19 +109,28 @@ _EXAMPLE = {
     "create_time": "2027-01-31T09:30:00.000Z",
 }
 _DECISIONS = (
-    ("approve", operations.DECISION_APPROVE, "Let it go ahead; the key must be another person's, with that right"),
-    ("reject", operations.DECISION_REJECT, "Say no, as the second person"),
-    ("cancel", operations.DECISION_CANCEL, "Take back what still waits for a second person or a customer"),
+    (
+        "approve",
+        operations.DECISION_APPROVE,
+        "Approve an operation; the key must belong to another person and have the approve right",
+    ),
+    ("reject", operations.DECISION_REJECT, "Reject an operation as the second approver"),
+    ("cancel", operations.DECISION_CANCEL, "Cancel an operation that still awaits an approver or a customer"),
 )
 ENDPOINTS = (
     Endpoint(
         Route("GET", "/approvals", "listApprovals", list_approvals),
         _TAG,
-        "What waits for a second person, newest first",
+        "List the operations that await approval, newest first",
         answer={"operations": [_EXAMPLE], "total": 1},
-        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it."},
+        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; the default is {PAGE_DEFAULT}."},
     ),
-    Endpoint(Route("GET", "/operations/{id}", "getOperation", get_operation), _TAG, "How it stands", _EXAMPLE),
+    Endpoint(
+        Route("GET", "/operations/{id}", "getOperation", get_operation),
+        _TAG,
+        "Get an operation and its state",
+        _EXAMPLE,
+    ),
     *(
         Endpoint(
             Route("POST", f"/operations/{{id}}/{verb}", f"{verb}Operation", partial(decide, decision)),

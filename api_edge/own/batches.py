@@ -49,8 +49,8 @@ async def list_rows(request: Request) -> Response:
 ENDPOINTS = (
     Endpoint(
         Route("GET", "/operations/{id}/rows", "listBatchRows", list_rows),
-        "Second person",
-        "The rows of a batch that are still to be paid",
+        "Approvals",
+        "List the rows of a batch that are still to be paid",
         answer={
             "rows": [{"payee": "254712000002", "name": "Otieno", "amount": "900.00", "reference": "May"}],
             "total": 1,
@@ -58,6 +58,6 @@ ENDPOINTS = (
             "start_time": "2027-01-31T06:00:00.000Z",
             "repeats": [{"row": 1, "batch_id": "salaries-05", "its_row": 7}],
         },
-        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it."},
+        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; the default is {PAGE_DEFAULT}."},
     ),
 )

@@ -49,7 +49,7 @@ ENDPOINTS = (
     Endpoint(
         Route("POST", "/bills", "presentBill", present_bill),
         "Bills",
-        "Present a bill; the same reference again corrects or withdraws it",
+        "Present a bill; reuse its reference to correct or cancel it",
         answer=_EXAMPLE,
         body=_EXAMPLE | {"minimum": "200.00", "due_date": "2027-01-31", "description": "Water", "withdrawn": False},
     ),

@@ -71,40 +71,40 @@ def _account_number(request: Request) -> int:
 _TAG, _URL = "Callbacks", "https://shop.example/paid"
 _SECRETS = {"secrets": [{"secret": "whsec_..."}, {"secret": "whsec_...", "expire_time": "2027-02-01T09:30:00.000Z"}]}
 _REGISTRATION = {"dialect": "...", "confirmation_url": _URL, "validation_url": "", "accepts_by_default": True}
-_CURRENCY = {"currency": "Needed only where the key has the number in two currencies."}
+_CURRENCY = {"currency": "Needed only if the key has accounts with this number in two currencies."}
 ENDPOINTS = (
     Endpoint(
         Route("GET", "/signing-secrets", "getSigningSecrets", get_secrets),
         _TAG,
-        "The secrets that sign this business's callbacks, the current one first",
+        "List the secrets that sign this business's callbacks, the current one first",
         answer=_SECRETS,
     ),
     Endpoint(
         Route("POST", "/signing-secrets", "changeSigningSecret", change_secret),
         _TAG,
-        "A new secret; the old one signs too for overlap_s seconds, a day without it",
+        "Rotate the signing secret; the old one also signs for overlap_s seconds, by default a day",
         answer=_SECRETS,
         body={"overlap_s": 86_400},
-        headers={"Idempotency-Key": "A request that is repeated with it makes no further secret."},
+        headers={"Idempotency-Key": "A retry with the same key does not create another secret."},
     ),
     Endpoint(
         Route("POST", "/callback-addresses/switch-on", "switchAddressOn", switch_on),
         _TAG,
-        "Call an address again that has answered 410",
+        "Enable a callback URL that was disabled after it responded with 410",
         answer={"url": _URL, "is_on": True},
         body={"url": _URL},
     ),
     Endpoint(
         Route("GET", "/callback-addresses/{kind}/{number}", "getAddresses", get_addresses),
         _TAG,
-        "What is registered for a till or paybill",
+        "Get the callback URLs of a till or paybill",
         answer=_REGISTRATION | {"is_validation_on": False},
         query=_CURRENCY,
     ),
     Endpoint(
         Route("DELETE", "/callback-addresses/{kind}/{number}", "removeAddresses", remove_addresses),
         _TAG,
-        "No more validations and confirmations for a till or paybill",
+        "Stop the validation and confirmation callbacks of a till or paybill",
         answer={"dialect": "", "confirmation_url": "", "validation_url": "", "accepts_by_default": False},
         query=_CURRENCY,
     ),

@@ -87,7 +87,7 @@ ENDPOINTS = (
     Endpoint(
         Route("GET", "/consents", "listConsents", list_consents),
         _TAG,
-        "List the mandates, links and codes of all customers; there are more while the answer has next_page_token",
+        "List the mandates, links and codes of all customers; next_page_token is set if there are more",
         answer={"consents": [_EXAMPLE], "next_page_token": "1042/1/3"},
         query={
             "kind": f"One of {', '.join(_KINDS)}.",

@@ -11,10 +11,10 @@ from api_edge.seam import JSON, Route
 
 PREFIX = "/kibubu/v1"
 _ERROR = {"error": "invalid", "error_description": "limit: must be a whole number from 1 to 100", "field": "limit"}
-_ABOUT = "What a business needs beside its dialect. Payments are made in a dialect: choose one above."
+_ABOUT = "Tokens, approvals, bills, consents and callbacks. To make payments, choose one of the API dialects above."
 _TYPES = {str: "string", int: "integer", bool: "boolean"}
 _SECURITY = {
-    "basic": {"type": "http", "scheme": "basic", "description": "The key's id and its secret."},
+    "basic": {"type": "http", "scheme": "basic", "description": "The key's ID and its secret."},
     "oauth": {"type": "oauth2", "flows": {"clientCredentials": {"tokenUrl": f"{PREFIX}/token", "scopes": {}}}},
     "apiKey": {"type": "apiKey", "in": "header", "name": "X-API-Key", "description": "The secret alone."},
 }

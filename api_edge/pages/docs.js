@@ -1,4 +1,4 @@
-// Shows the OpenAPI document that ?dialect= names. Only those that this server lists can be chosen.
+// Shows the OpenAPI document that ?dialect= names. Only documents that this server lists can be chosen.
 const dialects = await (await fetch("/openapi")).json();
 const wanted = new URLSearchParams(location.search).get("dialect");
 const chosen = dialects.find((dialect) => dialect.name === wanted) ?? dialects[0];

@@ -52,7 +52,7 @@ class Phone:
             try:
                 await self._answer_all()
             except KibubuError as error:
-                _log.info("a phone of the sandbox tries again later: %s", error)
+                _log.info("a sandbox phone could not answer its requests and will try again later: %s", error)
             if not self._rings.is_set():
                 self._is_idle.set()
             with contextlib.suppress(TimeoutError):

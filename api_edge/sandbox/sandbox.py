@@ -92,9 +92,13 @@ class Sandbox:
         before = await self._client.get_key(key_id)
         holder = f"copy of {original.key_id}"
         if original.business != BUSINESS or (before.version and before.holder != holder):
-            raise refused(common.REASON_FORBIDDEN, field, "only the sandbox's keys are copied, and only to a new id")
+            raise refused(
+                common.REASON_FORBIDDEN, field, "only the sandbox's keys can be copied, and only to an unused ID"
+            )
         request = PutKeyRequest(key=original, secret=secrets.token_hex(16))
         request.key.key_id, request.key.holder, request.key.version = key_id, holder, before.version
         if (await self._client.put_key(request)).proposal_id:
-            raise refused(common.REASON_FORBIDDEN, field, "in this cluster a key needs two operators")
+            raise refused(
+                common.REASON_FORBIDDEN, field, "in this cluster a new key needs a second operator's approval"
+            )
         return request.secret

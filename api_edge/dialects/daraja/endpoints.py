@@ -10,8 +10,8 @@ from api_edge.request import Request
 from api_edge.seam import Handler, Response, Route, json_response
 
 ABOUT = (
-    "The consumer key is the key's id. Amounts and numbers may be texts or JSON numbers. Password, Initiator and "
-    "SecurityCredential are not read: the key says who may do what."
+    "The consumer key is the API key's ID. Amounts and numbers may be strings or JSON numbers. Password, "
+    "Initiator and SecurityCredential are ignored, because the API key determines the caller's rights."
 )
 ERROR = {"requestId": "", "errorCode": "400.002.02", "errorMessage": "Bad Request - Invalid Amount: is required"}
 _SHOP, _PHONE, _URL, _ID = "174379", "254700000001", "http://127.0.0.1:7185", "0" * 32
@@ -21,7 +21,9 @@ _C2B_ANSWER = {"OriginatorCoversationID": "", "ResponseCode": "0", "ResponseDesc
 _RESULT = {"ResultURL": f"{_URL}/result"}
 _NOTES = {"QueueTimeOutURL": f"{_URL}/timeout", "Remarks": "January", "Occasion": ""}
 _KEYED = {"OriginatorConversationID": "", **_NOTES}
-_KEY_HEADER = {"Idempotency-Key": "Your own ID of this request. Without one, an equal second request may be refused."}
+_KEY_HEADER = {
+    "Idempotency-Key": "Your idempotency key for this request. Without one, an identical second request may be refused."
+}
 _Members = Mapping[str, object]
 
 
@@ -43,7 +45,7 @@ def _post(
 ENDPOINTS = (
     Endpoint(
         Route("GET", "/oauth/v1/generate", "token", _token, is_public=True),
-        "Token", "A token for the key's id and secret, by Basic authentication",
+        "Token", "Get an access token by Basic authentication",
         {"access_token": "", "expires_in": "3600"}, query={"grant_type": "client_credentials"}, required=["grant_type"],
     ),
     _post(
@@ -56,13 +58,13 @@ ENDPOINTS = (
         answer=_PUSH_IDS | stk.ACCEPTED, is_keyed=True,
     ),
     _post(
-        "stkpushquery/v1/query", stk.query, "STK push", "What became of a push; 4999 while it waits",
+        "stkpushquery/v1/query", stk.query, "STK push", "Get a push's result; 4999 means pending",
         needs={"CheckoutRequestID": f"ws_CO_{_ID}"}, takes={},
         answer=stk.FOUND | _PUSH_IDS | {"ResultCode": "1032", "ResultDesc": "request was declined"},
     ),
     *(
         _post(
-            f"c2b/{version}/registerurl", c2b.register, "C2B", "Say where payments are validated and confirmed",
+            f"c2b/{version}/registerurl", c2b.register, "C2B", "Register validation and confirmation URLs",
             needs={"ShortCode": _SHOP, "ResponseType": "Completed", "ConfirmationURL": f"{_URL}/confirm"},
             takes={"ValidationURL": f"{_URL}/validate"}, answer=_C2B_ANSWER,
         )
@@ -70,7 +72,7 @@ ENDPOINTS = (
     ),
     *(
         _post(
-            f"c2b/{version}/simulate", c2b.simulate, "C2B", "Let a phone of the sandbox pay",
+            f"c2b/{version}/simulate", c2b.simulate, "C2B", "Simulate a payment from a sandbox phone",
             needs={"ShortCode": _SHOP, "Amount": "150", "Msisdn": _PHONE},
             takes={"CommandID": "CustomerPayBillOnline", "BillRefNumber": "meter-7"}, answer=_C2B_ANSWER,
         )
@@ -78,7 +80,7 @@ ENDPOINTS = (
     ),
     *(
         _post(
-            f"b2c/{version}/paymentrequest", conversations.b2c, "Payments", "Pay a phone",
+            f"b2c/{version}/paymentrequest", conversations.b2c, "Payments", "Pay a customer",
             needs={"CommandID": "SalaryPayment", "Amount": "150", "PartyA": _SHOP, "PartyB": _PHONE, **_RESULT},
             takes=_KEYED, is_keyed=True,
         )
@@ -95,11 +97,11 @@ ENDPOINTS = (
         takes=_KEYED, is_keyed=True,
     ),
     _post(
-        "accountbalance/v1/query", conversations.balance, "Enquiries", "Have the balance sent",
+        "accountbalance/v1/query", conversations.balance, "Enquiries", "Request the account balance as a callback",
         needs={"PartyA": _SHOP, **_RESULT}, takes=_NOTES,
     ),
     _post(
-        "transactionstatus/v1/query", conversations.status, "Enquiries", "Have the state of a payment sent",
+        "transactionstatus/v1/query", conversations.status, "Enquiries", "Request a payment's status",
         needs=_RESULT, takes={"TransactionID": "UAV0000000", "OriginalConversationID": "", **_NOTES},
     ),
 )  # fmt: skip

@@ -75,7 +75,7 @@ async def query(request: Request) -> Response:
     operation_id = operation_id_in(fields.text("CheckoutRequestID"))
     operation = await request.operation(operation_id=operation_id) if operation_id else Operation()
     if (operation.dialect, operation.context) != (request.dialect, _CONTEXT):
-        raise fields.invalid("CheckoutRequestID", "must be one that a push was answered with")
+        raise fields.invalid("CheckoutRequestID", "must be the ID that an STK push returned")
     code, description = result_of(operation, "stk")
     return json_response(200, FOUND | _ids(operation) | {"ResultCode": str(code), "ResultDesc": description})
 

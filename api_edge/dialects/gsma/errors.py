@@ -84,7 +84,7 @@ def absent(field: str) -> RefusedError:
 
 
 def unknown(field: str) -> RefusedError:
-    return refused(common.REASON_NOT_FOUND, field, "names nothing that this key can see")
+    return refused(common.REASON_NOT_FOUND, field, "was not found, or this key may not see it")
 
 
 def _code(refusal: Refusal) -> tuple[str, str]:

@@ -15,17 +15,26 @@ from api_edge.dialects.gsma.interface import (
 from api_edge.dialects.gsma.routes import TOKEN_PATH, handler_of, is_public
 
 TITLE = "GSMA Mobile Money API 1.2"
-_ANSWERS = {200: "As it is now", 202: "It is in the ledger's log; its request state tells how it ends", 204: "Done"}
+_ANSWERS = {
+    200: "The current state",
+    202: "Accepted and stored. Poll the request state, or wait for the callback, to get the result",
+    204: "Done",
+}
 _ERRORS = {
-    "400": "A field is wrong, or a rule forbids it",
-    "401": "The credential is wrong, or its key may not do this",
-    "404": "There is no such object for this key",
-    "429": "The key is over its rate or its amount a day; see Retry-After",
-    "503": "The ledger has not answered; ask again with the same X-CorrelationID",
+    "400": "A field is invalid, or a business rule forbids the request",
+    "401": "The credential is invalid, or the key lacks the required right",
+    "404": "The object does not exist, or this key may not see it",
+    "429": "The key has exceeded its request rate or its daily amount; see Retry-After",
+    "503": "The ledger did not respond, so the outcome may be unknown; retry with the same X-CorrelationID",
 }
 _COUNTS = {
     f"X-Records-{which}-Count": {"required": True, "schema": {"type": "integer"}} for which in ("Available", "Returned")
-} | {COUNT_IS_CUT: {"description": "There may be more than were counted", "schema": {"type": "boolean"}}}
+} | {
+    COUNT_IS_CUT: {
+        "description": "Counting stopped early, so more records may be available",
+        "schema": {"type": "boolean"},
+    }
+}
 _PHONE, _TILL = [{"key": "msisdn", "value": "+254700000001"}], [{"key": "accountid", "value": "600000"}]
 _MONEY = {"amount": "150.00", "currency": "KES"}
 _PAYMENT = {**_MONEY, "debitParty": _PHONE, "creditParty": _TILL, "requestingOrganisationTransactionReference": "A17"}
@@ -73,7 +82,7 @@ def document() -> Json:
     for name, endpoint in ENDPOINTS.items():
         paths.setdefault(endpoint.path, {})[endpoint.method.lower()] = _operation(name, endpoint)
     schemes = {
-        "basic": {"type": "http", "scheme": "basic", "description": "The key's id and secret"},
+        "basic": {"type": "http", "scheme": "basic", "description": "The key's ID and secret"},
         "bearer": {"type": "http", "scheme": "bearer"},
         "apiKey": {"type": "apiKey", "in": "header", "name": "X-API-Key", "description": "The key's secret"},
     }
@@ -114,7 +123,10 @@ def _operation(name: str, endpoint: GsmaEndpoint) -> Json:
         operation["requestBody"] = {"required": True, **body}
     if status == 202:
         outcome = _content({"anyOf": [schema_reference(endpoint.callback), schema_reference("requestStateObject")]})
-        put = {"requestBody": outcome, "responses": {"2XX": {"description": "Anything else is tried again"}}}
+        put = {
+            "requestBody": outcome,
+            "responses": {"2XX": {"description": "Received. After any other status, the callback is retried"}},
+        }
         operation["callbacks"] = {"ended": {"{$request.header.X-Callback-URL}": {"put": put}}}
     if is_public(endpoint):
         operation["security"] = []
@@ -139,7 +151,7 @@ def _token_operation() -> Json:
     return {
         "operationId": "accessTokenPOST",
         "tags": ["Access"],
-        "summary": "A Bearer token for the key's id and secret",
+        "summary": "Get a Bearer token for the key's ID and secret",
         "security": [{"basic": []}],
         "requestBody": {"required": True, "content": {"application/x-www-form-urlencoded": {"schema": form}}},
         "responses": {"200": answer, **_errors()},

@@ -17,8 +17,8 @@ POLL_LIMIT = 100  # advice to clients; only the key's rate limit is enforced
 STATUSES = {pb.STATE_PENDING: "pending", pb.STATE_COMPLETED: "completed", pb.STATE_FAILED: "failed"}
 _WAITS = {
     pb.WAIT_CUSTOMER: "The customer has not yet answered on the phone.",
-    pb.WAIT_APPROVAL: "A second person of the business must approve it.",
-    pb.WAIT_RESERVED: "The money is reserved until somebody has decided.",
+    pb.WAIT_APPROVAL: "A second approver of the business must approve it.",
+    pb.WAIT_RESERVED: "The money is reserved until a reviewer, or the receiver of a reversal, has decided.",
 }
 _LINKS = {
     "transaction": "/transactions/{reference}",

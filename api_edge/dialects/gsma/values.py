@@ -77,7 +77,7 @@ def party_of(identifiers: Identifiers, field: str) -> Party:
         if key in _QUALIFIERS and names_an_account_here(identifiers):
             continue
         if (kind := _KINDS.get(key)) is None:
-            raise refused(common.REASON_NOT_FOUND, field, f"accounts here are named by {', '.join(_KINDS)}")
+            raise refused(common.REASON_NOT_FOUND, field, f"must identify the account by one of {', '.join(_KINDS)}")
         if kind == "short_code" and (category := value_of(identifiers, "accountcategory")) in _CATEGORIES:
             kind = category
         parties.append(Party(kind=kind, number=identifier["value"]))

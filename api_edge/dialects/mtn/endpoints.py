@@ -9,7 +9,10 @@ from api_edge.dialects.mtn import accounts, payments, users
 from api_edge.own.described import Endpoint
 from api_edge.seam import Route
 
-ABOUT = "The API user is the key's id, and the API key its secret. The outcome is sent by PUT to X-Callback-Url."
+ABOUT = (
+    "MTN's API user is the key's ID, and MTN's API key is the key's secret. The result is sent with PUT to "
+    "X-Callback-Url."
+)
 ERROR = {"code": "BAD_REQUEST", "message": "amount: is required"}
 _UUID = "3f1c7c0e-5b0a-4c56-9d43-0c1f6f6a2b10"
 _PHONE = {"partyIdType": "MSISDN", "partyId": "254700000001"}
@@ -18,11 +21,11 @@ _OUTCOME = {
     "status": "SUCCESSFUL", "financialTransactionId": "UAV0000000", "referenceId": _UUID, "operationId": "0" * 32,
     "reason": "", "reasonMessage": "",
 }  # fmt: skip
-_REFERENCE = {"X-Reference-Id": f"A UUID of your own, as {_UUID}: the idempotency key."}
+_REFERENCE = {"X-Reference-Id": f"The idempotency key: a UUID that you generate, such as {_UUID}."}
 _HEADERS = {
     **_REFERENCE,
-    "X-Callback-Url": "Where the outcome is sent.",
-    "X-Target-Environment": "Any name; `sandbox` is refused where the money is real.",
+    "X-Callback-Url": "The URL that receives the result.",
+    "X-Target-Environment": "Any name. `sandbox` is refused unless this server is a sandbox.",
 }
 _SANDBOX_TAG = "Sandbox users"
 
@@ -40,21 +43,29 @@ def _payment(
         )
     route = Route("GET", f"/{product}/v1_0/{name}/{{referenceId}}", f"{product}_{name}_status", read)
     answer = {**_PAYMENT, "payer" if "payer" in members else "payee": _PHONE, **_OUTCOME}
-    yield Endpoint(route, tag, "Its status: PENDING, SUCCESSFUL or FAILED", answer)
+    yield Endpoint(route, tag, "Get the request's status: PENDING, SUCCESSFUL or FAILED", answer)
 
 
 def _product(product: str) -> Iterator[Endpoint]:
     route = Route("POST", f"/{product}/token/", f"{product}_token", users.token, is_public=True)
     token = {"access_token": "", "token_type": "access_token", "expires_in": 3600}
-    yield Endpoint(route, product.title(), "A token for the key's id and secret, by Basic authentication", token)
+    yield Endpoint(
+        route, product.title(), "Get an access token, with the key's ID and secret as Basic authentication", token
+    )
     holder = "accountholder/{accountHolderIdType}/{accountHolderId}"
     balance = {"availableBalance": "150.00", "currency": "KES"}
     names = {"name": "Sandbox Pays", "given_name": "Sandbox", "family_name": "Pays"}
     for path, name, handler, summary, answer in (
-        ("account/balance", "balance", accounts.balance, "The balance", balance),
-        ("account/balance/{currency}", "balance_in", accounts.balance, "The balance in a currency", balance),
-        (f"{holder}/active", "holder_active", accounts.is_active, "Whether an account is open", {"result": True}),
-        (f"{holder}/basicuserinfo", "holder_name", accounts.basic_info, "The name of its holder", names),
+        ("account/balance", "balance", accounts.balance, "Get the account balance", balance),
+        (
+            "account/balance/{currency}",
+            "balance_in",
+            accounts.balance,
+            "Get the account balance in a currency",
+            balance,
+        ),
+        (f"{holder}/active", "holder_active", accounts.is_active, "Check whether an account is open", {"result": True}),
+        (f"{holder}/basicuserinfo", "holder_name", accounts.basic_info, "Get the name of an account's holder", names),
     ):
         route = Route("GET", f"/{product}/v1_0/{path}", f"{product}_{name}", handler)
         yield Endpoint(route, product.title(), summary, answer)
@@ -64,23 +75,23 @@ ENDPOINTS = (
     *_payment("collection/requesttopay", payments.request_to_pay, "Ask a customer to pay", {"payer": _PHONE}),
     *_payment("collection/requesttowithdraw", payments.request_to_withdraw, "Ask to withdraw", {"payer": _PHONE}, 2),
     *_product("collection"),
-    *_payment("disbursement/transfer", payments.transfer, "Pay a phone or a business", {"payee": _PHONE}),
+    *_payment("disbursement/transfer", payments.transfer, "Pay a customer or a business", {"payee": _PHONE}),
     *_payment("disbursement/deposit", payments.transfer, "Pay into an account", {"payee": _PHONE}, 2),
     *_payment("disbursement/refund", payments.refund, "Refund a request to pay", {"referenceIdToRefund": _UUID}, 2),
     *_product("disbursement"),
-    *_payment("remittance/transfer", payments.remit, "Pay a phone at home or abroad", {"payee": _PHONE}),
+    *_payment("remittance/transfer", payments.remit, "Pay a customer at home or abroad", {"payee": _PHONE}),
     *_product("remittance"),
     Endpoint(
-        Route("POST", users.PATH, "user_create", users.create), _SANDBOX_TAG, "Make an API user", None,
+        Route("POST", users.PATH, "user_create", users.create), _SANDBOX_TAG, "Create an API user", None,
         {"providerCallbackHost": "127.0.0.1"}, headers=_REFERENCE, status=201,
         required=(*_REFERENCE, "providerCallbackHost"),
     ),
     Endpoint(
-        Route("GET", f"{users.PATH}/{{referenceId}}", "user_read", users.read), _SANDBOX_TAG, "Read an API user",
+        Route("GET", f"{users.PATH}/{{referenceId}}", "user_read", users.read), _SANDBOX_TAG, "Get an API user",
         {"providerCallbackHost": "127.0.0.1", "targetEnvironment": "sandbox"},
     ),
     Endpoint(
         Route("POST", f"{users.PATH}/{{referenceId}}/apikey", "user_key", users.create_key), _SANDBOX_TAG,
-        "Give it a new API key", {"apiKey": ""}, status=201,
+        "Create a new API key for an API user", {"apiKey": ""}, status=201,
     ),
 )  # fmt: skip

@@ -126,7 +126,7 @@ async def find(request: Request, fields: Fields, name: str, resource: str) -> Op
     except RefusedError as error:
         if error.refusal.reason != common.REASON_NOT_FOUND:
             raise
-    raise not_found(name, f"no {resource} has it")
+    raise not_found(name, f"no {resource} has this ID")
 
 
 def context_of(operation: Operation) -> MtnContext:

@@ -45,5 +45,7 @@ def own_account(request: Request, currency: str = "", *, prefers_agent: bool = F
     is_any = not currency or (request.is_sandbox and currency == _SANDBOX_CURRENCY)
     accounts = [account for account in request.key.accounts if is_any or account.currency == currency]
     if not accounts:
-        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, "currency", "must be that of an account of this key")
+        raise refused(
+            common.REASON_CURRENCY_NOT_SUPPORTED, "currency", "must be the currency of one of this key's accounts"
+        )
     return min(accounts, key=lambda account: (account.kind == "agent") != prefers_agent)

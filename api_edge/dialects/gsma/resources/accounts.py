@@ -97,7 +97,7 @@ def _registration(body: Json, msisdn: str) -> Order:
         raise malformed("identity", "must have one item: an account has one holder", "lengthError")
     holder = body["identity"][0]
     if holder.get("kycVerificationStatus", "verified") != "verified":
-        rule = "must be verified: an agent registers those whose ID it has seen"
+        rule = "must be verified: an agent may register only customers whose ID it has checked"
         raise refused(common.REASON_WRONG_STATE, "identity[0].kycVerificationStatus", rule)
     kyc = holder["identityKyc"]
     if not kyc.get("idDocument"):

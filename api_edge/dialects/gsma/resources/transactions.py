@@ -174,7 +174,11 @@ def currency_abroad(pay: Pay, receiving_country: str) -> str:
     country = receiving_country or country_of(normalised(pay.payee.number, pay.currency))
     if country not in _CURRENCY_OF_COUNTRY:
         field = "receivingCountry" if receiving_country else "creditParty"
-        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, field, f"must be of {', '.join(_CURRENCY_OF_COUNTRY)}")
+        raise refused(
+            common.REASON_CURRENCY_NOT_SUPPORTED,
+            field,
+            f"must be in one of these countries: {', '.join(_CURRENCY_OF_COUNTRY)}",
+        )
     return _CURRENCY_OF_COUNTRY[country]
 
 

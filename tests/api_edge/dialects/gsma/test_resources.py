@@ -38,7 +38,7 @@ async def test_each_type_moves_money_between_its_parties(gsma: Caller, api: Api)
 async def test_a_second_person_approves_by_patch(gsma: Caller, api: Api) -> None:
     checker = auth_of(api.key(holder="baraka", approval_above_minor=10_000))
     first = await gsma.begin("/transactions/type/disbursement", payment(api.shop, api.customer))
-    assert "second person" in (await gsma.state(first))["pendingReason"]
+    assert "second approver" in (await gsma.state(first))["pendingReason"]
     path, approval = f"/transactions/{first['objectReference']}", patch(transactionStatus="approved")
     assert (await gsma.send("PATCH", path, approval)).status_code == 401
     assert (await gsma.send("PATCH", path, approval, auth=checker)).status_code == 204
