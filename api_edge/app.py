@@ -14,12 +14,12 @@ from kibubu.business.v1.common_pb2 import Credential
 from prometheus_client import CollectorRegistry
 
 from api_edge.callers import Callers
-from api_edge.frame import Frame
+from api_edge.dialect_interface import Dialect, Response
 from api_edge.metrics import EdgeMetrics
 from api_edge.pages import add_pages
+from api_edge.pipeline import RequestPipeline
 from api_edge.request import Edge
 from api_edge.routing import add_routes, write
-from api_edge.seam import Dialect, Response
 from api_edge.settings import EdgeSettings
 from kibubu_client import Client
 from kibubu_client.errors import InvalidRequestError, KibubuError, OlderReleaseError
@@ -43,37 +43,37 @@ class ApiApp:
         self._make_client, self._settings, self._workers = make_client, settings, workers
         self._tasks: list[asyncio.Task[None]] = []
         self._fault = ""
-        self.frame = Frame(EdgeMetrics(registry))
+        self.pipeline = RequestPipeline(EdgeMetrics(registry))
         self.asgi = falcon.asgi.App(middleware=[self], sink_before_static_route=False)
         self.asgi.req_options.strip_url_path_trailing_slash = True
         self.asgi.add_route("/livez", self, suffix="live")
         self.asgi.add_route("/healthz", self, suffix="ready")
         add_pages(self.asgi, dialects, settings.prefixes)
-        add_routes(self.asgi, self.frame, dialects, settings.prefixes)
+        add_routes(self.asgi, self.pipeline, dialects, settings.prefixes)
 
     async def process_startup(self, scope: object = None, event: object = None) -> None:
         client = self._make_client()
         client.skip_older_nodes()
-        self.frame.edge = Edge(client, Callers(client), self._settings, Readiness(partial(_probe, client)))
+        self.pipeline.edge = Edge(client, Callers(client), self._settings, Readiness(partial(_probe, client)))
         self._tasks = [asyncio.create_task(self._work(worker)) for worker in self._workers]
 
     async def process_shutdown(self, scope: object = None, event: object = None) -> None:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self.frame.edge.callers.close()
-        await self.frame.edge.client.close()
+        await self.pipeline.edge.callers.close()
+        await self.pipeline.edge.client.close()
 
     async def on_get_live(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
         write(_health(self._fault), response)
 
     async def on_get_ready(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
-        write(_health(self._fault or await self.frame.edge.readiness.reason()), response)
+        write(_health(self._fault or await self.pipeline.edge.readiness.reason()), response)
 
     async def _work(self, worker: Worker) -> None:
         """Run a background worker. If it fails, the health checks fail too, so that a broken edge is restarted."""
         try:
-            await worker(self.frame.edge)
+            await worker(self.pipeline.edge)
         except Exception as error:
             self._fault = f"a background task has failed with {type(error).__name__}: restart this edge"
             _log.error("%s\n%s", self._fault, "".join(traceback.format_tb(error.__traceback__)))

@@ -15,7 +15,7 @@ class Headers(Protocol):
     def header(self, name: str) -> str: ...
 
 
-def usual_credential(request: Headers) -> Credential | None:
+def standard_credential(request: Headers) -> Credential | None:
     """Return the request's credential, or None.
 
     It is a Bearer token, Basic authentication with the key's ID and secret, or, without an Authorization header, the

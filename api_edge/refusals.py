@@ -42,7 +42,7 @@ def reason_name(refusal: Refusal) -> str:
     return _NAMES.get(refusal.reason, "unspecified")
 
 
-def renamed(refusal: Refusal, names: Mapping[str, str]) -> str:
+def refusal_message(refusal: Refusal, names: Mapping[str, str]) -> str:
     """Return the refusal's message as `field: rule`, with the field renamed to the dialect's name for it."""
     field = names.get(refusal.field, refusal.field)
     return f"{field}: {refusal.sentence.removeprefix(f'{refusal.field}: ')}" if field else refusal.sentence

@@ -16,7 +16,7 @@ from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, 
 
 from api_edge.callback_addresses import URL_CHARACTERS_MAX, AddressRules
 from api_edge.callers import Callers
-from api_edge.credentials import usual_credential
+from api_edge.credentials import standard_credential
 from api_edge.fields import Fields
 from api_edge.json_body import read_json
 from api_edge.limits import JSON_VALUES_MAX, URLS_REMEMBERED_MAX
@@ -111,7 +111,7 @@ class Request:
 
     async def token(self, credential: Credential | None = None) -> CheckCredentialResponse:
         """Issue a new access token for a key's ID and secret, by default those in the request's headers."""
-        credential = credential or usual_credential(self)
+        credential = credential or standard_credential(self)
         if credential is None:
             raise unauthenticated("must be Basic, with the key's ID and secret")
         return await self.edge.callers.token(credential, self.address)

@@ -8,8 +8,8 @@ from typing import Any
 import falcon
 import falcon.asgi
 
-from api_edge.frame import Frame
-from api_edge.seam import Dialect, Response, Route
+from api_edge.dialect_interface import Dialect, Response, Route
+from api_edge.pipeline import RequestPipeline
 
 
 def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> list[str]:
@@ -26,23 +26,26 @@ def write(response: Response, http: falcon.asgi.Response) -> None:
 class _Path:
     """A Falcon resource that accepts every HTTP method, so that a wrong method is refused in the dialect's format."""
 
-    def __init__(self, frame: Frame, dialect: Dialect) -> None:
-        self._frame, self.dialect = frame, dialect
+    def __init__(self, pipeline: RequestPipeline, dialect: Dialect) -> None:
+        self._pipeline, self.dialect = pipeline, dialect
         self.routes: dict[str, tuple[Route, dict[str, str]]] = {}  # by method, with the names of its parameters
         for method in falcon.COMBINED_METHODS:
             setattr(self, f"on_{method.lower()}", self._respond)
 
     async def _respond(self, request: falcon.asgi.Request, response: falcon.asgi.Response, **values: str) -> None:
         if request.method not in self.routes:
-            write(self._frame.without_route(request, self.dialect, sorted(self.routes)), response)
+            write(self._pipeline.without_route(request, self.dialect, sorted(self.routes)), response)
             return
         route, names = self.routes[request.method]
         params = {names[place]: value for place, value in values.items()}
-        write(await self._frame.answer(request, self.dialect, route, params), response)
+        write(await self._pipeline.answer(request, self.dialect, route, params), response)
 
 
 def add_routes(
-    app: falcon.asgi.App[Any, Any], frame: Frame, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
+    app: falcon.asgi.App[Any, Any],
+    pipeline: RequestPipeline,
+    dialects: Sequence[Dialect],
+    configured: Mapping[str, Sequence[str]],
 ) -> None:
     """Register every dialect's routes under each of its prefixes.
 
@@ -54,7 +57,7 @@ def add_routes(
     for dialect in dialects:
         for prefix, route in _mounted(dialect, configured):
             template, names = _by_place(prefix + route.path)
-            path = paths.setdefault(template, _Path(frame, dialect))
+            path = paths.setdefault(template, _Path(pipeline, dialect))
             if path.dialect is not dialect or route.method in path.routes:
                 raise ValueError(f"{prefix}{route.path} of {dialect.name} is a route of {path.dialect.name} already")
             path.routes[route.method] = route, names
@@ -64,7 +67,7 @@ def add_routes(
 
     async def without_route(req: falcon.asgi.Request, resp: Any, **_: object) -> None:
         beginning = max(filter(f"{req.path}/".startswith, owners), key=len, default="")
-        write(frame.without_route(req, owners.get(beginning, dialects[0])), resp)
+        write(pipeline.without_route(req, owners.get(beginning, dialects[0])), resp)
 
     app.add_sink(without_route)
 

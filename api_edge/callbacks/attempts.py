@@ -16,9 +16,9 @@ from api_edge.callbacks.connection import Answer
 from api_edge.callbacks.courier import Courier
 from api_edge.callbacks.sender import Sender
 from api_edge.callbacks.signatures import signed_headers
+from api_edge.dialect_interface import Dialect
 from api_edge.refusals import RefusedError
 from api_edge.request import Edge
-from api_edge.seam import Dialect
 
 _log = logging.getLogger("kibubu.api")
 BODY_REPORTED_BYTES_MAX = 16_384

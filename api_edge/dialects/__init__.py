@@ -1,6 +1,6 @@
 """Discovers the API dialects.
 
-A dialect is a provider's HTTP API, in a subpackage that exports DIALECT (api_edge/seam.py).
+A dialect is a provider's HTTP API, in a subpackage that exports DIALECT (api_edge/dialect_interface.py).
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import importlib
 import pkgutil
 
-from api_edge.seam import Dialect
+from api_edge.dialect_interface import Dialect
 
 
 def discover() -> dict[str, Dialect]:

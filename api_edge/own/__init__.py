@@ -1,6 +1,6 @@
 """Serves Kibubu's own routes under /kibubu/v1, for features that the providers' APIs lack.
 
-Each module with routes exports them as ENDPOINTS (api_edge/own/described.py).
+Each module with routes exports them as ENDPOINTS (api_edge/own/openapi.py).
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from functools import partial
 
 from kibubu.business.v1.common_pb2 import Refusal
 
-from api_edge.own.described import PREFIX, document_of
+from api_edge.dialect_interface import Dialect, Response, json_response
+from api_edge.own.openapi import PREFIX, openapi_document
 from api_edge.refusals import reason_name, status_of
 from api_edge.request import Request
-from api_edge.seam import Dialect, Response, json_response
 
 
 def own_dialect() -> Dialect:
     modules = (importlib.import_module(f"{__name__}.{module.name}") for module in pkgutil.iter_modules(__path__))
     endpoints = [endpoint for module in modules for endpoint in getattr(module, "ENDPOINTS", ())]
     routes = [endpoint.route for endpoint in endpoints]
-    return Dialect("kibubu", "Kibubu's own", routes, _refuse, partial(document_of, endpoints), prefixes=(PREFIX,))
+    return Dialect("kibubu", "Kibubu's own", routes, _refuse, partial(openapi_document, endpoints), prefixes=(PREFIX,))
 
 
 def _refuse(refusal: Refusal, request: Request) -> Response:

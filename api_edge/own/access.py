@@ -6,9 +6,9 @@ from kibubu.business.v1.keys_pb2 import KeyAccount, Repeats, Right
 
 from api_edge.amounts import amount_text
 from api_edge.credentials import secret_credential
-from api_edge.own.described import Endpoint
+from api_edge.dialect_interface import Response, Route, json_response
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request
-from api_edge.seam import Response, Route, json_response
 
 
 async def create_token(request: Request) -> Response:

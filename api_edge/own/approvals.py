@@ -10,11 +10,11 @@ from kibubu.business.v1 import operations_pb2 as operations
 from kibubu.business.v1.common_pb2 import Party
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import time_text
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.refusals import invalid, reason_name
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 PAGE_DEFAULT, PAGE_MAX, OFFSET_MAX = 50, 100, 2**31 - 1
 _STATES = {number: name.removeprefix("STATE_").lower() for name, number in operations.State.items()}

@@ -5,11 +5,11 @@ from __future__ import annotations
 from kibubu.business.v1.accounts_pb2 import GetPayoutBatchRequest, Window
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import time_text
 from api_edge.own.approvals import OFFSET_MAX, PAGE_DEFAULT, PAGE_MAX, described_party
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 
 async def list_rows(request: Request) -> Response:

@@ -9,9 +9,9 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Order
 
 from api_edge.amounts import amount_text
-from api_edge.own.described import Endpoint
+from api_edge.dialect_interface import Response, Route, json_response
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 
 async def present_bill(request: Request) -> Response:

@@ -7,11 +7,11 @@ import os
 from kibubu.business.v1 import callbacks_pb2 as pb
 
 from api_edge.callback_addresses import URL_CHARACTERS_MAX
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import Fields, time_text
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.refusals import not_found
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 _UINT32_MAX = 2**32 - 1  # the node enforces the real limit
 

@@ -9,11 +9,11 @@ from kibubu.business.v1.accounts_pb2 import CancelConsentRequest, Consent, ListB
 from kibubu.consents.v1.consents_pb2 import ConsentKind, ConsentState
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import time_text
 from api_edge.own.approvals import described_party
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 _KINDS = {name.removeprefix("CONSENT_KIND_").lower(): kind for name, kind in ConsentKind.items() if kind}
 _STATES = {name.removeprefix("CONSENT_STATE_").lower(): state for name, state in ConsentState.items() if state}

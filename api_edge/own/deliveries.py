@@ -7,10 +7,10 @@ from typing import Any
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import Fields, time_text
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 from kibubu_client.callbacks import STATE_NAMES, STATES
 
 PAGE_DEFAULT, PAGE_MAX, NUMBER_MAX = 50, 100, 2**53

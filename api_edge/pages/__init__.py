@@ -13,8 +13,8 @@ from typing import Any
 import falcon.asgi
 from swagger_ui_bundle import swagger_ui_path
 
+from api_edge.dialect_interface import JSON, Dialect, Response, json_bytes
 from api_edge.routing import prefixes_of, write
-from api_edge.seam import JSON, Dialect, Response, json_bytes
 
 _HERE = Path(__file__).parent
 _TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css"}

@@ -22,7 +22,7 @@ FOURTH = """
 from kibubu.business.v1.operations_pb2 import PURPOSE_PAY_OUT, Order, Pay
 
 from api_edge.refusals import status_of
-from api_edge.seam import Dialect, Route, json_response
+from api_edge.dialect_interface import Dialect, Route, json_response
 
 async def send(request):
     fields = request.fields()
@@ -63,7 +63,7 @@ async def test_every_route_is_in_its_document_and_the_page_has_its_files(api: Ap
 
 
 async def test_every_dialect_refuses_in_its_own_shape(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api.app.frame.edge.callers, "_clock_s", lambda: 0.0)
+    monkeypatch.setattr(api.app.pipeline.edge.callers, "_clock_s", lambda: 0.0)
     shapes = []
     for dialect in (own_dialect(), *dialects.discover().values()):
         route = next(one for one in dialect.routes if one.method == "POST" and not one.is_public)

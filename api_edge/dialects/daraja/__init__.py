@@ -6,17 +6,17 @@ from functools import partial
 
 from kibubu.business.v1.callbacks_pb2 import Event
 
+from api_edge.dialect_interface import Dialect, RenderedCallback
 from api_edge.dialects.daraja import c2b, results, stk
 from api_edge.dialects.daraja.codes import refuse
 from api_edge.dialects.daraja.context import context_of
 from api_edge.dialects.daraja.endpoints import ABOUT, ENDPOINTS, ERROR
-from api_edge.own.described import document_of
-from api_edge.seam import Dialect, Rendered
+from api_edge.own.openapi import openapi_document
 
 TITLE = "Daraja (M-Pesa)"
 
 
-def _callback(event: Event) -> Rendered:
+def _callback(event: Event) -> RenderedCallback:
     if not event.HasField("operation"):
         return c2b.callback(event)
     is_push = context_of(event.operation).kind == "stk"
@@ -28,7 +28,7 @@ DIALECT = Dialect(
     title=TITLE,
     routes=[endpoint.route for endpoint in ENDPOINTS],
     refuse=refuse,
-    openapi=partial(document_of, ENDPOINTS, TITLE, ABOUT, ERROR),
+    openapi=partial(openapi_document, ENDPOINTS, TITLE, ABOUT, ERROR),
     render_callback=_callback,
     read_validation=c2b.read_validation,
 )

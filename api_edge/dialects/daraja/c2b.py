@@ -9,6 +9,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from api_edge.amounts import amount_text
 from api_edge.callback_addresses import URL_CHARACTERS_MAX
+from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
 from api_edge.dialects.daraja.context import choice, own_account, timestamp
 from api_edge.dialects.daraja.stk import ACCOUNT_KINDS
 from api_edge.fields import Fields
@@ -16,7 +17,6 @@ from api_edge.json_body import read_json
 from api_edge.limits import JSON_VALUES_MAX
 from api_edge.refusals import RefusedError
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Rendered, Response, json_bytes, json_response
 
 
 async def register(request: Request) -> Response:
@@ -60,7 +60,7 @@ def _accepted(description: str) -> Response:
     return json_response(200, answer)
 
 
-def callback(event: Event) -> Rendered:
+def callback(event: Event) -> RenderedCallback:
     is_paid = event.HasField("confirmation")
     payment = event.confirmation if is_paid else event.validation
     first_name, *other_names = payment.payer_name.split() or [""]
@@ -79,7 +79,7 @@ def callback(event: Event) -> Rendered:
         "MiddleName": " ".join(other_names[:-1]),
         "LastName": "".join(other_names[-1:]),
     }
-    return Rendered(json_bytes(body))
+    return RenderedCallback(json_bytes(body))
 
 
 def read_validation(body: bytes) -> Verdict | None:

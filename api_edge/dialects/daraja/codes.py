@@ -8,10 +8,10 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Refusal
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_PENDING, Operation
 
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.daraja.context import Kind
-from api_edge.refusals import renamed, status_of
+from api_edge.refusals import refusal_message, status_of
 from api_edge.request import Request
-from api_edge.seam import Response, json_response
 
 STILL_PENDING, OTHER_FAILURE = 4999, 9999
 _ERRORS = {
@@ -90,4 +90,4 @@ def result_of(operation: Operation, kind: Kind) -> tuple[int | str, str]:
 
 
 def _sentence(refusal: Refusal, kind: str) -> str:
-    return renamed(refusal, _FIELDS | _FIELDS_OF_KINDS.get(kind, {}))
+    return refusal_message(refusal, _FIELDS | _FIELDS_OF_KINDS.get(kind, {}))

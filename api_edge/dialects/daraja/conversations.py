@@ -16,6 +16,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.business.v1.operations_pb2 import Answer, Notice, Operation, Order, Pay, Reverse
 
 from api_edge.callback_addresses import URL_CHARACTERS_MAX
+from api_edge.dialect_interface import Response, json_bytes, json_response
 from api_edge.dialects.daraja import results
 from api_edge.dialects.daraja.context import (
     DarajaContext,
@@ -30,7 +31,6 @@ from api_edge.dialects.daraja.repeats import given_key, is_retry_of_payment, sub
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, json_bytes, json_response
 
 ACCEPTED = {"ResponseCode": "0", "ResponseDescription": "Accept the service request successfully."}
 _B2C_COMMANDS = ("BusinessPayment", "SalaryPayment", "PromotionPayment")

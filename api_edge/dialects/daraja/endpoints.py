@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from api_edge.dialect_interface import Handler, Response, Route, json_response
 from api_edge.dialects.daraja import c2b, conversations, stk
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request
-from api_edge.seam import Handler, Response, Route, json_response
 
 ABOUT = (
     "The consumer key is the API key's ID. Amounts and numbers may be strings or JSON numbers. Password, "

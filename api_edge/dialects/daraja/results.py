@@ -9,15 +9,15 @@ from kibubu.business.v1.common_pb2 import REASON_EXPIRED
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_FAILED, STATE_PENDING, Operation, Transaction
 
 from api_edge.amounts import amount_number, amount_text
+from api_edge.dialect_interface import RenderedCallback, json_bytes
 from api_edge.dialects.daraja.codes import result_of
 from api_edge.dialects.daraja.context import DarajaContext, context_of, conversation_id, public_name, timestamp
-from api_edge.seam import Rendered, json_bytes
 from kibubu_client.country_clock import clock_of
 
 _STATUSES = {STATE_PENDING: "Pending", STATE_COMPLETED: "Completed", STATE_FAILED: "Failed"}
 
 
-def callback(operation: Operation) -> Rendered:
+def callback(operation: Operation) -> RenderedCallback:
     context = context_of(operation)
     code, description = result_of(operation, context.kind)
     result: dict[str, object] = {
@@ -34,7 +34,7 @@ def callback(operation: Operation) -> Rendered:
         result["ResultParameters"] = {"ResultParameter": _items(parameters)}
     result["ReferenceData"] = {"ReferenceItem": _references(operation, context)}
     url = context.timeout_url if operation.refusal.reason == REASON_EXPIRED else ""
-    return Rendered(json_bytes({"Result": result}), url=url)
+    return RenderedCallback(json_bytes({"Result": result}), url=url)
 
 
 def _items(values: Mapping[str, object]) -> list[dict[str, object]]:

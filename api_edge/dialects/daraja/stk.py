@@ -10,6 +10,7 @@ from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_CO
 
 from api_edge.amounts import amount_number
 from api_edge.callback_addresses import URL_CHARACTERS_MAX
+from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
 from api_edge.dialects.daraja.codes import result_of
 from api_edge.dialects.daraja.context import (
     DarajaContext,
@@ -23,7 +24,6 @@ from api_edge.dialects.daraja.context import (
 from api_edge.dialects.daraja.repeats import given_key, is_retry_of_push, submit_once
 from api_edge.fields import Fields
 from api_edge.request import Request
-from api_edge.seam import Rendered, Response, json_bytes, json_response
 
 _ORDER_EXPIRE_S = 60  # fixed, because retries are compared by their order; the configured expiry is passed separately
 ACCOUNT_KINDS = {"CustomerPayBillOnline": "paybill", "CustomerBuyGoodsOnline": "till"}
@@ -80,7 +80,7 @@ async def query(request: Request) -> Response:
     return json_response(200, FOUND | _ids(operation) | {"ResultCode": str(code), "ResultDesc": description})
 
 
-def callback(operation: Operation) -> Rendered:
+def callback(operation: Operation) -> RenderedCallback:
     code, description = result_of(operation, "stk")
     result: dict[str, Any] = {**_ids(operation), "ResultCode": code, "ResultDesc": description}
     result["AccountReference"] = operation.order.pay.reference
@@ -94,7 +94,7 @@ def callback(operation: Operation) -> Rendered:
             {"Name": "PhoneNumber", "Value": int(operation.order.pay.payer.number)},
         ]
         result["CallbackMetadata"] = {"Item": items}
-    return Rendered(json_bytes({"Body": {"stkCallback": result}}))
+    return RenderedCallback(json_bytes({"Body": {"stkCallback": result}}))
 
 
 def _ids(operation: Operation) -> dict[str, str]:

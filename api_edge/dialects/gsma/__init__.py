@@ -6,13 +6,13 @@ import time
 
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NO_CONSENT, Refusal
 
+from api_edge.dialect_interface import Dialect, Response, json_response
 from api_edge.dialects.gsma.callbacks import render_callback
 from api_edge.dialects.gsma.errors import FIELDS, error_object, http_status
 from api_edge.dialects.gsma.interface import NAME
 from api_edge.dialects.gsma.openapi import TITLE, document
 from api_edge.dialects.gsma.routes import ROUTES
 from api_edge.request import Request
-from api_edge.seam import Dialect, Response, json_response
 
 # GSMA's SDKs hard-code the simulator's two base paths and allow only the host to be changed.
 PREFIXES = ("/v1.2/mm", "/simulator/v1.2/passthrough/mm", "/2/oauth/simulator/v1.2/mm")

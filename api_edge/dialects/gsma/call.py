@@ -14,17 +14,17 @@ from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest, Window
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation, Order
 
+from api_edge.dialect_interface import Response, json_bytes, json_response
 from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of
 from api_edge.dialects.gsma.errors import malformed, unknown
 from api_edge.dialects.gsma.interface import NAME, GsmaEndpoint, Json
 from api_edge.dialects.gsma.readers import Reader
 from api_edge.dialects.gsma.rights import rights_for
-from api_edge.dialects.gsma.states import first_state
+from api_edge.dialects.gsma.states import initial_state
 from api_edge.dialects.gsma.times import MILLISECOND_NS, time_ns_of
 from api_edge.dialects.gsma.values import Identifiers, operation_id_of, party_of
 from api_edge.refusals import RefusedError
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, json_bytes, json_response
 
 LIMIT_USUAL, LIMIT_MAX = 50, 1_000
 COUNT_IS_CUT = "X-Records-Count-Incomplete"
@@ -154,7 +154,7 @@ class Call:
             rights=rights_for(context),
             short_code=short_code,
         )
-        return json_response(202, first_state(answer.operation, context))
+        return json_response(202, initial_state(answer.operation, context))
 
 
 class Counted(Protocol):

@@ -7,13 +7,13 @@ from collections.abc import Callable
 from kibubu.business.v1.callbacks_pb2 import Event
 from kibubu.business.v1.operations_pb2 import Operation
 
+from api_edge.dialect_interface import RenderedCallback, json_bytes
 from api_edge.dialects.gsma.context import Resource, context_of
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.resources import accounts, batches, bills, codes, links, mandates, quotations, transactions
 from api_edge.dialects.gsma.states import has_failed, request_state
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import operation_id_of, present, reference_of
-from api_edge.seam import Rendered, json_bytes
+from api_edge.dialects.gsma.values import non_empty, operation_id_of, reference_of
 
 _OBJECTS: dict[Resource, Callable[[Operation], Json]] = {
     "transaction": transactions.transaction_object,
@@ -27,7 +27,7 @@ _OBJECTS: dict[Resource, Callable[[Operation], Json]] = {
 }
 
 
-def render_callback(event: Event) -> Rendered | None:
+def render_callback(event: Event) -> RenderedCallback | None:
     """Render the callback for a finished operation, or return None for other events.
 
     The correlation IDs are repeated in the body, because the signature does not cover headers.
@@ -44,11 +44,11 @@ def render_callback(event: Event) -> Rendered | None:
         body = {"result": "success"} if context.is_patch else _OBJECTS[context.resource](operation)
     # Without X-CorrelationID, the edge generated a key that has no hyphens. That key is not reported.
     correlation_id = operation.idempotency_key if operation_id_of(operation.idempotency_key) else ""
-    body |= present(
+    body |= non_empty(
         serverCorrelationId=reference_of(operation.operation_id),
         clientCorrelationId=correlation_id,
         requestingOrganisationTransactionReference=context.echo.get(transactions.CALLERS_REFERENCE),
         transactionReceipt=operation.transaction.receipt,
     )
-    headers = present(**{"X-Date": time_text(operation.end_time_ns), "X-CorrelationID": correlation_id})
-    return Rendered(json_bytes(body), "PUT", headers=tuple(headers.items()))
+    headers = non_empty(**{"X-Date": time_text(operation.end_time_ns), "X-CorrelationID": correlation_id})
+    return RenderedCallback(json_bytes(body), "PUT", headers=tuple(headers.items()))

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
+from api_edge.dialect_interface import Response, Route
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.interface import ENDPOINTS, PARAMETERS, GsmaEndpoint
 from api_edge.dialects.gsma.readers import named_reader, reader
@@ -26,7 +27,6 @@ from api_edge.dialects.gsma.resources import (
 from api_edge.limits import BODY_BYTES_MAX
 from api_edge.own.access import create_token
 from api_edge.request import Request
-from api_edge.seam import Response, Route
 
 TOKEN_PATH = "/v1/oauth/accesstoken"
 Handler = Callable[[Call], Awaitable[Response]]

@@ -69,7 +69,7 @@ def link_of(operation: Operation) -> str:
     return quote(_LINKS[context.resource].format(account=context.account, reference=reference), safe="/@$+")
 
 
-def first_state(operation: Operation, context: GsmaContext) -> Json:
+def initial_state(operation: Operation, context: GsmaContext) -> Json:
     """Return the body of the 202 response.
 
     It contains only values that never change, so a retry gets identical bytes.
@@ -85,7 +85,7 @@ def first_state(operation: Operation, context: GsmaContext) -> Json:
 
 def request_state(operation: Operation) -> Json:
     context = context_of(operation)
-    state = first_state(operation, context) | {"status": STATUSES[operation.state]}
+    state = initial_state(operation, context) | {"status": STATUSES[operation.state]}
     if has_failed(operation):
         state["error"] = _error(operation, context)
     elif operation.state == pb.STATE_PENDING and operation.wait in _WAITS:

@@ -96,6 +96,6 @@ def identifiers_of(party: Party) -> list[Json]:
     return [{"key": "walletid" if party.kind == "walletid" else "accountid", "value": party.number}]
 
 
-def present(**members: object) -> Json:
+def non_empty(**members: object) -> Json:
     """Return the members whose values are not empty, because the specification does not allow null."""
     return {name: value for name, value in members.items() if value}

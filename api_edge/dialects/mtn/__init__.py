@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from functools import partial
 
+from api_edge.dialect_interface import Dialect
 from api_edge.dialects.mtn import payments, users
 from api_edge.dialects.mtn.codes import refuse
 from api_edge.dialects.mtn.endpoints import ABOUT, ENDPOINTS, ERROR
-from api_edge.own.described import document_of
-from api_edge.seam import Dialect
+from api_edge.own.openapi import openapi_document
 
 TITLE = "MTN MoMo"
 DIALECT = Dialect(
@@ -16,7 +16,7 @@ DIALECT = Dialect(
     title=TITLE,
     routes=[endpoint.route for endpoint in ENDPOINTS],
     refuse=refuse,
-    openapi=partial(document_of, ENDPOINTS, TITLE, ABOUT, ERROR),
+    openapi=partial(openapi_document, ENDPOINTS, TITLE, ABOUT, ERROR),
     credential=users.credential,
     render_callback=payments.callback,
 )

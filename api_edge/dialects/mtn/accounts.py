@@ -6,10 +6,10 @@ from kibubu.business.v1.accounts_pb2 import ACCOUNT_STATUS_OPEN, GetAccountReque
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Party
 
 from api_edge.amounts import amount_text
-from api_edge.dialects.mtn.reading import own_account, party_in
+from api_edge.dialect_interface import Response, json_response
+from api_edge.dialects.mtn.parsing import own_account, party_in
 from api_edge.fields import Fields
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, json_response
 
 
 async def balance(request: Request) -> Response:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Refusal
 
-from api_edge.refusals import renamed, status_of
+from api_edge.dialect_interface import Response, json_response
+from api_edge.refusals import refusal_message, status_of
 from api_edge.request import Request
-from api_edge.seam import Response, json_response
 
 _CODES = {
     common.REASON_INVALID: "BAD_REQUEST",
@@ -46,7 +46,7 @@ _FIELDS = {
 
 def error_of(refusal: Refusal) -> dict[str, str]:
     code = _CODES_OF_FIELDS.get(refusal.field) or _CODES.get(refusal.reason, "NOT_ALLOWED")
-    return {"code": code, "message": renamed(refusal, _FIELDS)}
+    return {"code": code, "message": refusal_message(refusal, _FIELDS)}
 
 
 def refuse(refusal: Refusal, _request: Request) -> Response:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from functools import partial
 
+from api_edge.dialect_interface import Route
 from api_edge.dialects.mtn import accounts, payments, users
-from api_edge.own.described import Endpoint
-from api_edge.seam import Route
+from api_edge.own.openapi import Endpoint
 
 ABOUT = (
     "MTN's API user is the key's ID, and MTN's API key is the key's secret. The result is sent with PUT to "

@@ -15,12 +15,12 @@ from kibubu.business.v1.callbacks_pb2 import Event
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
 
+from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
 from api_edge.dialects.mtn.codes import error_of
-from api_edge.dialects.mtn.reading import own_account, party_in, reference_id, uuid_in
+from api_edge.dialects.mtn.parsing import own_account, party_in, reference_id, uuid_in
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError, invalid, not_found
 from api_edge.request import Request
-from api_edge.seam import Rendered, Response, json_bytes, json_response
 from kibubu_client.phones import currency_of_phone, normalised
 
 ReadOrder = Callable[[Request, Fields], Awaitable[Order]]
@@ -133,8 +133,8 @@ def context_of(operation: Operation) -> MtnContext:
     return msgspec.json.decode(operation.context, type=MtnContext)
 
 
-def callback(event: Event) -> Rendered | None:
-    return Rendered(json_bytes(_shown(event.operation)), "PUT") if event.HasField("operation") else None
+def callback(event: Event) -> RenderedCallback | None:
+    return RenderedCallback(json_bytes(_shown(event.operation)), "PUT") if event.HasField("operation") else None
 
 
 def _shown(operation: Operation) -> dict[str, Any]:

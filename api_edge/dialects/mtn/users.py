@@ -8,12 +8,12 @@ from __future__ import annotations
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.operations_pb2 import Notice, Operation, Order
 
-from api_edge.credentials import secret_credential, usual_credential
+from api_edge.credentials import secret_credential, standard_credential
+from api_edge.dialect_interface import Response, json_bytes, json_response
+from api_edge.dialects.mtn.parsing import reference_id
 from api_edge.dialects.mtn.payments import MtnContext, context_of, find
-from api_edge.dialects.mtn.reading import reference_id
 from api_edge.fields import Fields
 from api_edge.request import Request
-from api_edge.seam import Response, json_bytes, json_response
 
 PATH = "/v1_0/apiuser"
 _RESOURCE = "apiuser"
@@ -21,7 +21,7 @@ _RESOURCE = "apiuser"
 
 def credential(request: Request) -> Credential | None:
     subscription_key = request.header("Ocp-Apim-Subscription-Key") if PATH in request.path else ""
-    return secret_credential(subscription_key) or usual_credential(request)
+    return secret_credential(subscription_key) or standard_credential(request)
 
 
 async def token(request: Request) -> Response:

@@ -21,7 +21,7 @@ from api_edge import wiring
 from api_edge.callbacks.attempts import Attempts
 from api_edge.callbacks.courier import Courier
 from api_edge.callbacks.sender import Sender
-from api_edge.seam import Dialect, Rendered, Response, json_bytes
+from api_edge.dialect_interface import Dialect, RenderedCallback, Response, json_bytes
 from kibubu_client import InvalidRequestError
 from tests.api_edge.callbacks.receiver import Receiver, receiving
 from tests.api_edge.running import SETTINGS, Api, running_api
@@ -29,14 +29,14 @@ from tests.api_edge.running import SETTINGS, Api, running_api
 REFERENCE = "an invoice number longer than a record's"
 
 
-def render(event: Event) -> Rendered | None:
+def render(event: Event) -> RenderedCallback | None:
     operation = event.operation
     fields = {
         "theirs": operation.idempotency_key or event.validation.reference,
         "receipt": operation.transaction.receipt,
         "reason": operation.refusal.reason,
     }
-    return None if operation.idempotency_key == "quiet" else Rendered(json_bytes(fields), "PUT")
+    return None if operation.idempotency_key == "quiet" else RenderedCallback(json_bytes(fields), "PUT")
 
 
 PLAIN = Dialect(
@@ -160,7 +160,7 @@ async def test_an_edge_keeps_half_its_room_from_slow_receivers_and_reports_befor
 
 
 async def test_an_authorisation_code_is_sent_but_not_reported() -> None:
-    dialect = replace(PLAIN, render_callback=lambda event: Rendered(event.operation.consent.code.encode()))
+    dialect = replace(PLAIN, render_callback=lambda event: RenderedCallback(event.operation.consent.code.encode()))
     async with receiving() as receiver, aclosing(Sender(SETTINGS.callbacks)) as sender:
         parcel = Parcel(event=Event(dialect="plain", url=receiver.url), timeout_ms=60_000)
         parcel.event.operation.consent.code, receiver.answer = "48151623", b"got 48151623"

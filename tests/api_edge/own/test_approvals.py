@@ -16,7 +16,7 @@ async def large_pay_out(api: Api) -> None:
     payee = {"kind": "msisdn", "number": api.customer.phone}
     order = Order(pay=Pay(purpose=PURPOSE_PAY_OUT, payee=payee, amount_minor=500_000, currency="KES"))
     submission = Submission(credential=api.credential, dialect="any", idempotency_key="1", order=order)
-    await api.app.frame.edge.client.submit_operation(submission)
+    await api.app.pipeline.edge.client.submit_operation(submission)
 
 
 @pytest.mark.parametrize(("verb", "error"), [("approve", None), ("reject", "rejected"), ("cancel", "cancelled")])

@@ -124,7 +124,7 @@ async def test_a_new_key_and_its_account_get_the_safe_settings_which_can_be_chan
 
 async def test_an_operator_lists_and_cancels_a_mandate(api: Api) -> None:
     submission = Submission(credential=api.credential, idempotency_key="1", order=asking(api.customer))
-    await api.app.frame.edge.client.submit_operation(submission)
+    await api.app.pipeline.edge.client.submit_operation(submission)
     consent_id, kind, state, *_ = (await run("consent list duka")).split()
     assert (kind, state) == ("mandate", "waiting")
     assert "no such mandate" in await run(f"consent cancel soko {consent_id}", fails=True)
@@ -135,7 +135,7 @@ async def test_an_operator_lists_and_cancels_a_mandate(api: Api) -> None:
 
 async def test_a_batch_that_awaits_approval_is_listed_with_its_payer_and_start(api: Api) -> None:
     order = batch(row(api.customer), start_time_ns=api.town.now_ns + 86_400 * 10**9)
-    await api.app.frame.edge.client.submit_operation(
+    await api.app.pipeline.edge.client.submit_operation(
         Submission(credential=api.credential, idempotency_key="1", order=order)
     )
     assert f"(till:{api.shop.number}) in a batch of 1 rows, paid from 20" in await run("approval list")

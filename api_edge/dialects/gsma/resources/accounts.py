@@ -8,6 +8,7 @@ from kibubu.business.v1.operations_pb2 import Operation, Order
 from kibubu.customers.v1.customers_pb2 import Identity
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
@@ -15,8 +16,7 @@ from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
 from api_edge.dialects.gsma.states import has_failed
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import identifiers_of, operation_id_of, present, value_of
-from api_edge.seam import Response, json_response
+from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of, value_of
 
 IDENTITY_ID = "1"  # an account has one holder
 _ID_KINDS = {
@@ -141,7 +141,7 @@ def _account_object(account: pb.Account, echo: Json) -> Json:
         "identity": [_identity(account, echo.get("identity", [{}])[0])],
         **_status(account, "accountSubStatus"),
         **_balances(account),
-        **present(creationDate=account.create_time_ns and time_text(account.create_time_ns)),
+        **non_empty(creationDate=account.create_time_ns and time_text(account.create_time_ns)),
     }
 
 
@@ -153,7 +153,7 @@ def _identity(account: pb.Account, echo: Json) -> Json:
         "accountRelationship": "accountholder",
         "identityKyc": echo.get("identityKyc") or {"subjectName": _name(account)},
         **({"kycLevel": holder.tier} if account.HasField("holder") else {}),
-        **present(
+        **non_empty(
             identityStatus=holder.note,
             kycVerificationStatus=_ID_CHECK_NAMES.get(holder.id_check),
             kycVerificationEntity=holder.checked_by or echo.get("kycVerificationEntity"),
@@ -165,18 +165,18 @@ def _identity(account: pb.Account, echo: Json) -> Json:
 def _name(account: pb.Account) -> Json:
     names = account.name.split()
     if account.party.kind != "msisdn" or len(names) < 2:
-        return present(fullName=account.name)
-    return present(fullName=account.name, firstName=names[0], middleName=" ".join(names[1:-1]), lastName=names[-1])
+        return non_empty(fullName=account.name)
+    return non_empty(fullName=account.name, firstName=names[0], middleName=" ".join(names[1:-1]), lastName=names[-1])
 
 
 def _status(account: pb.Account, note_field: str) -> Json:
     status, note = _STATUSES[account.status]
-    return present(accountStatus=status, **{note_field: account.status_note or note})
+    return non_empty(accountStatus=status, **{note_field: account.status_note or note})
 
 
 def _balances(account: pb.Account) -> Json:
     if not account.HasField("balance"):
-        return present(currency=account.currency)
+        return non_empty(currency=account.currency)
     return {
         "currentBalance": amount_text(account.balance.current_minor, account.currency),
         "availableBalance": amount_text(account.balance.available_minor, account.currency),

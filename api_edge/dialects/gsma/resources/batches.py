@@ -9,6 +9,7 @@ from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order
 
+from api_edge.dialect_interface import Response, json_bytes, json_response
 from api_edge.dialects.gsma.call import Call, list_response
 from api_edge.dialects.gsma.context import GsmaContext, context_of
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, error_object, malformed, refused
@@ -17,10 +18,9 @@ from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.resources.transactions import CALLERS_REFERENCE, visible_reference
 from api_edge.dialects.gsma.states import dates_of, has_failed
 from api_edge.dialects.gsma.times import time_ns_of, time_text
-from api_edge.dialects.gsma.values import identifiers_of, minor_of, party_of, present, reference_of
+from api_edge.dialects.gsma.values import identifiers_of, minor_of, non_empty, party_of, reference_of
 from api_edge.refusals import RefusedError
 from api_edge.request import raise_refusal
-from api_edge.seam import Response, json_bytes, json_response
 
 ROWS_MAX = 10_000
 ORDER_BYTES_MAX = 1_024 * 1_024  # a batch travels to the nodes in one message
@@ -79,7 +79,7 @@ def _row(transaction: Json) -> pb.BatchRow:
 
     The context holds only what the row's own fields lack, so that thousands of rows fit in one message.
     """
-    reference, echo = visible_reference(transaction), present(customData=transaction.get("customData"))
+    reference, echo = visible_reference(transaction), non_empty(customData=transaction.get("customData"))
     if transaction.get(CALLERS_REFERENCE, "") != reference:
         echo[_REFERENCE] = transaction.get(CALLERS_REFERENCE, "")
     try:
@@ -100,7 +100,7 @@ def _row(transaction: Json) -> pb.BatchRow:
 
 def _row_echo(row: pb.BatchRow) -> Json:
     echo: Json = msgspec.json.decode(row.context or b"{}")
-    reference = present(**{CALLERS_REFERENCE: echo.pop(_REFERENCE, row.reference)})
+    reference = non_empty(**{CALLERS_REFERENCE: echo.pop(_REFERENCE, row.reference)})
     return {"debitParty": identifiers_of(row.payer), "creditParty": identifiers_of(row.payee), **reference, **echo}
 
 

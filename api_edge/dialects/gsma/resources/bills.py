@@ -8,6 +8,7 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, Operation, Order, Pay
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call, list_response
 from api_edge.dialects.gsma.context import GsmaContext, context_of
 from api_edge.dialects.gsma.errors import absent, pairs, refused, unknown
@@ -15,9 +16,8 @@ from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.statements import LINE_STATUSES, operations_of
 from api_edge.dialects.gsma.states import STATUSES, dates_of
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import minor_of, party_of, present, reference_of, value_of, without
+from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, reference_of, value_of, without
 from api_edge.request import raise_refusal
-from api_edge.seam import Response, json_response
 
 
 async def list_companies(call: Call) -> Response:
@@ -139,7 +139,7 @@ def _company(biller: pb.Account) -> Json:
 
 def _bill(bill: pb.Bill) -> Json:
     due_minor = _due_minor(bill)
-    return present(
+    return non_empty(
         billReference=bill.reference,
         billStatus=("partialpaid" if bill.paid_minor else "unpaid") if due_minor else "paid",
         amountDue=amount_text(due_minor, bill.currency),
@@ -159,7 +159,7 @@ def bill_payment_object(operation: Operation) -> Json:
         transactionReference=reference_of(operation.operation_id), transactionReceipt=operation.transaction.receipt
     )
     return {
-        **present(customerReference=operation.transaction.reference),
+        **non_empty(customerReference=operation.transaction.reference),
         **echo,
         "billPaymentStatus": STATUSES[operation.state],
         "metadata": [*echo.get("metadata", ()), *ours][: SCHEMAS["metadataArray"]["maxItems"]],

@@ -7,16 +7,16 @@ from kibubu.business.v1.accounts_pb2 import AskConsent, Consent, ListConsentsReq
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.consents.v1 import consents_pb2 as pb
 
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call, list_response
 from api_edge.dialects.gsma.errors import refused
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader, reader
-from api_edge.dialects.gsma.resources.consents import Instrument, consent_object, consent_reference
-from api_edge.dialects.gsma.values import minor_of, party_of, present
+from api_edge.dialects.gsma.resources.consents import ConsentResource, consent_object, consent_reference
+from api_edge.dialects.gsma.values import minor_of, non_empty, party_of
 from api_edge.request import raise_refusal
-from api_edge.seam import Response, json_response
 
-_CODE = Instrument("code", pb.CONSENT_KIND_CODE, "authorisationCode")
+_CODE = ConsentResource("code", pb.CONSENT_KIND_CODE, "authorisationCode")
 _STATES = {
     "active": (pb.CONSENT_STATE_ACTIVE, pb.CONSENT_STATE_WAITING),
     "expired": (pb.CONSENT_STATE_EXPIRED, pb.CONSENT_STATE_USED_UP),
@@ -96,5 +96,5 @@ def code_object(consent: Consent) -> Json:
         "authorisationCode": consent.code or consent_reference(consent),
         "codeState": _STATE_NAMES.get(consent.state, "cancelled"),
         "holdFundsIndicator": False,
-        **present(codeLifetime=consent.terms.lifetime_s, currency=consent.currency),
+        **non_empty(codeLifetime=consent.terms.lifetime_s, currency=consent.currency),
     }

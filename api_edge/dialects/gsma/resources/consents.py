@@ -10,6 +10,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.operations_pb2 import Order
 from kibubu.consents.v1 import consents_pb2 as consents
 
+from api_edge.dialect_interface import Response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of
 from api_edge.dialects.gsma.errors import pairs, unknown
@@ -19,7 +20,6 @@ from api_edge.dialects.gsma.states import has_failed
 from api_edge.dialects.gsma.times import time_text
 from api_edge.dialects.gsma.values import operation_id_of, reference_of
 from api_edge.request import raise_refusal
-from api_edge.seam import Response
 
 _NEW_STATES = {
     "active": consents.CONSENT_STATE_ACTIVE,
@@ -29,7 +29,7 @@ _NEW_STATES = {
 read_new_status = reader({"enum": list(_NEW_STATES)})  # adds `cancelled`, which the specification lacks
 
 
-class Instrument(NamedTuple):
+class ConsentResource(NamedTuple):
     resource: Resource
     kind: consents.ConsentKind.ValueType
     parameter: str  # the path parameter that holds the reference

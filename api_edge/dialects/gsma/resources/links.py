@@ -5,20 +5,20 @@ from __future__ import annotations
 from kibubu.business.v1.accounts_pb2 import AskConsent, Consent
 from kibubu.consents.v1 import consents_pb2 as pb
 
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
 from api_edge.dialects.gsma.resources.consents import (
-    Instrument,
+    ConsentResource,
     activity_of,
     consent_object,
     consent_reference,
     read_new_status,
 )
 from api_edge.dialects.gsma.values import identifiers_of, names_an_account_here, party_of, value_of
-from api_edge.seam import Response, json_response
 
-_LINK = Instrument("link", pb.CONSENT_KIND_LINK, "linkReference")
+_LINK = ConsentResource("link", pb.CONSENT_KIND_LINK, "linkReference")
 _CHANGES = {"mode": named_reader("mode"), "status": read_new_status}
 
 

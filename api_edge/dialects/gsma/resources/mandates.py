@@ -6,20 +6,20 @@ from kibubu.business.v1.accounts_pb2 import AskConsent, Consent
 from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.consents.v1.consents_pb2 import Frequency
 
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
 from api_edge.dialects.gsma.resources.consents import (
-    Instrument,
+    ConsentResource,
     activity_of,
     consent_object,
     consent_reference,
     read_new_status,
 )
-from api_edge.dialects.gsma.values import identifiers_of, minor_of, party_of, present
-from api_edge.seam import Response, json_response
+from api_edge.dialects.gsma.values import identifiers_of, minor_of, non_empty, party_of
 
-_MANDATE = Instrument("mandate", pb.CONSENT_KIND_MANDATE, "debitMandateReference")
+_MANDATE = ConsentResource("mandate", pb.CONSENT_KIND_MANDATE, "debitMandateReference")
 FREQUENCIES = {
     "weekly": Frequency(days=7),
     "fortnight": Frequency(days=14),
@@ -78,5 +78,5 @@ def mandate_object(consent: Consent) -> Json:
             mandate["frequencyType"] = names[0]
         mandate.setdefault("payee", identifiers_of(consent.payee))
         mandate.pop("numberOfPayments", None)  # a change may have removed the limit
-        mandate |= present(currency=consent.currency, **{n: getattr(consent.terms, t) for n, t in _TERMS.items()})
+        mandate |= non_empty(currency=consent.currency, **{n: getattr(consent.terms, t) for n, t in _TERMS.items()})
     return mandate | {"mandateReference": consent_reference(consent), "mandateStatus": activity_of(consent)}

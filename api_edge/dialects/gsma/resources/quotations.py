@@ -10,6 +10,7 @@ from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation, Order, Pay
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, refused
@@ -17,8 +18,7 @@ from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.transactions import PURPOSES, currency_abroad, fees_of
 from api_edge.dialects.gsma.states import STATUSES, dates_of, has_failed
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import minor_of, party_of, present, reference_of, value_of
-from api_edge.seam import Response, json_response
+from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, reference_of, value_of
 from kibubu_client.phones import country_of, normalised, region_of
 
 _DELIVERY = "directtoaccount"
@@ -70,7 +70,7 @@ def quotation_object(operation: Operation) -> Json:
 def _quote(operation: Operation) -> Json:
     payment = operation.transaction
     payee_currency = payment.payee_currency or payment.currency
-    return present(
+    return non_empty(
         quoteId=reference_of(operation.operation_id),
         sendingAmount=amount_text(payment.amount_minor, payment.currency),
         sendingCurrency=payment.currency,

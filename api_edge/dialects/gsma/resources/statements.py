@@ -10,6 +10,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.ledger.v1 import ledger_pb2 as ledger
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call, Counted, list_response
 from api_edge.dialects.gsma.errors import unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
@@ -23,9 +24,8 @@ from api_edge.dialects.gsma.resources.transactions import (
     type_of,
 )
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import identifiers_of, operation_id_of, present
+from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of
 from api_edge.request import raise_refusal
-from api_edge.seam import Response, json_response
 
 _STATES = {
     "completed": ledger.LINE_STATE_PAID,
@@ -102,7 +102,7 @@ def _line(entry: Entry, operation: Operation | None) -> Json:
         "transactionReference": entry.entry_id,
         "debitParty": identifiers_of(entry.payer),
         "creditParty": identifiers_of(entry.payee),
-        **present(
+        **non_empty(
             descriptionText=(entry.reference or entry.description)[: SCHEMAS["descriptionText"]["maxLength"]],
             transactionReceipt=entry.receipt,
             fees=fees_of(entry.currency, account=entry.fee_minor),

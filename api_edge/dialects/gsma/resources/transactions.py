@@ -9,6 +9,7 @@ from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
 from kibubu.payments.v1 import payments_pb2 as payments
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
@@ -19,15 +20,14 @@ from api_edge.dialects.gsma.values import (
     CONSENT_KEYS,
     identifiers_of,
     minor_of,
+    non_empty,
     operation_id_of,
     party_of,
-    present,
     reference_of,
     value_of,
     without,
 )
 from api_edge.request import raise_refusal
-from api_edge.seam import Response
 from kibubu_client.phones import REGION_OF, country_of, normalised
 
 CALLERS_REFERENCE = "requestingOrganisationTransactionReference"
@@ -71,7 +71,7 @@ _NO_CURRENCY = "XXX"  # ISO 4217
 
 async def create_transaction(call: Call) -> Response:
     """Make or request a payment"""
-    body = call.body | present(type=call.parameters.get("transactionType"))
+    body = call.body | non_empty(type=call.parameters.get("transactionType"))
     return await call.accept(GsmaContext(echo=echo_of(body)), lambda: _order(body), _refunding_account(call, body))
 
 
@@ -213,9 +213,9 @@ def transaction_object(operation: Operation) -> Json:
         "transactionStatus": STATUSES[operation.state],
         "type": type_of(payment.kind, payment.payee),
         **booked,
-        **(echo or present(descriptionText=payment.reference, originalTransactionReference=payment.original_receipt)),
+        **(echo or non_empty(descriptionText=payment.reference, originalTransactionReference=payment.original_receipt)),
         **(booked if payment.original_payment_id else {}),  # a reversal reports the ledger's parties and amount
-        **present(
+        **non_empty(
             transactionReceipt=payment.receipt,
             fees=fees_of(currency, debitParty=payment.fee_minor, creditParty=payment.payee_fee_minor),
         ),

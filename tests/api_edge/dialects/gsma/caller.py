@@ -126,7 +126,7 @@ class Caller:
 
     async def stored(self, first: Json) -> Operation:
         lookup = Lookup(credential=self.api.credential, operation_id=UUID(first["serverCorrelationId"]).bytes)
-        return (await self.api.app.frame.edge.client.get_operation(lookup)).operation
+        return (await self.api.app.pipeline.edge.client.get_operation(lookup)).operation
 
     async def end(self, first: Json, status: str = "completed") -> Any:
         """Waits for it, and returns the body of its callback."""
@@ -186,7 +186,7 @@ class Caller:
             amount_minor=100_000, minimum_minor=10_000, currency="KES", due_date="2030-01-31", description="Water",
         )  # fmt: skip
         order = Submission(credential=self.api.credential, idempotency_key=reference, order=Order(present_bill=bill))
-        answer = await self.api.app.frame.edge.client.submit_operation(order)
+        answer = await self.api.app.pipeline.edge.client.submit_operation(order)
         assert answer.operation.state == STATE_COMPLETED, answer
 
 

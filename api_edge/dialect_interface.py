@@ -15,12 +15,12 @@ import msgspec
 from kibubu.business.v1 import callbacks_pb2
 from kibubu.business.v1.common_pb2 import Credential, Refusal
 
-from api_edge.credentials import usual_credential
+from api_edge.credentials import standard_credential
 from api_edge.limits import BODY_BYTES_MAX, JSON_VALUES_MAX
 from api_edge.request import Request
 
 
-class Rendered(NamedTuple):
+class RenderedCallback(NamedTuple):
     """A callback in a dialect's format. Signing, sending and retrying are the same for all dialects."""
 
     body: bytes
@@ -30,7 +30,7 @@ class Rendered(NamedTuple):
     url: str = ""  # if set, replaces the event's URL
 
 
-RenderCallback = Callable[[callbacks_pb2.Event], Rendered | None]
+RenderCallback = Callable[[callbacks_pb2.Event], RenderedCallback | None]
 """Renders an event as a callback, always with the same bytes, or returns None if the dialect sends nothing for it."""
 ReadValidation = Callable[[bytes], callbacks_pb2.Verdict | None]
 """Parses the response to a validation request. None means that it is unreadable, and the registered default applies."""
@@ -80,6 +80,6 @@ class Dialect:
     # Returns the dialect's OpenAPI 3.0 document, with paths that have no prefix. The edge adds `servers`.
     openapi: Callable[[], Mapping[str, Any]]
     prefixes: Sequence[str] = ("",)  # every route is served under each of these and the configured prefixes
-    credential: Callable[[Request], Credential | None] = usual_credential
+    credential: Callable[[Request], Credential | None] = standard_credential
     render_callback: RenderCallback | None = None
     read_validation: ReadValidation | None = None

@@ -1,4 +1,4 @@
-"""What the frame answers by itself: in the dialect's shape, and saying whether anything happened."""
+"""Tests the request pipeline's own refusals: their format in each dialect, and whether they say what was applied."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from api_edge import limits
 from api_edge.app import ApiApp, Worker
-from api_edge.frame import APPLIED_HEADER
+from api_edge.dialect_interface import Dialect, Response, Route, json_response
 from api_edge.own import own_dialect
+from api_edge.pipeline import APPLIED_HEADER
 from api_edge.refusals import status_of
 from api_edge.request import Edge, Request
-from api_edge.seam import Dialect, Response, Route, json_response
 from api_edge.settings import EdgeSettings
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, OlderReleaseError, UnknownOutcomeError
 from tests.api_edge.running import started

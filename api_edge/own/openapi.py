@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from api_edge.seam import JSON, Route
+from api_edge.dialect_interface import JSON, Route
 
 PREFIX = "/kibubu/v1"
 _ERROR = {"error": "invalid", "error_description": "limit: must be a whole number from 1 to 100", "field": "limit"}
@@ -36,7 +36,7 @@ class Endpoint:
     required: Sequence[str] = ()  # the names of the required body members and parameters
 
 
-def document_of(
+def openapi_document(
     endpoints: Sequence[Endpoint], title: str = "Kibubu's own routes", about: str = _ABOUT, error: object = _ERROR
 ) -> dict[str, Any]:
     """Return the OpenAPI document of the endpoints.

@@ -15,6 +15,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Refusal
 
 from api_edge import limits
+from api_edge.dialect_interface import Dialect, Response, Route
 from api_edge.metrics import EdgeMetrics
 from api_edge.refusals import (
     RefusedError,
@@ -27,7 +28,6 @@ from api_edge.refusals import (
     unknown_outcome,
 )
 from api_edge.request import Edge, Request
-from api_edge.seam import Dialect, Response, Route
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, OlderReleaseError, UnknownOutcomeError
 
 APPLIED_HEADER = "Kibubu-Applied"  # set on refusals: "no" (nothing changed) or "unknown"
@@ -36,7 +36,7 @@ _INVALID_ARGUMENT = "invalid_argument: "
 _log = logging.getLogger("kibubu.api")
 
 
-class Frame:
+class RequestPipeline:
     edge: Edge  # set once the event loop is running
 
     def __init__(self, metrics: EdgeMetrics) -> None:
