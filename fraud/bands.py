@@ -1,8 +1,8 @@
-"""Where the band of questions lies: what each setting costs honest customers, victims and the operator, on later days.
+"""Compares step-up challenge settings by what each costs honest customers, victims and the operator on held-out days.
 
-What a question stops cannot be learned from data in which nobody was asked. It is an assumption, stated in the costs
-(`challenge_leaks_share`): that share of the frauds goes on after the answer. Everything else is counted. The shipped
-model decides here as a node would, row by row.
+The effect of a challenge cannot be learned from data in which nobody was challenged. It is an assumption in the costs:
+the share `challenge_leaks_share` of frauds succeeds despite the challenge. Everything else is counted. The model
+decides each row as a node would.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ HEADER = (
 @dataclass(frozen=True, slots=True)
 class Band:
     costs: Costs
-    honest_challenged: float  # shares of the honest payments
+    honest_challenged: float  # this and the next two are shares of the honest payments
     honest_held: float
     honest_refused: float
-    victims_met: float  # share of the incidents whose first payment is asked about, held or refused
-    victims_challenged: float  # ... is asked about
-    value_met: float  # share of the stolen money
-    cost_minor: float  # expected, a payment
+    victims_met: float  # share of the incidents whose first payment is challenged, held or refused
+    victims_challenged: float  # share of the incidents whose first payment is challenged
+    value_met: float  # share of the stolen money that is challenged, held or refused
+    cost_minor: float  # the expected cost per payment
 
 
 def band(
@@ -74,7 +74,7 @@ def bands(
     p: npt.NDArray[np.float64], amounts_minor: npt.NDArray[np.int64], fraud: npt.NDArray[np.int8],
     cases: npt.NDArray[Any], costs: Costs,
 ) -> list[Band]:  # fmt: skip
-    """Nobody asked, the settings in `costs`, and settings around them."""
+    """Evaluate no challenges at all, then the settings in `costs`, then a grid of other settings."""
     tried = [replace(costs, challenge_from=NOBODY), costs]
     tried += [
         replace(costs, challenge_friction_minor=friction, challenge_from=least)
@@ -85,7 +85,7 @@ def bands(
 
 
 def rows_of(found: Sequence[Band]) -> list[list[str]]:
-    """A table, header first; money in major units."""
+    """Format the results as a table, header first, with money in major units."""
     rows = [list(HEADER)]
     for number, one in enumerate(found):
         is_off, name = one.costs.challenge_from >= NOBODY, ("*" if number == 1 else "")

@@ -1,5 +1,8 @@
-"""Whom a fraud check meets among honest people. A customer remembers being stopped once, so customers are counted, by
-group, and questions count as well as holds."""
+"""Measures how often the fraud check interrupts honest customers, by customer group.
+
+It counts customers as well as payments, and challenges as well as holds, because a customer remembers even one
+interruption.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ SELDOM_A_WEEK_MAX = 2
 EVERYBODY, AFTER_RESET = "all customers", "in the day after a PIN reset"
 
 Mask = npt.NDArray[np.bool_]
-Burden = dict[str, dict[str, float]]  # by group
+Burden = dict[str, dict[str, float]]  # the figures of each customer group
 
 
 def feature(history: SimulatedHistory, name: str) -> npt.NDArray[np.float32]:
@@ -25,7 +28,10 @@ def feature(history: SimulatedHistory, name: str) -> npt.NDArray[np.float32]:
 
 
 def by_group(history: SimulatedHistory, honest: Mask, held: Mask, challenged: Mask, days: float) -> Burden:
-    """In the history's last `days`. `held` includes refusals; a payment may be both questioned and held."""
+    """Return each group's shares of challenged and held payers and payments in the history's last `days`.
+
+    `held` includes refusals. A payment may be both challenged and held.
+    """
     honest = honest & (history.times_ns >= history.times_ns[-1] - int(days * DAY_NS))
     kinds = feature(history, "payer_kind")
     customers = honest & (kinds == AccountKind.CUSTOMER)
@@ -57,7 +63,7 @@ def _of(payers: npt.NDArray[Any], held: Mask, challenged: Mask) -> dict[str, flo
 
 
 def rows_of(burden: Burden, days: float) -> list[list[str]]:
-    """A table, header first."""
+    """Format the groups' figures as a table, header first."""
     shares = ("payers_met_share", "payers_held_share", "payments_challenged_share", "payments_held_share")
     return [
         [

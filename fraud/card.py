@@ -1,4 +1,4 @@
-"""A model's card, for programs (card.json, metrics.json) and for people (CARD.md)."""
+"""Writes a model card, as JSON for programs (card.json, metrics.json) and as Markdown for people (CARD.md)."""
 
 from __future__ import annotations
 

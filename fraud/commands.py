@@ -1,4 +1,4 @@
-"""What the `kibubu fraud` commands do, apart from their options: each prints its progress through `echo`."""
+"""Implements the `kibubu fraud` commands, without their option parsing. Each reports progress through `echo`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ EVALUATION_BUDGET = Budget(trees_max=200, seeds=1, settings=((6, 0.1, 6.0, 0.7),
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """A search for settings beyond those that a training tries anyway; both 0 = no search."""
+    """The budget of a hyperparameter search, in trials and minutes.
+
+    If both are 0, only the default settings are tried.
+    """
 
     trials: int = 0
     minutes: float = 0.0
@@ -38,7 +41,7 @@ class Search:
 
 
 def train_paysim(data: Path, output: Path, seed: int, echo: Echo, search: Search, *, allow_leaky: bool) -> None:
-    """Raises DataError (a ValueError). The last line printed is the report's."""
+    """Train a model on a PaySim file, and print its evaluation as the last line. Raises DataError for invalid data."""
     card = paysim.train(data, output, seed, search.of(Budget(), seed), echo, allow_leaky=allow_leaky)
     echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
     echo(paysim.last_line(card["report"]))
@@ -55,7 +58,7 @@ def train_kibubu(
     *,
     allow_leaky: bool,
 ) -> None:
-    """From a Parquet file, or from a town that is simulated for it. Raises DataError (a ValueError)."""
+    """Train a model on a Parquet file or, without one, on a simulated population. Raises DataError for invalid data."""
     if data is None:
         card = shipped.make(
             customers, days, seed, output, search.of(shipped.BUDGET, seed), echo, allow_leaky=allow_leaky
@@ -68,7 +71,7 @@ def train_kibubu(
 
 
 class Log(Protocol):
-    """A cluster's log, up to its position when the command starts (cluster/fraud/history.py)."""
+    """Read access to a cluster's log, up to its position when the command started (cluster/fraud/history.py)."""
 
     cluster_id: str
     last_position: int
@@ -81,7 +84,7 @@ class Log(Protocol):
 
 
 def read_ledger(log: Log, folder: Path, echo: Echo) -> HistoryFolder:
-    """Brings the folder up to date. Raises DataError (a ValueError)."""
+    """Read the log's new entries into the history folder, and return the folder. Raises DataError if it is unusable."""
     kept = HistoryFolder(folder, log.cluster_id, log.accounts)
     began = kept.replay.position
     new = kept.follow(log.pages(began + 1))
@@ -102,7 +105,7 @@ def train_ledger(
     *,
     allow_leaky: bool,
 ) -> None:
-    """From a running cluster's own history, kept in `folder` as far as it was read. Raises DataError (a ValueError)."""
+    """Train a model on a running cluster's history, which is cached in `folder`. Raises DataError for unusable data."""
     kept = read_ledger(log, folder, echo)
     labels = log.labels()
     history = kept.history(labels, maturity_days)
@@ -122,7 +125,10 @@ def train_ledger(
 def evaluate(
     data: Path | None, customers: int, days: int, seed: int, output: Path, echo: Echo, *, leave_one_out: bool
 ) -> list[list[str]]:
-    """Writes report.html and report.json; returns the main table, header first. Raises DataError (a ValueError)."""
+    """Compare the model with the baselines, write report.html and report.json, and return the main table.
+
+    Raises DataError for unusable data.
+    """
     history = simulate(customers, days, seed) if data is None else read_history(data)
     source = f"{customers:,} simulated customers, {days} days, seed {seed}" if data is None else str(data.name)
     compared = compare(history, seed, EVALUATION_BUDGET, echo, leave_one_out=leave_one_out)
@@ -134,8 +140,10 @@ def evaluate(
 def decide(
     data: Path | None, customers: int, days: int, seed: int, model_dir: Path
 ) -> tuple[list[list[str]], list[bands.Band]]:
-    """What a model's decisions would be with other bands of questions; the table, header first. Raises DataError and
-    ModelError."""
+    """Evaluate a model under different step-up challenge settings, and return a table and its figures.
+
+    Raises DataError or ModelError.
+    """
     model = load_model(model_dir)  # first, so that a broken model is reported at once
     history = simulate(customers, days, seed) if data is None else read_history(data)
     later = train.Split(history).later
@@ -150,7 +158,10 @@ def decide(
 def try_models(
     folders: list[Path], customers: int, seed: int, *, with_curve: bool
 ) -> tuple[list[trial_tables.Table], list[Figures]]:
-    """The targets for each model, then the details of the first. Raises ModelError (a ValueError)."""
+    """Run each model against simulated fraudsters who react to its decisions, and return tables and raw figures.
+
+    The tables compare all models with the targets, and give details for the first. Raises ModelError.
+    """
     first, *others = (load_model(folder) for folder in folders)
     trial = Trial(customers, seed)
     figures = trial.whole(first, with_curve=with_curve)
@@ -162,7 +173,7 @@ def try_models(
 def simulate_to(
     output: Path, customers: int, days: int, seed: int, echo: Echo, progress: Callable[[int, int], None]
 ) -> int:
-    """Writes Parquet, and returns the number of payments. Raises ValueError."""
+    """Write simulated payments to a Parquet file, and return their number. Raises ValueError for invalid arguments."""
     started_at = time.perf_counter()
     rows = write_simulated(output, customers, days, seed, progress)
     seconds = time.perf_counter() - started_at

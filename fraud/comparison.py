@@ -1,8 +1,8 @@
-"""`kibubu fraud evaluate`: the model and its rivals on the same later days, by every measure that the field uses.
+"""Compares the CatBoost model with baseline models on the same held-out days, for `kibubu fraud evaluate`.
 
-Prevalence is a statement, not a given: simulated data holds far more fraud than life. So everything that depends on it
-is also given for one in a thousand, ten thousand and a hundred thousand: frauds weigh less, and the probabilities are
-shifted by the prior as an operator would shift them.
+Simulated data contains far more fraud than real data. Measures that depend on prevalence are therefore also given for
+one fraud in 1,000, 10,000 and 100,000 payments. For these, frauds get a lower weight, and the probabilities are shifted
+to the new prior as an operator would shift them.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ Echo = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    labels: npt.NDArray[np.int8]  # of the later days
-    scores: dict[str, Floats]  # by model, of the later days; calibrated
+    labels: npt.NDArray[np.int8]  # the labels of the held-out days
+    scores: dict[str, Floats]  # each model's calibrated scores on the held-out days
     measures: dict[str, dict[str, Any]]  # by model
-    typologies: dict[str, dict[str, float]]  # by kind of fraud: rows, recall, recall when it was never learned
+    typologies: dict[str, dict[str, float]]  # by kind of fraud: rows, recall, and recall when left out of training
     decided: dict[str, Any]  # what CatBoost would have stopped at the default costs (fraud/later_days.py)
 
 
 def compare(
     history: SimulatedHistory, seed: int, budget: Budget, echo: Echo, *, leave_one_out: bool = True
 ) -> Compared:
-    """Raises DataError when a part of the time holds no fraud."""
+    """Train, calibrate and measure every model. Raises DataError if one of the three periods contains no fraud."""
     split = Split(history)
     scores: dict[str, Floats] = {}
     for name, train in RIVALS.items():
@@ -51,7 +51,8 @@ def compare(
     fitted = learn(history, split.earlier, seed, budget, echo)
     scores["CatBoost"] = _calibrated(probabilities(fitted.classifier, history.features), history, split)
     later = split.later
-    once = later & (history.typology != Typology.MULE)  # a hop moves money that was counted when it left the victim
+    # a mule's transfer moves money that was counted when it left the victim
+    once = later & (history.typology != Typology.MULE)
     measures = {name: _measures(history, values, once) for name, values in scores.items()}
     typologies = _typologies(history, scores["CatBoost"], later)
     if leave_one_out:
@@ -89,7 +90,9 @@ def _measures(history: SimulatedHistory, scores: Floats, later: npt.NDArray[np.b
 
 
 def at_prevalence(labels: npt.NDArray[Any], p: Floats, prevalence: float) -> dict[str, float]:
-    """AUPRC and calibration error if one payment in 1 / prevalence were fraud, all else alike."""
+    """Return the AUPRC and calibration error that would result if fraud had this prevalence and nothing else
+    changed.
+    """
     share = float(labels.mean())
     weight = prevalence * (1 - share) / (share * (1 - prevalence))
     weights = np.where(labels == 1, weight, 1.0)
@@ -124,7 +127,7 @@ def _leave_one_out(
     typologies: dict[str, dict[str, float]],
     echo: Echo,
 ) -> None:
-    """What is found of a kind of fraud that nobody has seen before."""
+    """For each kind of fraud, train without that kind and add the recall on it to `typologies`."""
     for name, row in typologies.items():
         kind = Typology[name.upper()]
         fitted = learn(history, split.earlier & (history.typology != kind), seed, budget, lambda _: None)

@@ -1,4 +1,7 @@
-"""How fraud's kernels are compiled; functions of the ledger are compiled into them."""
+"""Provides the Numba decorator for this package's kernels.
+
+Their cache also depends on the ledger code that they inline.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +19,10 @@ njit = KernelCache(SOURCES).njit(nogil=True, error_model="numpy")
 
 
 def as_received(values: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
-    """Contiguous and read-only, as a request's rows are. Numba compiles a kernel anew for an array that is otherwise,
-    and a payment would wait for it."""
+    """Return a contiguous, read-only float32 view, which is the array type of a request's rows.
+
+    For any other array type, Numba would compile the kernel again while a payment waits.
+    """
     view = np.require(values, np.float32, ["C", "A"]).view()
     view.flags.writeable = False
     return view

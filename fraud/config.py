@@ -1,4 +1,4 @@
-"""The sidecar's configuration: what its file may hold, and what the process makes of it."""
+"""Defines the fraud sidecar's configuration file and turns it into the settings of the process."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class FraudConfig:
 
 
 def load_config(path: Path) -> FraudConfig:
-    """Raises ConfigError."""
+    """Read and validate the configuration file. Raises ConfigError if it is invalid."""
     with reading(path, FraudFile) as file:
         return FraudConfig(
             grpc_address=file.listen.grpc,

@@ -1,7 +1,7 @@
-"""Has the world moved away from what the model was trained on? PSI of the score and of each feature against training.
+"""Measures drift from the training data, as the population stability index (PSI) of the score and of each feature.
 
-PSI = sum over ten ranges of (share now - share then) * ln(share now / share then); the ranges held a tenth each, as far
-as ties allow, in training. Under 0.1 is stable, over 0.25 is a large shift (a convention of the field, no theorem).
+PSI is the sum over ten bins of (share now - share in training) * ln(share now / share in training). In training, each
+bin held a tenth of the rows, as far as ties allow. By convention, below 0.1 is stable and above 0.25 is a large shift.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ import numpy.typing as npt
 from fraud.compiled import as_received, njit
 
 RANGES = 10
-WINDOW_ROWS = 20_000  # PSI is of the last one to two windows
+WINDOW_ROWS = 20_000  # the PSI covers the current window and the previous one
 ROWS_MIN = 1_000  # no PSI is reported for fewer rows
-SAMPLED_ROWS_MAX = 1_024  # of one call: counting all of a large batch costs as much as scoring it
-NEVER_S = 1e9  # a feature's value for something that never happened
+SAMPLED_ROWS_MAX = 1_024  # per call, because counting a whole large batch costs as much as scoring it
+NEVER_S = 1e9  # the value of a time-since feature if the event never happened
 
 Floats = npt.NDArray[Any]
 
 
 def reference(columns: Floats, names: list[str]) -> dict[str, dict[str, list[float]]]:
-    """Edges and shares of each column (n, names) as a card keeps them."""
+    """Return each column's bin edges and shares, as the model card stores them. `columns` has one column per name."""
     return {name: _reference_of(columns[:, k]) for k, name in enumerate(names)}
 
 
@@ -34,7 +34,7 @@ def _reference_of(values: Floats) -> dict[str, list[float]]:
 
 
 class Drift:
-    """Counts the rows that are scored, and computes on demand how far they lie from the training data."""
+    """Counts scored rows in histograms, and computes their drift from the training data on demand."""
 
     def __init__(self, card_reference: dict[str, dict[str, list[float]]]) -> None:
         self.names = list(card_reference)
@@ -44,12 +44,12 @@ class Drift:
             edges, shares = card_reference[name]["edges"], card_reference[name]["shares"]
             self._edges[k, : len(edges)] = edges
             self._shares[k, : len(shares)] = shares
-        self._counts = np.zeros((2, len(self.names), RANGES), dtype=np.int64)  # the window before, and the present one
+        self._counts = np.zeros((2, len(self.names), RANGES), dtype=np.int64)  # the previous window and the current one
         self._missing = np.zeros((2, len(self.names)), dtype=np.int64)
         self._rows = [0, 0]
 
     def note(self, rows: npt.NDArray[np.float32], probabilities: npt.NDArray[np.float32]) -> None:
-        """rows (n, names - 1): the features; the score is the last name. Of a large batch, a sample of the rows."""
+        """Count a batch of feature rows and their scores. A large batch is sampled."""
         step = -(-len(rows) // SAMPLED_ROWS_MAX)
         rows, probabilities = rows[::step], probabilities[::step]
         if self._rows[1] >= WINDOW_ROWS:
@@ -59,7 +59,7 @@ class Drift:
         self._rows[1] += len(rows)
 
     def psi(self) -> dict[str, float]:
-        """By name; empty while too little was seen."""
+        """Return the PSI of each feature and of the score, or an empty dict if too few rows have been counted."""
         total = sum(self._rows)
         if total < ROWS_MIN:
             return {}
@@ -68,7 +68,9 @@ class Drift:
         return dict(zip(self.names, ((now - then) * np.log(now / then)).sum(axis=1).tolist(), strict=True))
 
     def missing_shares(self) -> dict[str, float]:
-        """Share of rows in which a feature says "never" (or, where it may, is no number)."""
+        """Return, for each feature, the share of rows in which it is NaN or means "never". Empty if there are too few
+        rows.
+        """
         total = sum(self._rows)
         if total < ROWS_MIN:
             return {}
@@ -82,7 +84,7 @@ def _count(rows: Any, probabilities: Any, edges: Any, counts: Any, missing: Any)
         for k in range(last + 1):
             value = rows[i, k] if k < last else probabilities[i]
             at = 0
-            for edge in range(edges.shape[1] - 1):  # to the end: a branch less, which the processor would guess wrongly
+            for edge in range(edges.shape[1] - 1):  # no early exit, which the processor would often mispredict
                 at += value > edges[k, edge]
             counts[k, at] += 1
             if value != value or value >= NEVER_S:

@@ -1,4 +1,4 @@
-"""How good a model is, in the terms of the field: AUPRC, recall at an alert rate, and money; never AUROC alone."""
+"""Computes measures of a fraud model's quality: AUPRC, recall at an alert rate, money recovered and calibration."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ class AtAlertRate:
 def average_precision(
     labels: npt.NDArray[Any], scores: npt.NDArray[Any], weights: npt.NDArray[Any] | None = None
 ) -> float:
-    """Area under the precision-recall curve, as the mean precision over the frauds; ties count as one step."""
+    """Return the area under the precision-recall curve, as the mean precision at the frauds.
+
+    Tied scores form one step.
+    """
     weights = np.ones(len(labels)) if weights is None else weights
     positives = float(np.sum(labels * weights))
     if not positives:
@@ -40,7 +43,7 @@ def average_precision(
 def calibration_error(
     labels: npt.NDArray[Any], probabilities: npt.NDArray[Any], bins: int = 20, weights: Floats | None = None
 ) -> float:
-    """Expected calibration error over bins of as many rows each: |mean probability - share of fraud|, by weight."""
+    """Return the expected calibration error: the weighted mean of |probability - fraud rate| over equal-sized bins."""
     weights = np.ones(len(labels)) if weights is None else weights
     gaps = ((probabilities - labels) * weights)[np.argsort(probabilities, kind="stable")]
     return sum(abs(float(part.sum())) for part in np.array_split(gaps, bins)) / float(weights.sum())
@@ -50,7 +53,7 @@ def at_alert_rate(
     labels: npt.NDArray[Any], scores: npt.NDArray[Any], amounts: npt.NDArray[Any], alert_rate: float,
     weights: Floats | None = None,
 ) -> AtAlertRate:  # fmt: skip
-    """The highest-scored share of all payments raise an alert."""
+    """Return precision and recall if the share `alert_rate` of payments with the highest scores raise an alert."""
     weights = np.ones(len(labels)) if weights is None else weights
     order = np.argsort(-scores, kind="stable")
     order = order[: max(1, int(np.cumsum(weights[order]).searchsorted(weights.sum() * alert_rate, side="right")))]
@@ -66,12 +69,12 @@ def at_alert_rate(
 
 
 def prior_shift(from_share: float, to_share: float) -> float:
-    """What is added to log-odds when fraud is another share of all payments, and all else is alike."""
+    """Return the amount to add to log-odds when the fraud rate changes from `from_share` to `to_share`."""
     return float(logit(to_share) - logit(from_share))
 
 
 def fit_platt(raw: Floats, labels: npt.NDArray[Any], weights: Floats | float = 1.0) -> tuple[float, float]:
-    """Slope and shift of the log-odds that fit the labels best (Platt 1999), by Newton's method with halved steps."""
+    """Return the slope and shift that calibrate log-odds to the labels (Platt 1999), by damped Newton steps."""
     columns = np.stack([raw, np.ones(len(raw))], axis=1)
     at = np.array([1.0, 0.0])
     loss = _log_loss(columns @ at, labels, weights)
@@ -85,7 +88,7 @@ def fit_platt(raw: Floats, labels: npt.NDArray[Any], weights: Floats | float = 1
         loss = _log_loss(columns @ at, labels, weights)
         if np.abs(step).max() < 1e-9:
             break
-    return (float(at[0]), float(at[1])) if at[0] > 0 else (1.0, 0.0)  # what turns the order around is no calibration
+    return (float(at[0]), float(at[1])) if at[0] > 0 else (1.0, 0.0)  # reject a fit that reverses the ranking
 
 
 def _log_loss(log_odds: Floats, labels: npt.NDArray[Any], weights: Floats | float) -> float:
@@ -97,7 +100,7 @@ def platt(raw: Floats, slope: float, shift: float) -> Floats:
 
 
 def victims_saved(cases: npt.NDArray[Any], labels: npt.NDArray[Any], held: npt.NDArray[Any]) -> dict[str, float]:
-    """Of the incidents that begin here: share whose first payment was stopped, and share stopped before the second."""
+    """Return the number of fraud incidents, and the shares stopped at the first payment and at the first or second."""
     firsts: dict[int, list[bool]] = {}
     for row in np.flatnonzero(labels).tolist():
         firsts.setdefault(int(cases[row]), []).append(bool(held[row]))

@@ -1,8 +1,8 @@
-"""CatBoost within a budget: a few settings, each stopped early on a later slice of the training time; the best one is
-trained again on all of it, with several seeds whose trees are averaged into one model.
+"""Trains CatBoost within a budget.
 
-Unweighted but for sampling: what was left out of the honest rows counts through those that stayed, so that the
-probabilities are those of the data.
+A few hyperparameter settings are tried, each with early stopping on the last part of the training period. The best is
+trained again on the whole period with several seeds, and the trees are averaged into one model. Classes are not
+reweighted. Sampled rows are weighted only to stand for those left out, so probabilities match the data.
 """
 
 from __future__ import annotations
@@ -19,31 +19,33 @@ from catboost import CatBoostClassifier, Pool, sum_models
 from fraud.evaluate import average_precision, platt
 from fraud.tuning import TRIALS_MAX, Setting, drawn
 
-THREADS = 2  # a part of the result: another number of threads may add floats in another order
-SLICE = 0.2  # the last share of the training time stops the trees
+THREADS = 2  # fixed for reproducibility: another thread count may add floats in another order
+SLICE = 0.2  # the last share of the training period, used for early stopping
 PATIENCE = 80
 ROWS_FOR_A_SEARCH_MAX = 120_000
-PLAIN_SETTINGS_MAX = 3  # more were drawn for a search
-FRAUDS_TO_STOP_MIN = 10  # fewer in the slice cannot say when to stop
+PLAIN_SETTINGS_MAX = 3  # more settings than this means that a search was requested
+FRAUDS_TO_STOP_MIN = 10  # with fewer frauds, early stopping is unreliable
 
 
 @dataclass(frozen=True, slots=True)
 class Budget:
     trees_max: int = 700
     seeds: int = 3
-    settings: tuple[Setting, ...] = (  # depth, learning rate, L2, share of features a tree
+    settings: tuple[Setting, ...] = (  # depth, learning rate, L2, share of features per tree
         (6, 0.06, 6.0, 0.6),
         (4, 0.08, 6.0, 0.6),
         (8, 0.05, 12.0, 0.4),
     )
-    search_s: float = 0.0  # after it no further setting is tried; 0 = all are
+    search_s: float = 0.0  # no new setting is started after this time; 0 = no limit
     threads: int = THREADS
-    leaf_steps: int | None = None  # of Newton's method in each tree; None = as CatBoost chooses
-    is_monotone: bool = True  # steadies a model of few frauds, at twice the time
-    is_settled: bool = False  # the first setting with all of the trees is known to be right: nothing is tried
+    leaf_steps: int | None = None  # Newton steps for each tree's leaves; None = CatBoost's default
+    is_monotone: bool = True  # monotone constraints stabilise a model with few frauds, but double the time
+    is_settled: bool = False  # skip the search, and use the first setting with trees_max trees
 
     def searching(self, trials: int, minutes: float, seed: int) -> Budget:
-        """With so many drawn settings behind its first one; minutes 0 = without a limit of time."""
+        """Return a budget that tries its first setting and then `trials` random ones, within `minutes` (0 = no
+        limit).
+        """
         wanted = trials or (TRIALS_MAX if minutes else 0)
         if not wanted:
             return self
@@ -51,9 +53,9 @@ class Budget:
         return replace(self, settings=settings, search_s=minutes * 60.0, is_settled=False)
 
     def for_rows(self, rows: int) -> Budget:
-        """Much data is learned with the first setting and fewer seeds: it needs less care and takes longer."""
+        """Return a cheaper budget for a large data set: only the first setting, and at most two seeds."""
         if rows <= ROWS_FOR_A_SEARCH_MAX or self.search_s or len(self.settings) > PLAIN_SETTINGS_MAX:
-            return self  # little data, or a search that somebody asked for
+            return self  # the data set is small, or the user asked for a search
         return replace(self, seeds=min(2, self.seeds), settings=self.settings[:1])
 
 
@@ -63,13 +65,13 @@ QUICK = Budget(trees_max=60, seeds=1, settings=((5, 0.2, 6.0, 0.7),))
 @dataclass(frozen=True, slots=True)
 class Fitted:
     classifier: Any
-    trees: int  # of each seed
+    trees: int  # for each seed
     depth: int
     learning_rate: float
     l2: float
-    share: float  # of the features, for each tree
-    tried: int  # settings
-    slice_auprc: float  # of the chosen setting on the later slice; -1 = the slice held too little fraud
+    share: float  # the share of the features that each tree uses
+    tried: int  # how many settings were tried
+    slice_auprc: float  # the chosen setting's validation AUPRC; -1 = no validation was done
 
 
 def fit(
@@ -84,8 +86,11 @@ def fit(
     monotone: Sequence[int] | None = None,
     monotonic: Callable[[], float] = time.monotonic,
 ) -> Fitted:
-    """rows (n, features) in order of time, labels (n,) 0 or 1, weights (n,), moments (n,) in any unit; monotone: 1
-    for a feature that never lowers the score as it rises."""
+    """Choose the best setting within the budget, and train the final model on all rows.
+
+    `rows` (n, features) must be in time order. `labels` are 0 or 1, and `moments` are the rows' times in any unit.
+    `monotone` has 1 for each feature whose increase must never lower the score.
+    """
     border = moments[0] + (moments[-1] - moments[0]) * (1.0 - SLICE)
     early, late = moments < border, moments >= border
     choices: list[_Choice] = []
@@ -140,7 +145,9 @@ def _try(
     setting: Setting, learn: Pool, watch: Pool, labels: Any, weights: Any, seed: int,
     budget: Budget, monotone: Sequence[int] | None,
 ) -> _Choice:  # fmt: skip
-    """The number of trees is where AUPRC on the slice is best, not log-loss: rare frauds barely move the latter."""
+    """Train one setting, and return the tree count with the best validation AUPRC. Log-loss is not used, because rare
+    frauds barely affect it.
+    """
     classifier = _classifier(setting, budget.trees_max, seed, monotone, budget)
     classifier.fit(learn, eval_set=watch, early_stopping_rounds=PATIENCE, use_best_model=False)
     step = max(10, classifier.tree_count_ // 30)
@@ -162,5 +169,5 @@ def log_odds(classifier: Any, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.f
 
 
 def probabilities(classifier: Any, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float64]:
-    """A summed model has lost its classes, so the sigmoid is ours."""
+    """Return fraud probabilities. The sigmoid is applied here, because a summed CatBoost model has no class output."""
     return platt(log_odds(classifier, rows), 1.0, 0.0)

@@ -1,5 +1,7 @@
-"""What a model would have decided on days that it has not learned from, payment by payment. Nobody reacts here: for
-thieves who try again there is fraud/trial.py."""
+"""Reports what a model would have decided on held-out days.
+
+The payments are replayed unchanged. fraud/trial.py simulates fraudsters who react to decisions.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,11 @@ PREVALENCES = (1e-3, 1e-4, 1e-5)
 def report(
     later: SimulatedHistory, log_odds: Floats, own_share: float, fraud_share: float, costs: Costs
 ) -> dict[str, Any]:
-    """`log_odds` hold where `own_share` of the payments are fraud; decisions are taken as if `fraud_share` were.
-    Mules' onward hops move money that was counted when it left the victim, so they are a kind's row and no more."""
+    """Return the model's measures on the held-out payments.
+
+    `log_odds` are calibrated for the fraud rate `own_share`, and decisions assume the rate `fraud_share`. Mules' onward
+    transfers are left out of the fraud totals, because that money was counted when it left the victim.
+    """
     scores = platt(log_odds, 1.0, prior_shift(own_share, fraud_share))
     held, challenged = _stops(later, scores, costs)
     met, weights, honest = held | challenged, later.row_weights, later.fraud == 0
@@ -62,7 +67,7 @@ def report(
         "recall_by_typology": {name: _share(held, rows, weights) for name, rows in kinds.items()},
         "value_met_by_typology": {name: _share(met, rows, money) for name, rows in kinds.items()},
         "days": days,
-        # A sample of payments cannot say how many customers were met.
+        # A sample of payments cannot show how many customers were affected.
         "honest_by_group": burden.by_group(later, honest, held, challenged, days)
         if (weights[honest] == 1).all()
         else {},
@@ -75,7 +80,10 @@ def _share(part: Mask, whole: Mask, weights: Floats) -> float:
 
 
 def _stops(later: SimulatedHistory, scores: Floats, costs: Costs) -> tuple[Mask, Mask]:
-    """Held or refused; questioned. Only customers are asked, and what an agent pays out is never stopped."""
+    """Return two masks: the payments that are held or refused, and those that are challenged.
+
+    Only customers are challenged, and payments by agents are never stopped.
+    """
     kinds = burden.feature(later, "payer_kind")
     challenged = challenges(scores, later.amounts_minor, costs) & (kinds == AccountKind.CUSTOMER)
     held = decisions(scores, later.amounts_minor, costs) != FraudDecision.ALLOW

@@ -1,4 +1,4 @@
-"""Data in which one feature alone gives fraud away: refused, for a model of it learns the artefact, not the crime."""
+"""Detects label leakage: a single feature that identifies fraud. A model trained on it would learn an artefact."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fraud.evaluate import average_precision
 
 AUPRC_MAX = 0.9
 BINS = 512
-TIES_MIN = 8  # a value met this often has a bin of its own
+TIES_MIN = 8  # a value that occurs this often gets its own bin
 
 
 def leaky_features(
@@ -21,11 +21,11 @@ def leaky_features(
     names: Sequence[str],
     weights: npt.NDArray[np.float64] | None = None,
 ) -> list[tuple[str, float]]:
-    """(name, AUPRC) of each feature whose value alone passes AUPRC_MAX, the worst first.
+    """Return (name, AUPRC) for each feature that alone exceeds AUPRC_MAX, the worst first.
 
-    The best that any function of the one value could do: the share of fraud in each narrow range, learned on half of
-    the rows and judged on the other half. rows: (n, features), labels: (n,) of 0 and 1; weights: how many rows of the
-    data each one stands for. Where most honest rows were left out, a middling feature would look like a leak without.
+    Each feature is scored by the fraud rate in narrow bins, learned on half of the rows and evaluated on the other
+    half. `rows` is (n, features), and `labels` are 0 or 1. `weights` says how many rows of the data each row stands
+    for. Without weights, an ordinary feature would look like a leak when most honest rows have been sampled away.
     """
     found = [(name, single_feature_auprc(rows[:, k], labels, weights)) for k, name in enumerate(names)]
     return sorted((pair for pair in found if pair[1] > AUPRC_MAX), key=lambda pair: -pair[1])
@@ -37,7 +37,7 @@ def single_feature_auprc(
     weights = np.ones(len(labels)) if weights is None else weights
     bins = _bins(values)
     learned = np.zeros(len(labels), dtype=bool)
-    for label in (0, 1):  # every second row of each class in the order of its values: both halves see the whole range
+    for label in (0, 1):  # alternate the rows of each class in sorted order, so both halves cover the whole range
         of_label = np.flatnonzero(labels == label)
         learned[of_label[np.argsort(values[of_label], kind="stable")][::2]] = True
     total = np.bincount(bins[learned], weights=weights[learned], minlength=bins.max() + 1)
@@ -51,7 +51,7 @@ def single_feature_auprc(
 
 
 def _bins(values: npt.NDArray[np.float32]) -> npt.NDArray[np.int64]:
-    """A bin for each frequent value, and ranges of equal weight for the rest."""
+    """Return each value's bin. Frequent values get their own bins, and the rest share bins of about equal size."""
     distinct, where, counts = np.unique(values, return_inverse=True, return_counts=True)
     frequent = counts >= max(TIES_MIN, len(values) // (4 * BINS))
     ranges = np.cumsum(counts) * BINS // (len(values) + 1)

@@ -1,4 +1,4 @@
-"""A trained model and its card on disk: what the sidecar loads, and refuses when the two do not fit."""
+"""Loads a trained model with its model card, checks that the two match, and scores payments with it."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ from node.ledger.statuses import FraudDecision
 
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
 SHIPPED = Path(__file__).parent / "model"
-FIRST = Path(__file__).parent / "first_model"  # of release 0.1.0, for its nodes, which send fewer features
+FIRST = Path(__file__).parent / "first_model"  # the model of release 0.1.0, whose nodes send fewer features
 REASONS = 3
-OWN_ROWS_MAX = 256  # up to here the compiled trees are quicker than CatBoost; `calibrate` measures it anew
+OWN_ROWS_MAX = 256  # up to this batch size, the compiled trees beat CatBoost; `calibrate` measures it again
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
 AMOUNT = features.FEATURE_NAMES.index("amount_minor")
-PASSED_ON_SHARE = 0.5  # of the amount
+PASSED_ON_SHARE = 0.5  # the share of the amount that must have come from new payers
 _STOPS, _FROM_NEW, _SHARE = map(
     features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
 )
@@ -56,9 +56,9 @@ class ModelError(ValueError):
 @dataclass(frozen=True, slots=True)
 class Scored:
     probabilities: Floats
-    reasons: npt.NDArray[np.uint8]  # (n, 3), feature number + 1, strongest first, 0 = none
+    reasons: npt.NDArray[np.uint8]  # (n, 3): feature number + 1, strongest first, 0 = none
     decisions: npt.NDArray[np.uint8]  # FraudDecision
-    challenges: npt.NDArray[np.bool_]  # a question to the payer costs less than the decision
+    challenges: npt.NDArray[np.bool_]  # true if a step-up challenge costs less than the decision
 
 
 class Model:
@@ -67,7 +67,7 @@ class Model:
         self.trees = trees
         self._slope, self._shift = (float(number) for number in card["platt"])
         self._own_rows_max = OWN_ROWS_MAX
-        self.feature_count = trees.features_total  # a model of an earlier release reads the first columns only
+        self.feature_count = trees.features_total  # a model of an earlier release reads only the first columns
         self.card = card
         self.fraud_share = _fraud_share(card)
         self.costs = costs
@@ -80,33 +80,40 @@ class Model:
         return np.ascontiguousarray(rows[:, : self.feature_count])
 
     def raw(self, rows: Floats) -> npt.NDArray[np.float64]:
-        """Log-odds before calibration; the same numbers whichever engine computes them."""
+        """Return the uncalibrated log-odds.
+
+        The faster engine for the batch size is used; both give the same numbers.
+        """
         rows = self.own_columns(rows)
         if len(rows) <= self._own_rows_max:
             return self.trees.raw(rows)
         return self._raw_of_catboost(rows)
 
     def _raw_of_catboost(self, rows: Floats) -> npt.NDArray[np.float64]:
-        """CatBoost takes columns without checking each number, which halves its time; the copy adds a twentieth."""
+        """Score with CatBoost. Column-major input halves its time, and the copy adds only about 5 %."""
         columns = np.asfortranarray(rows)
         raw = self._classifier.predict(columns, prediction_type="RawFormulaVal", thread_count=1)
         return np.asarray(raw, np.float64)
 
     def probabilities(self, rows: Floats, costs: Costs | None = None) -> npt.NDArray[np.float64]:
-        """Calibrated, (n,)."""
+        """Return each row's calibrated fraud probability."""
         raw = self.raw(rows)
         if self.feature_count > _STOPS:
             raw += (rows[:, _STOPS] > 0) * (STOP_LOG_ODDS / self._slope)
         return platt(raw, self._slope, self.shift(costs or self.costs))
 
     def score(self, rows: Floats, costs: Costs | None = None) -> Scored:
-        """rows: float32 (n, FEATURE_COUNT); costs: instead of the card's. Reasons are given for what is not allowed."""
+        """Score float32 rows (n, FEATURE_COUNT), and decide each by its expected cost.
+
+        `costs` overrides the model card's costs. Reasons are computed only for rows that are challenged, held or
+        refused.
+        """
         costs = costs or self.costs
         probabilities = self.probabilities(rows, costs).astype(np.float32)
         reasons = np.zeros((len(rows), REASONS), dtype=np.uint8)
         if probabilities.max(initial=0) < min(
             costs.alert_from, costs.challenge_from
-        ):  # most batches: no cost need be compared
+        ):  # true for most batches, which need no cost comparison
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
         decided = decisions(probabilities, rows[:, AMOUNT], costs)
         challenged = challenges(probabilities, rows[:, AMOUNT], costs)
@@ -120,8 +127,12 @@ class Model:
     def _ask_owners_only(
         self, rows: Floats, costs: Costs, decided: npt.NDArray[np.uint8], challenged: npt.NDArray[np.bool_]
     ) -> None:
-        """No question replaces the hold of money that strangers have just sent: a mule can answer anything. Other
-        payers who are stopped only for an earlier stop are asked, or get an analyst where they cannot be."""
+        """Adjust `decided` and `challenged` in place, so that challenges go only to payers for whom they are useful.
+
+        A stopped payment that passes on money just received from new payers is never challenged, because a mule can
+        answer any challenge. Any other payment that is stopped only because of an earlier stop is challenged, or held
+        for an analyst if a challenge is impossible.
+        """
         is_stopped, is_passed_on = decided != _ALLOW, rows[:, _FROM_NEW] > PASSED_ON_SHARE * rows[:, _SHARE]
         challenged[is_stopped & is_passed_on] = False
         again = np.flatnonzero(is_stopped & ~is_passed_on & (rows[:, _STOPS] > 0))
@@ -131,18 +142,21 @@ class Model:
             challenged[again], decided[again] = True, FraudDecision.HOLD
 
     def shift(self, costs: Costs) -> float:
-        """Of the log-odds: the calibration's, and what the share of fraud in `costs` adds."""
+        """Return the log-odds shift: the calibration's own, plus the prior shift to the fraud rate in `costs`."""
         if not costs.fraud_share or not self.fraud_share:
             return self._shift
         return self._shift + prior_shift(self.fraud_share, costs.fraud_share)
 
     def as_trained(self, probabilities: Floats, costs: Costs | None) -> Floats:
-        """Without the shift to another share of fraud, which is no drift."""
+        """Undo the prior shift of the probabilities, so that a configured fraud rate is not mistaken for drift."""
         back = self._shift - self.shift(costs or self.costs)
         return platt(logit(probabilities), 1.0, back).astype(np.float32) if back else probabilities
 
     def calibrate(self, perf_counter: Callable[[], float] = time.perf_counter) -> int:
-        """Measure from how many rows on CatBoost is the quicker engine here; also warms both."""
+        """Find and return the largest batch size for which the compiled trees beat CatBoost here.
+
+        Warms up both engines.
+        """
         self._own_rows_max = 0
         for count in CALIBRATION_ROWS:
             rows = np.resize(np.array(self.card["golden"]["rows"], dtype=np.float32), (count, self.feature_count))
@@ -162,7 +176,10 @@ class Model:
 
 
 def _fraud_share(card: dict[str, Any]) -> float:
-    """That its probabilities are right for, 0 = the card does not say. Raises ModelError."""
+    """Return the fraud rate that the card's probabilities are calibrated for, or 0 if it is not stated.
+
+    Raises ModelError if it is invalid.
+    """
     share = card.get("fraud_share", card["report"].get("fraud_share", 0.0))
     if not _are_numbers([share], 1) or not 0 <= share < 1:
         raise ModelError(f"{CARD_FILE}: fraud_share: must be a number from 0 to below 1")
@@ -179,14 +196,14 @@ def _best_s(engine: Callable[[Floats], Any], rows: Floats, perf_counter: Callabl
 
 
 def strongest(contributions: npt.NDArray[np.float64]) -> npt.NDArray[np.uint8]:
-    """The features that raised the score most, as number + 1; 0 where fewer than three did."""
+    """Return the numbers + 1 of the three features that raised each score most, padded with 0."""
     order = np.argsort(-contributions, axis=1, kind="stable")[:, :REASONS]
     raises = np.take_along_axis(contributions, order, axis=1) > 0
     return np.where(raises, order + 1, 0).astype(np.uint8)
 
 
 def save(classifier: Any, path: Path) -> None:
-    """The same training gives the same bytes: what CatBoost notes about the moment is replaced by a constant."""
+    """Save a model reproducibly, by replacing CatBoost's random ID and timestamp with constants."""
     metadata = classifier.get_metadata()
     metadata["model_guid"], metadata["train_finish_time"] = "0-0-0-0", ""
     classifier.save_model(str(path))
@@ -197,8 +214,11 @@ def sha256_of(path: Path) -> str:
 
 
 def load_model(folder: Path, trees: Trees | None = None) -> Model:
-    """Raises ModelError: a missing file, a card of another model, other features than this code computes, or golden
-    rows that score otherwise. `trees`: as another process has read them from the same files."""
+    """Load and check the model in a folder.
+
+    `trees`, if given, were already extracted from the same files. Raises ModelError for a missing file, a card of
+    another model, an unknown feature schema, or golden rows whose scores have changed.
+    """
     card, content = _card(folder)
     try:
         costs = costs_from(card["costs"])
@@ -222,7 +242,10 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
 
 
 def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
-    """The card and the bytes of its model, read once: what was hashed is what is loaded."""
+    """Return the validated card and the model's bytes.
+
+    The file is read once, so the hashed bytes are the loaded ones.
+    """
     try:
         card = json.loads((folder / CARD_FILE).read_text(encoding="utf-8"))
         content = (folder / MODEL_FILE).read_bytes()
@@ -259,7 +282,10 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
 
 
 def _are_numbers(value: Any, length: int) -> bool:
-    """Python's JSON reader accepts NaN, and nodes refuse a probability that is not a number."""
+    """Return whether the value is a list of `length` finite numbers.
+
+    Python's JSON parser accepts NaN, but nodes do not.
+    """
     return (
         isinstance(value, list)
         and len(value) == length

@@ -1,9 +1,9 @@
-"""A model is read in a process of its own before a running sidecar takes it: a damaged file may bring CatBoost's reader
-down instead of raising, and reading takes half a second in which no payment would be scored.
+"""Parses a model in a separate process before a running sidecar loads it.
 
-    python -m fraud.reading_apart FOLDER
+A damaged file can crash CatBoost instead of raising an error, and parsing would block scoring for half a second.
 
-writes the trees beside the model in FOLDER; status 2 = not a model for these nodes, and standard output says why.
+`python -m fraud.reading_apart FOLDER` writes the model's trees into FOLDER. Exit status 2 means that the model is
+unusable, and standard output gives the reason.
 """
 
 from __future__ import annotations
@@ -25,12 +25,14 @@ TREES_FILE = "trees.npz"
 FILE_BYTES_MAX = 256 << 20
 READ_TIMEOUT_S = 40.0
 _NO_MODEL = 2
-_NUMBERS = {"features_total": int, "scale": float, "bias": float}  # all else of Trees is an array
+_NUMBERS = {"features_total": int, "scale": float, "bias": float}  # all other fields of Trees are arrays
 
 
 def load_apart(folder: Path) -> Model:
-    """`load_model` of a copy that nobody changes meanwhile, ready to serve. Blocks for seconds, and leaves the
-    interpreter to others. Raises ModelError."""
+    """Copy a model to a private folder, check it in a subprocess, and return it ready to serve.
+
+    Blocks for seconds, during which other threads can run. Raises ModelError.
+    """
     with tempfile.TemporaryDirectory() as place:
         own = Path(place)
         for name in (CARD_FILE, MODEL_FILE):

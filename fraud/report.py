@@ -1,4 +1,4 @@
-"""The evaluation as one HTML file: tables, plots within it, nothing to fetch from elsewhere."""
+"""Renders a model evaluation as one self-contained HTML file with tables and plots, and as JSON."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _TEMPLATES = Environment(loader=PackageLoader("fraud", ""), autoescape=True, und
 
 
 def write(compared: Compared, source: str, folder: Path) -> tuple[Path, Path]:
-    """report.html and report.json in `folder`."""
+    """Write report.html and report.json to `folder`, and return their paths."""
     folder.mkdir(parents=True, exist_ok=True)
     page, data = folder / "report.html", folder / "report.json"
     page.write_text(_page(compared, source), encoding="utf-8")
@@ -36,7 +36,7 @@ def write(compared: Compared, source: str, folder: Path) -> tuple[Path, Path]:
 
 
 def rows_of(compared: Compared) -> list[list[str]]:
-    """The main table, header first: one line a model."""
+    """Return the main comparison table, with a header and one row for each model."""
     header = [
         "model",
         "AUPRC",

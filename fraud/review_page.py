@@ -1,5 +1,4 @@
-"""`python -m fraud.review_page --config FILE`: the console, by the name that release 0.1.0 has for its analysts'
-page."""
+"""Runs the console as `python -m fraud.review_page --config FILE`, the command that release 0.1.0 used."""
 
 import runpy
 

@@ -1,4 +1,4 @@
-"""What the model must beat, trained on the same days: rules alone, logistic regression, LightGBM."""
+"""Defines the baseline models for comparison: hand-written rules, logistic regression and LightGBM."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _AT = {name: number for number, name in enumerate(FEATURE_NAMES)}
 
 
 def rules(_rows: Rows, _labels: Labels, _seed: int) -> Scorer:
-    """What an analyst would write down: one point a rule, and within equal points the drained share decides."""
+    """Return a scorer of typical analyst rules. Each matching rule adds a point, and the drained share breaks ties."""
 
     def score(rows: Rows) -> npt.NDArray[np.float64]:
         def f(name: str) -> Rows:

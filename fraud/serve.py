@@ -1,4 +1,7 @@
-"""The fraud sidecar: scores everything that a leader is about to propose, in one call. It keeps no state at all."""
+"""Runs the fraud sidecar, a gRPC server that scores each batch of payments before the leader proposes it.
+
+It stores nothing.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +60,7 @@ _log = logging.getLogger("kibubu.fraud")
 
 
 class BadRequestError(Exception):
-    """The message names the field and the rule."""
+    """A scoring request is invalid. The message names the field and the rule."""
 
 
 class Metrics:
@@ -80,7 +83,7 @@ class Metrics:
         registry.register(ModelCollector(slots))
 
     def note(self, scored: Scored, seconds: float) -> None:
-        """One batch."""
+        """Record the duration, size and decisions of one scored batch."""
         self._seconds.observe(seconds)
         self._rows.observe(len(scored.decisions))
         counts = np.bincount(scored.decisions).tolist()
@@ -90,7 +93,7 @@ class Metrics:
 
 
 class ModelCollector(Collector):
-    """Which models are loaded, and how far the world is from what the champion was trained on; computed when asked."""
+    """Exports the loaded models and the drift from the champion's training data, computed on each Prometheus scrape."""
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
@@ -124,7 +127,10 @@ class ModelCollector(Collector):
 
 
 def rows_of(request: fraud_pb2.ScoreRequest) -> np.ndarray[Any, np.dtype[np.float32]]:
-    """float32 (rows, the schema's features). Raises BadRequestError."""
+    """Validate a request's features and return them as a float32 matrix, one row per payment.
+
+    Raises BadRequestError.
+    """
     count = features.COUNTS_BY_SCHEMA.get(request.feature_schema)
     if count is None:
         raise BadRequestError(f"feature_schema: must be {features.FEATURE_SCHEMA}, is {request.feature_schema}")
@@ -140,7 +146,10 @@ def rows_of(request: fraud_pb2.ScoreRequest) -> np.ndarray[Any, np.dtype[np.floa
 
 
 def costs_of(request: fraud_pb2.ScoreRequest) -> Costs | None:
-    """None = the card's. Raises BadRequestError."""
+    """Return the request's decision costs, or None to use the model card's.
+
+    Raises BadRequestError if they are invalid.
+    """
     if not request.HasField("costs"):
         return None
     try:
@@ -159,7 +168,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         self._distrusts = distrusts
         self._slots = slots
         self._metrics = metrics
-        self._loading = asyncio.Lock()  # one model at a time is read, and put in its place in the order of the calls
+        self._loading = asyncio.Lock()  # models are loaded one at a time, in the order of the calls
 
     async def Score(self, request: fraud_pb2.ScoreRequest, context: Any) -> fraud_pb2.ScoreResponse:
         await self._check_role(context)
@@ -186,7 +195,8 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         scored = self._slots.score(rows, costs)
         if not request.is_trial:
             self._metrics.note(scored, time.perf_counter() - started_at)
-            asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)  # when the answer is on its way
+            # runs after the response has been sent
+            asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)
         if TRAIL.is_on:
             asyncio.get_running_loop().call_soon(note_scores, request, scored.decisions.tobytes(), version, started_at)
         return fraud_pb2.ScoreResponse(
@@ -253,14 +263,15 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
 def build_server(
     config: FraudConfig, model: Model, registry: CollectorRegistry, first: Model | None = None
 ) -> tuple[grpc.aio.Server, health.aio.HealthServicer, int]:
-    """The server, its health and its port. Raises OSError when the address cannot be listened on."""
+    """Create the gRPC server, and return it with its health service and port. Raises OSError if it cannot listen."""
     options = [
         ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
         ("grpc.max_concurrent_streams", STREAMS_MAX),
-        ("grpc.http2.lookahead_bytes", MESSAGE_BYTES_MAX),  # a whole batch in one go, without asking for more
+        ("grpc.http2.lookahead_bytes", MESSAGE_BYTES_MAX),  # receive a whole batch without waiting for flow control
         ("grpc.http2.max_frame_size", 1 << 20),  # 256 payments are 45 KB: one frame instead of three, a fifth less CPU
         ("grpc.so_reuseport", 0),
-        ("grpc.http2.min_ping_interval_without_data_ms", 5_000),  # callers ping as kibubu_client/channels.py says
+        # allows the pings that kibubu_client/channels.py sends
+        ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
     ]
     server, slots = grpc.aio.server(options=options), Slots(model, first)
     servicer = FraudServicer(slots, Metrics(registry, slots), source_of(config).distrusts)
@@ -277,18 +288,21 @@ def build_server(
 
 
 def warm_up(model: Model) -> int:
-    """Compiles and loads all that a call runs, for the first one is on somebody's payment. Returns up to how many rows
-    the compiled trees are the quicker engine."""
+    """Compile and load everything that scoring uses, so that the first real payment does not wait for it.
+
+    Returns the largest batch size for which the compiled trees are faster than CatBoost.
+    """
     rows = model.calibrate()
-    unused = Slots(model)  # its counts are nobody's drift
-    for one in (np.zeros((1, features.FEATURE_COUNT)), model.card["golden"]["rows"][-1:]):  # the riskiest: reasons too
+    unused = Slots(model)  # separate slots keep the warm-up rows out of the drift metrics
+    # the riskiest row also computes reasons
+    for one in (np.zeros((1, features.FEATURE_COUNT)), model.card["golden"]["rows"][-1:]):
         row = np.array(one, dtype=np.float32)
         unused.note(row, unused.score(row))
     return rows
 
 
 async def serve(config: FraudConfig, model: Model) -> None:
-    """Runs until SIGTERM."""
+    """Serve scoring requests until SIGTERM or SIGINT."""
     registry = CollectorRegistry()
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)

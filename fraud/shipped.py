@@ -1,4 +1,6 @@
-"""How the shipped model is made: from a grown town and a new operator's first weeks, and then tried in another town."""
+"""Builds the shipped model: trains it on an established and a newly launched simulated population, then tests it on a
+third.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +23,9 @@ BUDGET = Budget(
     is_settled=True,
 )  # fmt: skip
 FRAUD_SHARE = 1 / 2_500
-# A history in which nothing is stopped has too many of the payments that follow a theft's first ones. And thieves
-# who are stopped turn to what is quick or hard to see. So rows of fraud are weighted; a trial's incidents are not.
-LATE_FROM_SHARE, LATE_WEIGHT = 0.3, 0.5  # once that share of an incident's money has gone
+# Fraud rows are weighted for training, but not in the trial. A history in which nothing is stopped overrepresents the
+# later payments of a theft, and thieves who are stopped switch to quick or inconspicuous strategies.
+LATE_FROM_SHARE, LATE_WEIGHT = 0.3, 0.5  # the weight applies once this share of an incident's money is gone
 WEIGHTS = {
     Typology.MULE: 0.3, Typology.TAKE_OVER: 2.5, Typology.USUAL_AGENT: 4.0, Typology.PRIMED: 0.4,
     Typology.AFTER_RESET: 0.3, Typology.DAY_BY_DAY: 0.7,
@@ -33,7 +35,10 @@ TRIAL_SEED_STEP = 1_000
 
 
 def two_towns(customers: int, days: int, seed: int) -> SimulatedHistory:
-    """The new operator's weeks are laid into the days that are learned from."""
+    """Simulate an established and a new operator, and merge their histories.
+
+    The new one's falls in the training period.
+    """
     grown = simulate(customers, days, seed)
     new = simulate(max(CUSTOMERS_MIN, customers // 5), max(DAYS_MIN, days // 3), seed + 1, is_new=True)
     accounts = max(grown.payers.max(), grown.payees.max())
@@ -58,7 +63,7 @@ def weighted(history: SimulatedHistory) -> SimulatedHistory:
 
 
 def make(customers: int, days: int, seed: int, output: Path, budget: Budget, echo: Echo, *, allow_leaky: bool) -> Card:
-    """Raises DataError (a ValueError)."""
+    """Train a model on simulated data, run its trial, write both to `output`, and return the card. Raises DataError."""
     source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
     card = train(
         weighted(two_towns(customers, days, seed)),

@@ -1,5 +1,7 @@
-"""Which models are loaded: the champion decides, a challenger scores in its shadow, and the one before waits for a
-roll-back. Changing a slot is one assignment between two batches: a batch is scored by one model."""
+"""Holds the loaded models: the champion that decides, a challenger in shadow mode, and the previous model for rollback.
+
+A slot changes by one assignment between batches, so each batch is scored by a single model.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,10 @@ _log = logging.getLogger("kibubu.fraud")
 
 class Slots:
     def __init__(self, champion: Model, first: Model | None = None) -> None:
-        """`first` scores for nodes that send fewer features than the champion reads."""
+        """Start with a champion.
+
+        `first` is the fallback for older nodes, which send fewer features than the champion reads.
+        """
         self._first = first
         self.champion = champion
         self.challenger: Model | None = None
@@ -26,15 +31,15 @@ class Slots:
         self.drift = Drift(champion.card["drift"])
 
     def promote(self, model: Model) -> None:
-        """Makes the model the champion."""
+        """Make the model the champion, and keep the old champion for rollback."""
         self._use(model)
 
     def challenge(self, model: Model) -> None:
-        """Makes the model the challenger."""
+        """Make the model the challenger, which scores payments without deciding them."""
         self.challenger = model
 
     def roll_back(self) -> Model:
-        """Raises ModelError when no other model was in use before."""
+        """Swap the champion with the previous model, and return it. Raises ModelError if there is no previous model."""
         if self.previous is None:
             raise ModelError("there is no model to roll back to")
         self._use(self.previous)
@@ -47,18 +52,24 @@ class Slots:
             self.challenger = None
 
     def model_for(self, rows: npt.NDArray[np.float32]) -> Model:
-        """Raises ModelError."""
+        """Return the champion or, if the rows have too few features for it, an older model.
+
+        Raises ModelError if none fits.
+        """
         for model in (self.champion, self.previous, self._first):
             if model is not None and model.feature_count <= rows.shape[1]:
                 return model
         raise ModelError(f"feature_schema: no model here reads only {rows.shape[1]} features")
 
     def score(self, rows: npt.NDArray[np.float32], costs: Costs | None = None) -> Scored:
-        """The champion's scores, which decide."""
+        """Score the rows with the deciding model, which is normally the champion."""
         return self.model_for(rows).score(rows, costs)
 
     def note(self, rows: npt.NDArray[np.float32], scored: Scored, costs: Costs | None = None) -> Scored | None:
-        """Work that no payment waits for: the drift and the challenger's scores. A failing challenger is dropped."""
+        """Update the drift counts and return the challenger's scores, if any.
+
+        No payment waits for this work. A challenger that raises an exception is dropped.
+        """
         if self.champion.feature_count > rows.shape[1]:
             return None
         probabilities = self.champion.as_trained(scored.probabilities, costs)
@@ -67,14 +78,14 @@ class Slots:
             return None
         try:
             return self.challenger.score(rows, costs)
-        except Exception:  # whatever it is, the sidecar goes on
+        except Exception:  # no failure of a challenger may stop the sidecar
             _log.exception("challenger %s failed and is dropped", self.challenger.sha256[:8])
             self.challenger = None
             return None
 
 
 def disagreements(scored: Scored, shadow: Scored) -> dict[str, int]:
-    """How often the challenger would have decided otherwise: more strictly, or less."""
+    """Count the rows on which the challenger agrees with the champion, is stricter, or is milder."""
     champion_alerts = scored.decisions != FraudDecision.ALLOW
     shadow_alerts = shadow.decisions != FraudDecision.ALLOW
     return {

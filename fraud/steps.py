@@ -1,4 +1,4 @@
-"""The sidecar's part of a payment's trail (kibubu_process/trail.py)."""
+"""Records the sidecar's scoring step in each payment's trace (kibubu_process/trail.py)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ _NAMES = {int(decision): decision.name.lower() for decision in FraudDecision}
 
 
 def note_scores(request: fraud_pb2.ScoreRequest, decisions: bytes, model_version: int, started_at: float) -> None:
-    """`started_at`: by `time.perf_counter`. A node whose own trail is off names no payments."""
+    """Record a "score" span for each payment ID in the request.
+
+    `started_at` is a `time.perf_counter` value. A node sends no IDs if its own tracing is off.
+    """
     started_ns = time.time_ns() - int((time.perf_counter() - started_at) * 1e9)
     model = f"{model_version:08x}"
     for payment_id, parent, decision in zip(request.payment_ids, request.parent_span_ids, decisions, strict=False):

@@ -1,6 +1,6 @@
-"""`kibubu fraud train`: learn from the earlier days, calibrate on the next, report on the last.
+"""Implements `kibubu fraud train`: trains on the earlier days, calibrates on the next, and evaluates on the last.
 
-The split is by time, as life is: the model never sees a day later than the ones that it is judged on.
+The split is by time, so the model is never trained on data later than the data that it is evaluated on.
 """
 
 from __future__ import annotations
@@ -35,23 +35,26 @@ WARM_UP, TRAINED, CALIBRATED = (
     0.1,
     0.65,
     0.75,
-)  # shares of the time: windows fill, training, calibration; then the report
+)  # where warm-up, training and calibration end, as shares of the time
 HONEST_ROWS_MAX = 300_000
-SIZE_RANGE = (0.5, 30.0)  # times the median amount
+SIZE_RANGE = (0.5, 30.0)  # as multiples of the median amount
 GOLDEN_ROWS = 24
-NEVER_FALLS = ("payee_is_new", "drained_share_1h", "new_payees_1d")  # risk, as these rise
+NEVER_FALLS = ("payee_is_new", "drained_share_1h", "new_payees_1d")  # risk may only rise with these
 
 Echo = Callable[[str], None]
 
 
 class Split:
-    """Masks of a history by time: at shares of its span, or (`by_payments`) where such shares of its payments had been
-    made, as suits an operator who grows."""
+    """Masks that split a history into training (`earlier`), calibration (`middle`) and evaluation (`later`) periods.
+
+    The boundaries are shares of the time span or, with `by_payments`, of the number of payments, which suits a growing
+    operator.
+    """
 
     def __init__(self, history: SimulatedHistory, *, by_payments: bool = False) -> None:
         times_ns = history.times_ns
         if by_payments:
-            times_ns = np.searchsorted(times_ns, times_ns)  # what happened at one moment stays together
+            times_ns = np.searchsorted(times_ns, times_ns)  # payments with the same time stay in one period
         first, last = int(times_ns[0]), int(times_ns[-1])
         share = (times_ns - first) / max(1, last - first)
         self.earlier = (share >= WARM_UP) & (share < TRAINED)
@@ -74,8 +77,11 @@ def train(
     by_payments: bool = False,
     fraud_share: float = 0.0,
 ) -> Card:
-    """Writes model.cbm, card.json, metrics.json and CARD.md into `output`, returns the card. Raises DataError and
-    LeakError; then nothing was written. `fraud_share`: what probabilities are made for; 0 = the history's own."""
+    """Train a model, write model.cbm, card.json, metrics.json and CARD.md to `output`, and return the card.
+
+    `fraud_share` is the fraud rate that the probabilities are calibrated for; 0 means the history's own. Raises
+    DataError or LeakError, in which case nothing is written.
+    """
     split = Split(history, by_payments=by_payments)
     leaks = leaky_features(
         history.features[split.earlier],
@@ -132,8 +138,11 @@ def _fraud_share(history: SimulatedHistory, where: npt.NDArray[np.bool_]) -> flo
 
 
 def learn(history: SimulatedHistory, where: npt.NDArray[np.bool_], seed: int, budget: Budget, echo: Echo) -> Fitted:
-    """From the rows of a mask. Decisions are about money, so larger payments weigh more, honest or not, which leaves
-    the probabilities as they are. Honest rows beyond a number are sampled, the small ones most thinly."""
+    """Train CatBoost on the rows in the mask `where`.
+
+    Larger payments weigh more in both classes, because decisions are about money; this does not bias the probabilities.
+    Beyond HONEST_ROWS_MAX, honest rows are sampled, small payments most sparsely.
+    """
     fraud = history.fraud
     honest = where & (fraud == 0)
     sizes = np.clip(history.amounts_minor / max(1.0, float(np.median(history.amounts_minor[where]))), *SIZE_RANGE)
@@ -159,7 +168,10 @@ def last_line(report_: Card) -> str:
 
 
 def _golden(history: SimulatedHistory, raw: npt.NDArray[np.float64]) -> Card:
-    """Rows from all over the score's range, and the model's score of each."""
+    """Return test rows from across the range of scores, with their scores.
+
+    `load_model` checks that they still match.
+    """
     order = np.argsort(raw, kind="stable")
     chosen = order[np.linspace(0, len(order) - 1, GOLDEN_ROWS).astype(np.int64)]
     return {"rows": [row.tolist() for row in history.features[chosen]], "raw": raw[chosen].tolist()}

@@ -1,9 +1,10 @@
-"""CatBoost's symmetric trees as plain arrays, evaluated by a compiled loop: exactly the numbers of its own predict
-(the same comparisons in float32, the same sums in the same order), without the 65 us that it spends on making a pool;
-so a call of 64 payments takes a third of the time.
+"""Evaluates and explains CatBoost's symmetric trees with compiled loops over plain arrays.
 
-And why a row scored as it did: the Shapley value of each split for each leaf is worked out when the model is read, so
-explaining a row is one look-up a tree. That is exact SHAP, except in a tree that splits on one feature twice.
+The results equal CatBoost's exactly, because the float32 comparisons and the order of sums are the same. Skipping the
+65 us that CatBoost spends on creating a pool makes a call with 64 payments three times as fast.
+
+The Shapley value of each split for each leaf is computed when the model is loaded, so explaining a row takes one lookup
+per tree. This is exact SHAP, except in a tree that splits on one feature twice.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from fraud.compiled import as_received, njit
 from node.ledger.prefetch import prefetch_item
 
 DEPTH_MAX = 16
-BLOCK_ROWS = 128  # scored side by side
-TREES_AHEAD = 4  # whose leaves are on their way from memory: between two calls other programs have had the caches
-_LINE = 8  # leaves of a cache line
+BLOCK_ROWS = 128  # rows that are scored together
+TREES_AHEAD = 4  # how far ahead leaves are prefetched, since caches are cold between calls
+_LINE = 8  # leaves per cache line
 
 
 class TreesError(Exception):
-    """The model is not made of symmetric trees over numbers; the message says what it has."""
+    """The model does not consist of symmetric trees over numeric features. The message says what it has instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,16 +37,16 @@ class Trees:
     depths: npt.NDArray[np.int64]  # (trees,)
     split_features: npt.NDArray[np.int64]  # (trees, deepest)
     borders: npt.NDArray[np.float32]  # (trees, deepest): a split is value > border
-    nan_is_above: npt.NDArray[np.bool_]  # (features,): where a missing value goes
+    nan_is_above: npt.NDArray[np.bool_]  # (features,): whether NaN counts as above every border
     leaf_offsets: npt.NDArray[np.int64]  # (trees,), into leaves
     leaves: npt.NDArray[np.float64]
-    means: npt.NDArray[np.float64]  # (trees,): of the leaves, over the training rows
-    shapley: npt.NDArray[np.float64]  # (leaves, deepest): what each split adds on the way from that mean to the leaf
+    means: npt.NDArray[np.float64]  # (trees,): each tree's mean leaf value over the training rows
+    shapley: npt.NDArray[np.float64]  # (leaves, deepest): each split's contribution to leaf minus mean
     scale: float
     bias: float
 
     def raw(self, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float64]:
-        """Log-odds, (n,), of rows float32 (n, features_total)."""
+        """Return the uncalibrated log-odds of each float32 row (n, features_total)."""
         out = np.empty(len(rows), dtype=np.float64)
         _evaluate(
             as_received(rows), self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets,
@@ -54,7 +55,7 @@ class Trees:
         return out
 
     def contributions(self, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float64]:
-        """Log-odds that each feature added, (n, features_total)."""
+        """Return each feature's contribution to each row's log-odds, as (n, features_total)."""
         out = np.zeros((len(rows), self.features_total), dtype=np.float64)
         _explain(
             as_received(rows), self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets,
@@ -64,7 +65,7 @@ class Trees:
 
 
 def trees_of(classifier: Any) -> Trees:
-    """Raises TreesError."""
+    """Extract the trees of a CatBoost model. Raises TreesError for an unsupported model."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "model.json"
         classifier.save_model(str(path), format="json")
@@ -72,7 +73,7 @@ def trees_of(classifier: Any) -> Trees:
 
 
 def parse(exported: dict[str, Any]) -> Trees:
-    """From CatBoost's JSON export. Raises TreesError."""
+    """Build Trees from CatBoost's JSON export. Raises TreesError for an unsupported model."""
     trees = exported.get("oblivious_trees")
     if not trees:
         raise TreesError("the model has no symmetric trees")
@@ -116,9 +117,12 @@ def parse(exported: dict[str, Any]) -> Trees:
 
 
 def _shapley(trees: list[dict[str, Any]], depth: int) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
-    """Means and Shapley values of trees of one depth, by Owen's integral: a split's gain when each other split is
-    known with some chance, over all chances. It is a polynomial, so a few of Gauss's points give it exactly. A leaf
-    that no row reached counts a little, so that no mean is undefined."""
+    """Return the means and Shapley values of trees that have the same depth.
+
+    It uses Owen's integral: a split's gain when each other split is known with probability p, integrated over p. The
+    integrand is a polynomial, so a few Gauss-Legendre points give it exactly. Leaves that no training row reached get a
+    tiny weight, so that every mean is defined.
+    """
     values = np.array([tree["leaf_values"] for tree in trees], np.float64).T.copy()
     weights = np.array([tree.get("leaf_weights") or np.ones(1 << depth) for tree in trees], np.float64).T + 1e-9
     shapley = np.zeros((depth, *values.shape))
@@ -136,7 +140,10 @@ def _shapley(trees: list[dict[str, Any]], depth: int) -> tuple[npt.NDArray[np.fl
 
 @njit
 def _up(value: Any, border: Any, nan_is_above: Any) -> int:
-    """1 or 0 without a branch, which the processor would guess wrongly half of the time."""
+    """Return 1 if the value takes a split's upper side, or else 0.
+
+    It avoids a branch, which would often be mispredicted.
+    """
     return np.int64(value > border) | (
         np.int64(nan_is_above) & np.int64(value != value)
     )  # only NaN differs from itself
@@ -147,11 +154,14 @@ def _evaluate(
     rows: Any, depths: Any, split_features: Any, borders: Any, nan_is_above: Any, leaf_offsets: Any, leaves: Any,
     scale: float, bias: float, out: Any,
 ) -> None:  # fmt: skip
-    """A split of a symmetric tree is one comparison for all rows: with the rows of a block side by side in memory, the
-    processor does eight at once, and a tree's leaves are in its cache for the whole block. What is left of eight it
-    does one by one, which takes longer: so a block is filled up with whatever its columns hold."""
+    """Write each row's log-odds to `out`, processing the rows in blocks.
+
+    A symmetric tree makes the same comparison for all rows, so a column-major block is compared eight rows at a time
+    while the tree's leaves stay in cache. Blocks are padded to a multiple of eight, because a scalar remainder is
+    slower.
+    """
     columns = np.zeros((rows.shape[1], BLOCK_ROWS), np.float32)
-    leaf = np.empty(BLOCK_ROWS, np.uint32)  # unsigned: an index below 0 would count from the end, which costs a check
+    leaf = np.empty(BLOCK_ROWS, np.uint32)  # unsigned, to avoid the check for negative indexes
     total = np.empty(BLOCK_ROWS, np.float64)
     zero = np.uint32(0)
     for start in range(0, rows.shape[0], BLOCK_ROWS):

@@ -1,8 +1,8 @@
-"""`kibubu fraud trial`: a model decides in a town that it has never seen, and the town reacts. One run says both what
-thieves get away with and whom the check meets among honest people.
+"""Implements `kibubu fraud trial`: a model decides payments in an unseen simulated population that reacts to it.
 
-A month passes unchecked, so that people have histories; the second is measured. Money is counted once an incident,
-against what the same incidents take where nothing is checked.
+One run measures both the fraudsters' takings and the burden on honest customers. The first month runs unchecked to give
+customers a history, and the second is measured. Each incident's loss is counted once, relative to what the same
+incident takes with no fraud check.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from fraud.simulate.replay import TownRun, joined
 from fraud.simulate.town import LAUNCH_DAYS, TIME, Town, found
 from node.ledger.fraud_costs import Costs
 
-INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
+INCIDENTS_PER_CUSTOMER = 0.1  # high, because a few rich victims account for most of the money
 FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
 FRAUD_SHARES = (1e-3, 1 / 1_500, 1e-4, 1e-5)
 OTHER_ANSWERS = {
@@ -33,13 +33,13 @@ OTHER_ANSWERS = {
     "every thief passes": replace(ASSUMED, thief_knows_share=1.0),
 }
 ALL = "all"
-_SPARE_DAYS = 5  # at the end, in which no incident begins
+_SPARE_DAYS = 5  # no incident starts in these last days
 
 Figures = dict[str, Any]
 
 
 class _Stage:
-    """A town whose honest intentions are drawn, to be played under one fraud check after another."""
+    """A population with its honest events already drawn, which can be replayed under different fraud checks."""
 
     def __init__(self, town: Town, checked_from_day: int, days: int) -> None:
         honest.live(town)
@@ -54,8 +54,11 @@ class _Stage:
     def play(
         self, plots: Sequence[crimes.Plot], model: Model, costs: Costs, answers: Answers
     ) -> tuple[list[Incident], Callable[[int], burden.Burden]]:
-        """The incidents, and the burden of so many last days. Victims and mules are left out of that: a question to
-        them is no false alarm."""
+        """Run the plans under a fraud check.
+
+        Returns the incidents, and a function that gives the burden on honest customers in the last N days. Victims and
+        mules are excluded from the burden, because challenging them is not a false alarm.
+        """
         check = FraudCheck(self._proofs, model, costs, answers, self._from_ns)
         replay = self.replay(plots, check)
         history = joined(list(replay.parts()))
@@ -64,7 +67,10 @@ class _Stage:
 
 
 class Trial:
-    """A grown town with its crimes, and a new operator's town without any. Raises ValueError if they are too small."""
+    """A trial with two populations: an established one with fraud, and a new operator's without fraud.
+
+    Raises ValueError if there are too few customers.
+    """
 
     def __init__(self, customers: int, seed: int) -> None:
         self._customers, self._seed = customers, seed
@@ -78,7 +84,7 @@ class Trial:
         return [incident.taken_minor for incident in self._grown.replay(self._plots).finished().incidents]
 
     def run(self, model: Model, costs: Costs | None = None, answers: Answers = ASSUMED) -> Figures:
-        """`costs`: instead of the card's."""
+        """Run the trial once and return its figures. `costs` overrides the model card's costs."""
         incidents, grown = self._grown.play(self._plots, model, costs or model.costs, answers)
         _, new = self._new.play([], model, costs or model.costs, answers)
         return {
@@ -89,7 +95,9 @@ class Trial:
         }
 
     def whole(self, model: Model, *, with_curve: bool) -> Figures:
-        """The run with the card's thresholds; with the curve, also runs at other fraud shares and assumptions."""
+        """Run the trial with the card's thresholds and, if `with_curve`, also with other fraud rates and
+        assumptions.
+        """
         figures = {"customers": self._customers, "seed": self._seed, **self.run(model)}
         if with_curve:
             figures["by_fraud_share"] = {
@@ -102,7 +110,10 @@ class Trial:
         return figures
 
     def _losses(self, incidents: Sequence[Incident]) -> Figures:
-        """Deposits are never stopped, so crimes with an agent's float are no part of the sum."""
+        """Return the losses by kind of fraud and in total.
+
+        The total omits theft of float, because deposits are never stopped.
+        """
         strategies = np.array([one.strategy for one in incidents])
         at_stake = np.array(self._at_stake_minor)
         taken, passed, stuck = np.array([(one.taken_minor, one.passed_minor, one.stuck_minor) for one in incidents]).T
@@ -136,7 +147,10 @@ TARGETS = {
 
 
 def headline(figures: Figures) -> dict[str, float]:
-    """The figures that have a target; one is missing where a town was too small to have such a case."""
+    """Return the figures that have a target.
+
+    A figure is missing if the population was too small to contain such a case.
+    """
     shares = {name: loss["gone_share"] for name, loss in figures["losses"].items() if name in TARGETS}
     for name, period, group, share in (
         ("honest_met", "half_month", burden.EVERYBODY, "payers_met_share"),

@@ -1,4 +1,4 @@
-"""A trial's figures as tables, header first: the same in the terminal and in a model's card."""
+"""Formats a trial's figures as tables, header first, for both the terminal and the model card."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A feature or a rule as a reason, and what the payer was asked, in words that an analyst understands."""
+"""Describes fraud features, rules and step-up challenges in words that an analyst understands."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ QUESTIONS = {
     4: "the last three digits of a number that was paid before",
     5: "the last three digits of the payer's ID",
 }
-"""By the number of kibubu.payments.v1.Question."""
+"""The text of each challenge, by its number in kibubu.payments.v1.Question."""
 ANSWERS = {1: "right", 2: "wrong", 3: "yes", 4: "let it be checked"}
 
 

@@ -1,1 +1,3 @@
-"""An operator's own history: the log read again in order, features by the nodes' code, labels joined to it."""
+"""Builds training data from an operator's ledger: replays the log with the nodes' feature code, and joins the
+labels.
+"""

@@ -1,4 +1,4 @@
-"""A new model against the one in use, on the newest payments whose outcome is known and that it has not learned."""
+"""Compares a new model with the active one, on the newest labelled payments that the new model was not trained on."""
 
 from __future__ import annotations
 
@@ -26,7 +26,11 @@ class Contest:
 
 
 def contest(history: SimulatedHistory, unseen_from_ns: int, in_use: Scorer, new: Scorer) -> Contest:
-    """`unseen_from_ns`: 0 = the new model has seen none of them. Raises DataError."""
+    """Score the payments from `unseen_from_ns` on with both models, and report whether the new one has a higher AUPRC.
+    0 means that the new model was trained on none of the history; the newest part is then used.
+
+    Raises DataError if there are too few frauds.
+    """
     newest_ns = unseen_from_ns or int(history.times_ns[int(len(history.times_ns) * CALIBRATED)])
     newest = history.only(history.times_ns >= newest_ns)
     frauds, least = int(newest.fraud.sum()), FRAUDS_MIN["comparison"]

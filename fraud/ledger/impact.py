@@ -1,4 +1,4 @@
-"""Whom the fraud check met, or would have met had it not only watched: honest customers by group, and the payments."""
+"""Reports which honest customers and payments the fraud check stopped, or would have stopped in watch-only mode."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _MEETINGS = ("asked", "held or refused", "either", "would be asked", "would be h
 
 @dataclass(frozen=True, slots=True)
 class Impact:
-    """The tables have their header first."""
+    """The fraud check's impact: two tables (header first), a summary line and the raw figures."""
 
     groups: list[list[str]]
     newest: list[list[str]]
     summary: str
-    figures: dict[str, Any]  # the same for programs
+    figures: dict[str, Any]  # the same data for JSON output
 
 
 def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, newest_max: int) -> Impact:
-    """Of the ledger's last days. Honest is what nobody has found to be fraud."""
+    """Compute the impact over the ledger's last `days`. A payment counts as honest unless it is labelled as fraud."""
     met = np.zeros((len(_GROUPS), 1 + len(_MEETINGS), len(folder.replay.columns)), np.bool_)
     newest: deque[dict[str, Any]] = deque(maxlen=newest_max)
     totals = np.zeros(4, np.int64)

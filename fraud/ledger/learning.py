@@ -1,4 +1,4 @@
-"""Which of a ledger's payments are learned from, and as what."""
+"""Decides which of a ledger's payments are used for training, and with which label."""
 
 from __future__ import annotations
 
@@ -19,21 +19,24 @@ Mask = npt.NDArray[np.bool_]
 
 
 class Verdicts:
-    """What payments turned out to be. `note` must see all of them before `of` is asked."""
+    """Derives training labels for payments. Pass all payments to `note` before calling `of`."""
 
     def __init__(self, labels: Mapping[bytes, bool]) -> None:
         self._labels = labels
-        self._answered: set[bytes] = set()  # rightly, and then paid
-        self._robbed: set[tuple[int, int]] = set()  # payer and payee
+        self._answered: set[bytes] = set()  # payments that were made after a correctly answered challenge
+        self._robbed: set[tuple[int, int]] = set()  # the (payer, payee) pairs of labelled frauds
 
     def note(self, paid: Records) -> None:
         self._answered.update(ids_of(paid[(paid["answer"] != 0) & (paid["held"] == 0)]))
         self._robbed.update(paid[self._labelled(paid) == 1][["payer", "payee"]].tolist())
 
     def of(self, paid: Records) -> tuple[Mask, Mask, Mask]:
-        """Fraud, shown to be honest, and taken as honest because nobody complained. A payment that was asked counts as
-        it was when it was asked. One that was stopped is fraud if its payer was robbed through the same payee; if
-        nothing at all is known of it, it is none of the three."""
+        """Return three masks: fraud, confirmed honest, and presumed honest because nobody complained.
+
+        A challenged payment counts once, with the features it had when it was challenged. An unlabelled payment that
+        was stopped is fraud if a labelled fraud has the same payer and payee. If nothing is known about it, it is in no
+        mask.
+        """
         verdicts, is_first = self._labelled(paid), paid["answer"] == 0
         unjudged = np.flatnonzero((verdicts < 0) & (paid["held"] != 0))
         for at, payment_id in zip(unjudged.tolist(), ids_of(paid[unjudged]), strict=True):
@@ -60,7 +63,10 @@ def records_of(table: Any) -> Records:
 
 
 def split_with_enough_frauds(history: SimulatedHistory) -> Split:
-    """Raises DataError with the numbers that are needed: a model from fewer frauds finds next to nothing."""
+    """Split the history into training, calibration and comparison periods.
+
+    Raises DataError, with the required counts, if a period has too few frauds to give a useful model.
+    """
     needed = ", ".join(f"{count} for {name}" for name, count in FRAUDS_MIN.items())
     found = f"{int(history.fraud.sum()):,}"
     if history.fraud.sum() >= sum(FRAUDS_MIN.values()):

@@ -1,7 +1,7 @@
-"""The committed log read again: each payment's features as the node saw them, by the very code that nodes run.
+"""Replays the committed log to recompute each payment's features as the node saw them, with the nodes' own code.
 
-Balances are taken from the outcomes that the ledger gave, the feature columns are moved by node/ledger/features, so the
-memory is a row for each account and what is reserved, however long the log is. Pure: entries in, payments out.
+Balances come from the ledger's recorded outcomes, and node/ledger/features updates the feature columns. Memory is
+therefore one row per account plus the open reservations, however long the log is. The module does no I/O.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from node.ledger.records import OUTCOME, OutcomeFlag, Records, TransferFlag, ans
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, TransferCode
 
 _K = PaymentKind
-# What the model takes a kind for, as node/payments/kinds says (the tests compare); what is not here is not scored.
+# The kind as which the model scores each payment kind. Kinds that are not listed are not scored. A test compares this
+# table with node/payments/kinds.
 SCORED_AS: dict[int, int] = {
     _K.SEND_MONEY: _K.SEND_MONEY, _K.PAY_TILL: _K.PAY_TILL, _K.PAY_BILL: _K.PAY_BILL, _K.BUY_AIRTIME: _K.BUY_AIRTIME,
     _K.CASH_IN: _K.SEND_MONEY, _K.CASH_OUT: _K.SEND_MONEY, _K.MERCHANT_PAYOUT: _K.SEND_MONEY,
@@ -40,7 +41,7 @@ _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
 _BALANCES = ("debit_balance_minor", "debit_available_minor", "credit_balance_minor", "credit_available_minor")
 ROWS_MIN = 1_024
-REQUESTS_REMEMBERED_MAX = 65_536  # ids of commands: a retry sets no PIN a second time
+REQUESTS_REMEMBERED_MAX = 65_536  # command IDs, so that a retried command does not set a PIN twice
 
 Ints = npt.NDArray[np.int64]
 PAID = np.dtype(
@@ -50,13 +51,17 @@ PAID = np.dtype(
         ("decision", "u1"), ("answer", "u1"), ("watched", "u1"), ("differs", "u1"), ("ledger", "<u4"),
     ]
 )  # fmt: skip
-"""held: or asked, or refused. An answer has a record of its own, under its question's id. watched: sight.Watched.
-differs: the features have not the checksum that the leader noted."""
+"""One replayed payment.
+
+`held` is also set for challenged and refused payments. The answer to a challenge has its own record, under the
+challenged payment's ID. `watched` is a sight.Watched. `differs` means that the recomputed features do not match the
+leader's checksum.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class AccountFacts:
-    """What the log's transfers do not tell of an account."""
+    """The attributes of an account that cannot be derived from the log's transfers."""
 
     number: int
     kind: int
@@ -80,21 +85,24 @@ FactsOf = Callable[[list[int]], Iterable[AccountFacts]]
 
 @dataclass(slots=True)
 class Replay:
-    """`facts_of` is called once for each account, when the log first names it."""
+    """The state of a log replay. `facts_of` is called once for each account, when the log first mentions it."""
 
     facts_of: FactsOf
     position: int = 0
     timestamp_ns: int = 0
     columns: Ints = field(default_factory=lambda: np.zeros((ROWS_MIN, COLUMN_COUNT), np.int64))
     pending: dict[int, tuple[int, int, int]] = field(default_factory=dict)  # reference: debit, credit, amount
-    born_with_pin: set[int] = field(default_factory=set)  # moments at which accounts were opened with a PIN
+    born_with_pin: set[int] = field(default_factory=set)  # the times at which accounts were opened with a PIN
     rules: int = ruleset.FIRST
     recent: RecentPast = field(default_factory=RecentPast)
     _requests: dict[bytes, None] = field(default_factory=dict)
 
     def take(self, entries: Sequence[LogEntry]) -> tuple[Records, npt.NDArray[np.float32]]:
-        """PAID records of the payments that moved or reserved money or that the fraud check stopped, and their
-        features, in the log's order. Raises ValueError when positions are left out."""
+        """Replay the entries, and return PAID records and feature rows in log order.
+
+        They cover the payments that moved or reserved money, or that the fraud check stopped. Raises ValueError if the
+        log has a gap.
+        """
         paid, rows = [np.zeros(0, PAID)], [np.zeros((0, f.FEATURE_COUNT), np.float32)]
         for one in entries:
             if not may_follow(one.position, one.entry, self.position):
@@ -138,7 +146,10 @@ class Replay:
         return paid[is_wanted], rows[is_wanted]
 
     def _as_the_leader_saw(self, entry: Entry, scored: Records, payments: Ints, rows: Any) -> npt.NDArray[np.bool_]:
-        """Replaces the rows whose records say what the leader saw; returns which of them differ all the same."""
+        """Recompute `rows` from the state that the leader saw, for the payments whose records identify that state.
+
+        Returns a mask of the rows that still differ from the leader's checksum.
+        """
         noted, differs = np.flatnonzero(scored["sight"]), np.zeros(len(scored), np.bool_)
         for part in np.split(noted, np.flatnonzero(scored["sight"][noted] & sight.BEGINS_ROUND))[1:]:
             rows[part], is_same = self.recent.features(
@@ -151,7 +162,7 @@ class Replay:
         self.recent.keep(self.position, accounts, self.columns[accounts])
 
     def _as_payments(self, scored: Records) -> Ints:
-        """As node/ledger/overlay takes them, with the kinds that the model was taught."""
+        """Convert payment records to the format of node/ledger/overlay, with the kinds as the model scores them."""
         kinds, facts = scored["kind"].tolist(), _fields(scored, "payer_account", "payee_account", "amount_minor")
         taught = np.array([SCORED_AS[kind] for kind in kinds], np.int64)
         codes = np.array([CODES.get(kind, TransferCode.PRINCIPAL) for kind in kinds], np.int64)
@@ -159,7 +170,7 @@ class Replay:
         return np.column_stack([facts, np.where(asks_biller, int(_K.PAY_BILL), taught), codes])
 
     def _sides(self, transfers: Records, outcomes: Records) -> Ints:
-        """(n, 2): the accounts; those of what ends a reservation are the reservation's."""
+        """Return each transfer's debit and credit account. A post or void gets the accounts of its reservation."""
         sides = np.stack([transfers["debit_account"], transfers["credit_account"]], axis=1).astype(np.int64)
         for at in np.flatnonzero(transfers["flags"] & _ENDS):
             debit, credit, _ = self.pending.get(int(outcomes["original"][at]), (0, 0, 0))
@@ -183,7 +194,7 @@ class Replay:
             self.columns[debit, f.D_PENDING] -= amount
 
     def _commands(self, packed: bytes, timestamp_ns: int) -> None:
-        """Of all commands only those that say when a PIN was set, and which rules hold, are in the features."""
+        """Apply the commands that affect features: those that set a PIN or change the ledger's rules version."""
         for command in raft_pb2.Commands.FromString(packed).commands:
             if command.request_id in self._requests:
                 continue
@@ -203,7 +214,7 @@ class Replay:
                     self.columns[number, f.PIN_SET] = timestamp_ns
 
     def _meet(self, numbers: npt.NDArray[Any]) -> None:
-        """Makes room only for accounts that exist, whatever numbers the log names."""
+        """Load the facts of accounts that appear for the first time. Only accounts that exist get a row."""
         unknown = [n for n in numbers.tolist() if n and (n >= len(self.columns) or not self.columns[n, f.CREATED])]
         if not unknown:
             return
@@ -227,7 +238,10 @@ def _fields(records: Records, *names: str) -> Ints:
 
 
 def _scored(payments: Records, applied: npt.NDArray[np.bool_]) -> tuple[Records, npt.NDArray[np.bool_]]:
-    """The payments that were in a round, and which of them to learn from: not what the ledger then refused."""
+    """Return the payments that the leader scored, and a mask of those to train on.
+
+    The mask excludes payments that the ledger refused after scoring.
+    """
     moved = (payments["legs"] > 0) & np.append(applied, False)[np.minimum(payments["first_transfer"], len(applied))]
     is_wanted = moved | np.isin(payments["status"], _STOPPED)
     is_scored = np.isin(payments["kind"], list(SCORED_AS)) & (is_wanted | (payments["decision"] != 0))
@@ -255,7 +269,7 @@ def _replay(
     columns: Any, sides: Any, transfers: Any, balances: Any, firsts: Any, payments: Any, now_ns: int,
     has_relations: bool, out: Any,
 ) -> None:  # fmt: skip
-    """Moves the rows on, and reads each payment's features just before the place of its first leg."""
+    """Apply the transfers to the account rows, extracting each payment's features just before its first leg."""
     at = 0
     for i in range(len(sides) + 1):
         while at < len(payments) and firsts[at] <= i:

@@ -1,5 +1,8 @@
-"""A leader scores a round some entries before the log has it, behind other rounds that are in flight. The replay keeps
-that much of its past, and looks at it with the leader's own function (node/ledger/sight.py)."""
+"""Reconstructs the state that the leader saw when it scored a batch of payments.
+
+The leader scores a batch a few entries before the log contains it, while earlier batches are still in flight. The
+replay keeps enough history to rewind to that point, and then calls the leader's own function (node/ledger/sight.py).
+"""
 
 from __future__ import annotations
 
@@ -21,12 +24,12 @@ Ints = npt.NDArray[np.int64]
 
 class RecentPast:
     def __init__(self) -> None:
-        self._changes: deque[tuple[int, Ints, Ints]] = deque()  # position, accounts, their rows before it
+        self._changes: deque[tuple[int, Ints, Ints]] = deque()  # position, accounts, their rows before that position
         self._rows_kept = 0
         self._rounds: deque[Payments] = deque(maxlen=sight.ROUNDS_MAX)
 
     def keep(self, position: int, accounts: Ints, rows: Ints) -> None:
-        """Before the entry at this position changes these rows."""
+        """Save these accounts' rows before the entry at `position` changes them."""
         self._changes.append((position, accounts, rows))
         self._rows_kept += len(accounts)
         while self._changes[0][0] < position - sight.POSITIONS or self._rows_kept > ROWS_KEPT_MAX:
@@ -35,7 +38,9 @@ class RecentPast:
     def features(
         self, columns: Ints, records: Records, payments: Payments, position: int, proposed_ns: int
     ) -> tuple[sight.Rows, npt.NDArray[np.bool_]]:
-        """Of the next round, and whether each row has the checksum that the leader noted."""
+        """Return the next batch's features as the leader saw them, and whether each row matches the leader's
+        checksum.
+        """
         now_ns, seen, rounds = sight.seen(int(records["sight"][0]), position, proposed_ns)
         in_flight = np.concatenate([payments[:0], *(list(self._rounds)[-rounds:] if rounds else ())])
         named = np.unique(payments[:, [PAYER, PAYEE]])
@@ -51,7 +56,10 @@ class RecentPast:
         return rows, (sights ^ records["sight"]) & sight.CHECKSUM == 0
 
     def arrays(self) -> dict[str, Any]:
-        """For `restore`. The first column says what belongs together."""
+        """Export the state as arrays for `restore`.
+
+        The first column numbers the change or batch that each row belongs to.
+        """
         changes = [
             np.column_stack([np.full((len(accounts), 2), (number, position)), accounts, rows])
             for number, (position, accounts, rows) in enumerate(self._changes)

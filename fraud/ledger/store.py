@@ -1,5 +1,7 @@
-"""Payments and features of a log as far as it was read, in a folder: Parquet parts and the state behind them. Reading
-goes on where it ended; a kill leaves at most a part that is written again."""
+"""Caches the replayed payments and features of a log in a folder, as Parquet files plus the replay state.
+
+Reading resumes where it stopped. After a crash, at most one Parquet file is written again.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ from node.ledger import features as f
 from node.ledger.records import Records
 
 PART_ROWS = 200_000
-PAYMENTS_MAX = 4_000_000  # without a label, that a training looks at: of more it takes a sample, with weights
+PAYMENTS_MAX = 4_000_000  # with more unlabelled payments than this, training uses a weighted sample
 STATE, ARRAYS = "state.json", "state-{}.npz"
 DAY_NS = 86_400_000_000_000
 _SCHEMA = pa.schema(
@@ -31,13 +33,16 @@ _SCHEMA = pa.schema(
 
 
 class HistoryFolder:
-    """`cluster` names whose log it is. Raises DataError when the folder holds another's, or other features."""
+    """The cached history of one cluster.
+
+    Raises DataError if the folder belongs to another cluster or feature schema.
+    """
 
     def __init__(self, path: Path, cluster: str, facts_of: FactsOf) -> None:
         self.path, self._cluster = path, cluster
         path.mkdir(parents=True, exist_ok=True)
         self.replay, self.parts = Replay(facts_of), list[str]()
-        self.differing = 0  # of the payments that `follow` took in: their features are not those that were scored
+        self.differing = 0  # how many payments in `follow` had features that differ from the scored ones
         if (path / STATE).exists():
             self._open()
 
@@ -51,7 +56,7 @@ class HistoryFolder:
             raise DataError(f"{self.path}: cannot be read ({error}); remove it, and the log is read anew") from error
         if state["cluster"] != self._cluster:
             raise DataError(f"{self.path}: is of the cluster {state['cluster']}, this one is {self._cluster}")
-        if state["feature_schema"] == f.schema_of(f.FIRST_FEATURE_COUNT):  # of release 0.1.0: the log is read anew
+        if state["feature_schema"] == f.schema_of(f.FIRST_FEATURE_COUNT):  # from release 0.1.0: read the log again
             for file in (self.path / STATE, *self.path.glob("payments-*.parquet")):
                 file.unlink()
             return
@@ -65,7 +70,7 @@ class HistoryFolder:
         self.replay.recent.restore(arrays)
 
     def follow(self, pages: Iterable[list[LogEntry]]) -> int:
-        """Take the log's pages in, from `replay.position` + 1 on; returns how many payments were new."""
+        """Replay and store the log's pages, starting at `replay.position` + 1. Returns the number of new payments."""
         paid: list[Records] = []
         rows: list[Any] = []
         waiting = new = 0
@@ -84,7 +89,10 @@ class HistoryFolder:
         return new
 
     def _keep(self, paid: Records, rows: Any) -> None:
-        """The part first, then the state that names it; a kill between them leaves what the next start overwrites."""
+        """Write a Parquet file and then the state that lists it.
+
+        After a crash between the two, the file is overwritten.
+        """
         if len(paid):
             name = f"payments-{self.replay.position:012d}.parquet"
             columns = [pa.array(paid[name]) for name in PAID.names or ()]
@@ -110,7 +118,10 @@ class HistoryFolder:
                 old.unlink()
 
     def history(self, labels: Mapping[bytes, bool], maturity_days: float) -> SimulatedHistory:
-        """What can be learned from: payments older than the maturity, as `Verdicts` judges them. Raises DataError."""
+        """Return the training data: the payments older than `maturity_days`, labelled by `Verdicts`.
+
+        Raises DataError if there are no such payments.
+        """
         until_ns = self.replay.timestamp_ns - int(maturity_days * DAY_NS)
         verdicts, total, chance, kept = Verdicts(labels), 0, np.random.default_rng(0), []
         for paid, _ in self.read(()):
@@ -130,13 +141,13 @@ class HistoryFolder:
             typology=np.where(fraud, int(Typology.FOUND), 0).astype(np.int8),
             times_ns=paid["time_ns"], amounts_minor=paid["amount_minor"], payers=paid["payer"], payees=paid["payee"],
             kinds=paid["kind"].astype(np.int8),
-            cases=np.where(fraud, paid["payer"], 0).astype(np.int32),  # an incident is what one payer lost
+            cases=np.where(fraud, paid["payer"], 0).astype(np.int32),  # all losses of one payer form one incident
         )  # fmt: skip
 
     def read(
         self, features: Sequence[str], *, from_ns: int = 0, until_ns: int = (1 << 63) - 1
     ) -> Iterator[tuple[Records, Any]]:
-        """Part by part: PAID records, and these of their features."""
+        """Yield the PAID records and the named features in the time range, one Parquet file at a time."""
         names, span = ["f_" + name for name in features], [("time_ns", ">=", from_ns), ("time_ns", "<=", until_ns)]
         for part in self.parts:
             table = pq.read_table(self.path / part, columns=[*(PAID.names or ()), *names], filters=span)

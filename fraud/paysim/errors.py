@@ -1,4 +1,4 @@
-"""What can be wrong with a history that somebody else wrote."""
+"""Defines the errors for invalid training data."""
 
 from __future__ import annotations
 
@@ -8,4 +8,4 @@ class DataError(ValueError):
 
 
 class LeakError(DataError):
-    """One feature alone tells fraud apart: what was learned from such data would be worth nothing."""
+    """A single feature identifies fraud, so a model trained on this data would be worthless."""

@@ -1,10 +1,11 @@
-"""What PaySim's columns tell beyond a node's features: balances before the row, types, merchants, and longer memories
-of both sides and of the pair. All of it is known before the payment.
+"""Computes the PaySim features that a node does not have: balances before the row, transaction types, merchants, and
+long-term statistics of the payer, the payee and the pair. All of them are known before the payment.
 
-A hop through the graph: each account remembers how odd the last money was that it received (all that the sender had,
-to somebody new, far above the sender's habit), and its own payments then carry that, faded by half a day.
+To follow money through the graph, each account records the "oddness" of the last money it received. Money is odd if it
+was the sender's whole balance, went to a new payee, or far exceeded the sender's usual amount. The account's own
+payments carry that value, with a half-life of 12 hours.
 
-What was found to be fraud counts only as an operator would have it: see `Labels` in fraud/paysim/history.py.
+Confirmed frauds count only from when an operator would know of them; see `Labels` in fraud/paysim/history.py.
 """
 
 from __future__ import annotations
@@ -19,76 +20,76 @@ NAMES: tuple[str, ...] = (
     "old_balance_minor",
     "payee_old_balance_minor",
     "amount_to_payee_balance",
-    "takes_all",  # exactly what the payer has
+    "takes_all",  # the amount equals the payer's balance
     "payee_is_merchant",
     "zeros",  # trailing zeros of the amount in major units
     "day_of_week",
-    "payments",  # of the payer, ever
-    "amount_oddness",  # deviations of log amount from the payer's own habit
+    "payments",  # the payer's lifetime number of payments
+    "amount_oddness",  # standard deviations of the log amount from the payer's mean
     "amount_oddness_in_type",
     "type_is_new",
-    "type_share",  # of the payer's earlier payments
+    "type_share",  # this type's share of the payer's earlier payments
     "h_since_type",
-    "balance_to_largest",  # the payer's balance against the largest that was seen
+    "balance_to_largest",  # the payer's balance relative to its largest so far
     "amount_to_largest_ever",
-    "payees",  # different ones, ever
+    "payees",  # the lifetime number of distinct payees
     "payees_per_payment",
-    "gap_to_mean",  # hours since the last payment against the mean
-    "hour_share",  # of the payer's earlier payments in this hour and the two on each side
-    "received",  # count ever
+    "gap_to_mean",  # hours since the last payment, relative to the mean gap
+    "hour_share",  # share of the payer's earlier payments within two hours of this time of day
+    "received",  # the lifetime number of payments received
     "payers_per_receipt",
-    "last_in_oddness",  # of the last money received, faded by half in 12 h
-    "in_oddness_1d",  # sum, faded by half in a day
-    "last_in_share",  # of its sender's balance
-    "amount_to_in_1d_odd",  # this amount against odd money received
+    "last_in_oddness",  # oddness of the last money received, with a half-life of 12 h
+    "in_oddness_1d",  # summed oddness of money received, with a half-life of a day
+    "last_in_share",  # the last payment received, as a share of its sender's balance
+    "amount_to_in_1d_odd",  # this amount relative to the odd money received
     "payee_received",
     "payee_payers_per_receipt",
-    "payee_amount_oddness",  # against what the payee usually receives
+    "payee_amount_oddness",  # relative to what the payee usually receives
     "payee_payments",
     "payee_h_since_out",
     "payee_in_oddness_1d",
     "payee_in_oddness_mean",
     "payee_in_share_mean",  # mean share of the senders' balances
-    "payee_quick_out_share",  # of the payee's payments, those within three hours of a receipt
+    "payee_quick_out_share",  # share of the payee's payments made within three hours of a receipt
     "payee_hold_h",  # mean hours from receipt to payment
-    "payee_type_share",  # of its receipts, those of this type
+    "payee_type_share",  # this type's share of the payee's receipts
     "payee_was_payer",
     "pair_payments",
     "pair_h_since",
     "amount_to_pair_mean",
     "back_payments",  # payments from the payee to the payer
     "payee_last_in_oddness",
-    "payee_sender_is_odd",  # two hops: what the payee's last sender had itself received
-    "quick_out_share",  # the payer's own
+    "payee_sender_is_odd",  # two hops: the oddness of what the payee's last sender had received
+    "quick_out_share",  # as payee_quick_out_share, for the payer
     "hold_h",
     "typical_hour_payee",  # share of the payee's receipts near this hour
-    "confirmed_out",  # frauds that the payer was found to have paid, or to have received; as of the last labels
+    "confirmed_out",  # this and the next three count confirmed frauds paid or received, as of the last label date
     "confirmed_in",
     "payee_confirmed_out",
     "payee_confirmed_in",
-    "amount_to_habit",  # log amount less what is usual of the type, and less the payer's own distance from that
+    "amount_to_habit",  # log amount minus the type's mean, minus the payer's usual offset from that mean
     "amount_to_habit_in_deviations",
-    "payee_amount_to_habit",  # the same against what the payee's payers, or the payee, usually move
-    "same_transfers",  # earlier ones of exactly this amount, by anybody: money goes on under another name
+    "payee_amount_to_habit",  # the same, with the usual offset of the payee's receipts
+    "same_transfers",  # earlier transfers of exactly this amount by anybody, as when money is passed on
     "h_since_same_transfer",
-    "left_minor",  # of the payer's balance; negative = more than there was
+    "left_minor",  # the payer's balance after the payment; negative = overdrawn
 )
 COUNT = len(NAMES)
 
-# One row of float32 an account; beside it 48 counters of 16 bits, the hours of the day at which it paid and received.
+# Each account has one float32 row, and 48 16-bit counters for the hours of the day at which it paid and received.
 (N_OUT, LOG_MEAN, LOG_VAR, OUT_MAX, BALANCE_MAX, NEW_PAYEES, LAST_OUT, GAP_MEAN, N_IN, NEW_PAYERS, LAST_IN, IN_MEAN,
  IN_VAR, ODD_LAST, ODD_SUM, ODD_AT, ODD_MEAN, SHARE_MEAN, SHARE_LAST, QUICK, HOLD_SUM, N_AFTER_IN, HOP, FIRST,
  ODD_AMOUNT, CONFIRMED_OUT, CONFIRMED_IN) = range(27)  # fmt: skip
-TYPE_COUNT, TYPE_MEAN, TYPE_LAST, TYPE_IN = 27, 32, 37, 42  # five each
+TYPE_COUNT, TYPE_MEAN, TYPE_LAST, TYPE_IN = 27, 32, 37, 42  # five columns each, one per type
 HABIT_MEAN, HABIT_VAR, HABIT_IN_MEAN = 47, 48, 49
 WIDTH = 50
-OUT_HOURS, IN_HOURS = 0, 24  # 24 each
+OUT_HOURS, IN_HOURS = 0, 24  # 24 counters each
 HOURS_WIDTH = 48
 HOUR_COUNT_MAX = 65_535
 PAIR_COUNT, PAIR_LAST, PAIR_MEAN = range(3)
 PAIR_WIDTH = 3
 NEVER_H = 1e5
-# What is usual of each type among all: mean log amount, and of how many rows; nothing of one row moves it by much.
+# Statistics of each type over all accounts: the mean log amount and the number of rows behind it.
 USUAL_MEAN, USUAL_ROWS, USUAL_ROWS_MAX = 0, 5, 1e6
 USUAL_WIDTH = 10
 HABIT_ROWS_MAX = 63.0
@@ -101,7 +102,7 @@ def _ratio(a: float, b: float) -> float:
 
 @njit
 def _near(counts: Any, hours: int, hour: int, total: float) -> float:
-    """Share of what happened within two hours of this hour of the day; drawn to 5/24 while little is known."""
+    """Return the share of events within two hours of this hour of the day, smoothed towards 5/24 for small counts."""
     near = 0.0
     for k in range(-2, 3):
         near += counts[hours + (hour + k) % 24]
@@ -141,8 +142,11 @@ def extract(
     o: Any, d: Any, o_hours: Any, d_hours: Any, pair: Any, back: Any, same: Any, usual: Any, step: int,
     kind: int, amount_minor: int, balance: int, payee_balance: int, is_merchant: int, out: Any,
 ) -> None:  # fmt: skip
-    """Fill out, float32 (COUNT,): o and d are the accounts' rows, pair and back the rows of both directions,
-    same that of the amount."""
+    """Write one payment's features to `out`, float32 (COUNT,).
+
+    `o` and `d` are the rows of the origin and destination accounts. `pair` and `back` are the pair's rows in each
+    direction, and `same` is the row for this exact amount.
+    """
     now, hour, amount = float(step), step % 24, float(amount_minor)
     log_amount, t = math.log(amount + 100.0), kind - 1
     faded_last = _fade(o[ODD_LAST], _since(o[LAST_IN], o[N_IN], now), 12.0)
@@ -209,7 +213,7 @@ def extract(
 
 @njit
 def _blend(row: Any, mean: int, var: int, n: float, value: float) -> None:
-    """Mean and variance that follow: exact for the first sixteen values, then fading."""
+    """Update a running mean and variance: exact for the first 16 values, and exponentially weighted after that."""
     weight = 1.0 / (min(n, 15.0) + 1.0)
     away = value - row[mean]
     row[mean] += weight * away
@@ -221,7 +225,10 @@ def update(
     o: Any, d: Any, o_hours: Any, d_hours: Any, pair: Any, usual: Any, step: int, kind: int, amount_minor: int,
     balance: int,
 ) -> None:  # fmt: skip
-    """Note a row: o is the origin and d the destination, whichever way the money goes."""
+    """Update the statistics with one payment.
+
+    `o` is the origin and `d` the destination, whichever way the money goes.
+    """
     now, hour, amount = float(step), step % 24, float(amount_minor)
     log_amount, t = math.log(amount + 100.0), kind - 1
     is_new = pair[PAIR_COUNT] == 0

@@ -1,5 +1,8 @@
-"""The cells of a PaySim file, piece by piece. The reader of tables says from the file's beginning where the header is
-and what separates cells and decimals; Polars streams the rest, and only cells that it cannot read go the slow way."""
+"""Streams the cells of a PaySim file in chunks.
+
+The table reader detects the header, the separator and the decimal mark from the start of the file. Polars streams the
+rest, and only cells that it cannot parse take the slower path.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from kibubu_tables.table import says_total
 
 PARQUET = b"PAR1"
 FAILED, NEW_BALANCE = "isunauthorizedoverdraft", "newbalanceorig"
-# The second PaySim generation spells some names otherwise.
+# PaySim 2 spells some column names differently.
 COLUMNS = (
     Column("step", "hatua, étape, mataki, ìgbésẹ̀, passo", is_needed=True),
     Column("type", "action, aina, iri, irú, tipo", is_needed=True),
@@ -41,14 +44,17 @@ _SAMPLE_LINES = 500
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    cells: pl.DataFrame  # under our names, and `line`
+    cells: pl.DataFrame  # with the canonical column names, plus `line`
     decimal_mark: str
 
     def line(self, at: int) -> int:
         return int(self.cells["line"][at])
 
     def numbers(self, name: str) -> npt.NDArray[np.float64]:
-        """NaN from the first cell that is no number. Raises DataError for one with two meanings."""
+        """Parse a column as numbers, stopping with NaN at the first invalid cell.
+
+        Raises DataError for an ambiguous number.
+        """
         cells = self.cells[name]
         if cells.dtype != pl.String:
             return cells.cast(pl.Float64, strict=False).to_numpy()
@@ -91,7 +97,10 @@ def begins_with(path: Path, magic: bytes) -> bool:
 
 
 def frames(path: Path, rows: int) -> Iterator[Frame]:
-    """Of CSV in UTF-8 or of Parquet, without empty lines and totals. Raises DataError."""
+    """Yield chunks of a UTF-8 CSV or Parquet file, skipping empty lines and totals.
+
+    Raises DataError if it is unreadable.
+    """
     line = 1
     try:
         file, places, line, decimal_mark = _parquet(path) if begins_with(path, PARQUET) else _csv(path)
@@ -123,7 +132,7 @@ def _parquet(path: Path) -> tuple[pl.LazyFrame, dict[str, int], int, str]:
 
 
 def _csv(path: Path) -> tuple[pl.LazyFrame, dict[str, int], int, str]:
-    """The file, the place of each column, the first row's line, the decimal mark."""
+    """Open a CSV file, and return it with each column's index, the first data row's line and the decimal mark."""
     head = head_of(path).decode("utf-8-sig", "replace")
     if not head.strip():
         raise TableError("the file is empty")

@@ -1,6 +1,6 @@
-"""The features of a PaySim file, row by row in time: the nodes' own code first, then what PaySim adds.
+"""Computes the features of a PaySim file row by row in time order: the nodes' features, then the PaySim-only ones.
 
-One step is one hour; the rows of a step share its time-stamp and come in an order of ours (fraud/paysim/reading.py).
+One step is one hour. The rows of a step share a timestamp, and fraud/paysim/reading.py determines their order.
 """
 
 from __future__ import annotations
@@ -21,30 +21,33 @@ from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind, Column
 from node.ledger.statuses import TransferCode
 
-START_NS = HOME.start_ns(date(2026, 1, 1))  # so that step 0 is midnight to the node's code
-FEATURE_NAMES = f.FEATURE_NAMES[: f.FIRST_FEATURE_COUNT] + extra.NAMES  # pairs have a table of their own here
+START_NS = HOME.start_ns(date(2026, 1, 1))  # so that the nodes' code sees step 0 as midnight
+FEATURE_NAMES = f.FEATURE_NAMES[: f.FIRST_FEATURE_COUNT] + extra.NAMES  # pair features come from `extra` here
 FEATURE_COUNT = len(FEATURE_NAMES)
 CUSTOMER, TILL, PRINCIPAL = int(AccountKind.CUSTOMER), int(AccountKind.TILL), int(TransferCode.PRINCIPAL)
 NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
 D_POSTED, C_POSTED, KIND, FLAGS, CREATED = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED
-# Of an account's columns only these are kept: the features' own, and when the account was first seen.
+# Only an account's feature columns and the time when it was first seen are stored.
 FIRST, KEPT_CREATED, KEPT = int(Column.FEATURES), f.FEATURE_COLUMN_COUNT, f.FEATURE_COLUMN_COUNT + 1
-CONFIRMED_MAX = 4_000_000  # frauds that can be noted, 96 MB
+CONFIRMED_MAX = 4_000_000  # the most frauds that are recorded, 96 MB
 
 Floats = npt.NDArray[np.float32]
 
 
-MATURITY_STEPS = 72  # hours until a fraud has been reported and confirmed; a tenth of the time where that is less
-LABEL_DATES = (0.2, 0.45, 0.7)  # shares of the time at which the list of confirmed frauds is made anew
+MATURITY_STEPS = 72  # hours until a fraud is confirmed; at most a tenth of the file's time span
+LABEL_DATES = (0.2, 0.45, 0.7)  # the fractions of the time span at which confirmed frauds are updated
 
 
 @dataclass(frozen=True, slots=True)
 class Labels:
-    """When which labels are known. A list of accounts in confirmed frauds is made at a few dates, each with what was
-    then older than maturity_steps, the last one where evaluation begins. So no row sees a label of its own period, the
-    evaluated rows see none of theirs, and while learning the list is as old as it will be then."""
+    """The schedule on which fraud labels become known to the features.
 
-    dates: tuple[int, ...]  # steps, rising
+    At each of a few dates, the frauds older than `maturity_steps` are confirmed. The last date is the start of the
+    evaluation period. No row therefore sees a label from its own period, and labels are as stale in training as they
+    are in evaluation.
+    """
+
+    dates: tuple[int, ...]  # steps, in ascending order
     frauds_max: int
     maturity_steps: int
 
@@ -56,14 +59,14 @@ class Labels:
 
 
 class History:
-    """Everything remembered of the rows so far. `read` gives the features of the next ones and remembers those too."""
+    """The per-account and per-pair statistics of all rows read so far, from which `read` computes features."""
 
     def __init__(self, labels: Labels, account_sets: int = ACCOUNT_SETS_MAX, pair_sets: int = PAIR_SETS_MAX) -> None:
         self._dates = np.array(labels.dates, np.int64)
         self._known_until = self._dates - labels.maturity_steps
         frauds = min(labels.frauds_max, CONFIRMED_MAX)
         self._found, self._found_at = np.zeros((frauds, 2), np.uint64), np.zeros(frauds, np.int64)
-        self._counts = np.zeros(3, np.int64)  # frauds noted, frauds confirmed, dates passed
+        self._counts = np.zeros(3, np.int64)  # frauds recorded, frauds confirmed, label dates passed
         accounts, pairs = account_sets * WAYS, pair_sets * WAYS
         self._accounts = (
             np.zeros(accounts, np.uint64), np.zeros(accounts, np.int64), np.zeros((accounts, KEPT), np.int64),
@@ -75,8 +78,10 @@ class History:
         self._tick, self._usual = np.zeros(1, np.int64), np.zeros(extra.USUAL_WIDTH)
 
     def read(self, block: Block, wanted: npt.NDArray[np.bool_] | None = None) -> Floats:
-        """float32 (rows, FEATURE_COUNT) of the wanted rows, each as it was known before it; the others are only
-        remembered."""
+        """Add a block to the history, and return the features of its `wanted` rows as float32 (rows, FEATURE_COUNT).
+
+        Each row's features use only what was known before that row.
+        """
         wanted = np.ones(len(block), np.bool_) if wanted is None else wanted
         out = np.zeros((int(np.count_nonzero(wanted)), FEATURE_COUNT), np.float32)
         facts = (
@@ -115,7 +120,10 @@ def _pair(keys: Any, seen: Any, pairs: Any, key: int, tick: int) -> int:
 
 @njit
 def _confirm(keys: Any, seen: Any, rows: Any, until_step: int, found: Any, found_at: Any, counts: Any) -> None:
-    """Note the frauds up to a step at the accounts in them; counts[1] = how many were noted before."""
+    """Count the frauds up to `until_step` against their payers and payees.
+
+    `counts[1]` is how many were already counted.
+    """
     while counts[1] < counts[0] and found_at[counts[1]] <= until_step:
         payer, payee = peek(keys, seen, found[counts[1], 0]), peek(keys, seen, found[counts[1], 1])
         if payer >= 0:
@@ -127,7 +135,7 @@ def _confirm(keys: Any, seen: Any, rows: Any, until_step: int, found: Any, found
 
 @njit
 def _lay_out(row: Any, kept: Any, kind: int, balance: int) -> None:
-    """What is kept of an account as a row of the ledger, for the nodes' code."""
+    """Expand an account's stored columns into a ledger row, as the nodes' feature code expects."""
     for k in range(f.FEATURE_COLUMN_COUNT):
         row[FIRST + k] = kept[k]
     row[CREATED], row[FLAGS], row[KIND] = kept[KEPT_CREATED], NO_OVERDRAW, kind
@@ -162,14 +170,14 @@ def _read(
             counts[0] += 1
         ticks[0] += 2
         payer = _account(accounts, origins[i], ticks[0], now_ns)
-        # A tick later, so that the payee cannot take the payer's place.
+        # Use a later tick, so that the payee cannot evict the payer.
         payee = _account(accounts, destinations[i], ticks[0] + 1, now_ns)
         there = _pair(pair_keys, pair_seen, pairs, origins[i] * odd + destinations[i], ticks[0])
         payer_number, payee_number = np.int64(origins[i] >> np.uint64(1)), np.int64(destinations[i] >> np.uint64(1))
         _lay_out(o, kept[payer], CUSTOMER, balance)
         _lay_out(d, kept[payee], TILL if merchants[i] else CUSTOMER, payee_balances[i])
         to = o if payer == payee else d
-        at_same = peek(pair_keys, pair_seen, np.uint64(amount) * odd)  # transfers of just this amount, by anybody
+        at_same = peek(pair_keys, pair_seen, np.uint64(amount) * odd)  # transfers of exactly this amount, by anybody
         if wanted[i]:
             at_back = peek(pair_keys, pair_seen, destinations[i] * odd + origins[i])
             back = pairs[at_back] if at_back >= 0 else stranger

@@ -1,6 +1,8 @@
-"""Bounded memory of accounts, and of pairs and amounts: sets of eight places; when all eight are taken, whoever was
-seen longest ago is forgotten. Who came back counts as seen later than that: in files where nearly every sender's name
-is new, these must not drive out the receivers who are met again. So a file of any size needs no more than this."""
+"""Implements a fixed-size, 8-way set-associative cache for accounts, pairs and amounts, so any file fits in memory.
+
+A full set evicts its least recently seen entry. An entry that is seen again gets a bonus, so that senders who appear
+only once do not evict the receivers who recur.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +16,11 @@ WAYS = 8
 ACCOUNT_SETS_MAX = 1 << 17  # a million accounts, 590 MB when all are in use
 PAIR_SETS_MAX = 1 << 18  # two million pairs and amounts, 56 MB
 SETS_MIN = 1 << 10
-BACK_AGAIN = 4_000_000  # ticks that a return is worth; each row is two
+BACK_AGAIN = 4_000_000  # the bonus in ticks for a recurring key; each row takes two ticks
 
 
 def sets_for(entries: int, most: int) -> int:
-    """A power of two, with room for twice as many entries."""
+    """Return the number of sets for twice as many entries: a power of two from SETS_MIN to `most`."""
     sets = SETS_MIN
     while sets * WAYS < 2 * entries and sets < most:
         sets *= 2
@@ -27,7 +29,7 @@ def sets_for(entries: int, most: int) -> int:
 
 @njit
 def find(keys: Any, seen: Any, key: int, now: int) -> int:
-    """The place of `key`; negative = a new one, at ~place, whose former owner is forgotten."""
+    """Return the slot of `key`. If the key is new, evict an entry for it and return ~slot, which is negative."""
     sets = keys.shape[0] // WAYS
     mixed = np.uint64(key) * np.uint64(0x9E3779B97F4A7C15)
     first = np.int64((mixed >> np.uint64(20)) & np.uint64(sets - 1)) * WAYS
@@ -45,7 +47,7 @@ def find(keys: Any, seen: Any, key: int, now: int) -> int:
 
 @njit
 def peek(keys: Any, seen: Any, key: int) -> int:
-    """The place of `key`, -1 = it is not remembered. Changes nothing."""
+    """Return the slot of `key`, or -1 if it is not cached. Changes nothing."""
     sets = keys.shape[0] // WAYS
     mixed = np.uint64(key) * np.uint64(0x9E3779B97F4A7C15)
     first = np.int64((mixed >> np.uint64(20)) & np.uint64(sets - 1)) * WAYS

@@ -1,4 +1,4 @@
-"""How far a long reading is: a line now and then, in a terminal as in a log file."""
+"""Prints occasional progress lines during a long read, in a form that suits both terminals and log files."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ EVERY_S = 30.0
 
 
 class Pace:
-    """Call it with the rows that were just done."""
+    """A progress reporter. Call it with the number of rows just processed; it prints at most every EVERY_S seconds."""
 
     def __init__(
         self, echo: Callable[[str], None], what: str, total: int = 0, monotonic: Callable[[], float] = time.monotonic

@@ -1,10 +1,9 @@
-"""A PaySim file of any size (CSV, gzipped CSV, Parquet, .xlsx) as blocks of whole steps, checked row by row.
+"""Reads and validates a PaySim file of any size (CSV, gzipped CSV, Parquet, .xlsx) as blocks of whole time steps.
 
-Of the file only what is known before a payment is kept: new balances, flags and failed rows are dropped (both PaySim
-generations tell fraud apart by them). PaySim writes a fraud's two rows one behind the other, so the order of rows
-within a step is forgotten as well. Each step is put into a possible order of events that owes nothing to the file's:
-money arrives before it leaves (deposits, transfers, payments, debits, withdrawals), and among equals the order is drawn
-from a hash of a row's content.
+Only what is known before a payment is kept. New balances, flags and failed rows are dropped, because they reveal fraud
+in both versions of PaySim. PaySim also writes a fraud's two rows next to each other, so each step is reordered. Money
+arrives before it leaves (deposits, transfers, payments, debits, withdrawals), and rows of one type are ordered by a
+hash of their content.
 """
 
 from __future__ import annotations
@@ -27,17 +26,17 @@ TRANSFER = TYPES.index("TRANSFER") + 1
 CHUNK_ROWS = 50_000
 STEP_ROWS_MAX = 20_000_000
 STEP_MAX = 10_000_000
-AMOUNT_MAX = 1e13  # major units; what int64 minor units hold with room to add
+AMOUNT_MAX = 1e13  # major units; leaves headroom for sums of int64 minor units
 
 Ints = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Rows in time order, whole steps only when it comes from `blocks`."""
+    """Columns of rows in time order. A block from `blocks` contains only whole steps."""
 
     step: Ints
-    type: Ints  # number in TYPES + 1
+    type: Ints  # index in TYPES + 1
     amount_minor: Ints
     origin: npt.NDArray[np.uint64]  # hash of the name
     destination: npt.NDArray[np.uint64]
@@ -45,7 +44,7 @@ class Block:
     destination_balance_minor: Ints
     is_merchant: Ints
     fraud: Ints  # 0 or 1
-    draw: npt.NDArray[np.uint64]  # the row's place among those of its type in its step
+    draw: npt.NDArray[np.uint64]  # a content hash that orders the rows of one type within a step
 
     def __len__(self) -> int:
         return len(self.step)
@@ -56,7 +55,7 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    rows: int  # that count: without failed ones
+    rows: int  # excludes failed rows
     failed_rows: int
     first_step: int
     last_step: int
@@ -65,13 +64,15 @@ class Summary:
 
     @property
     def fraud_types(self) -> list[int]:
-        """Numbers in TYPES + 1 of the types in which fraud occurs."""
+        """Return the types in which fraud occurs, as indexes in TYPES + 1."""
         return [number for number, name in enumerate(TYPES, 1) if self.frauds_by_type[name]]
 
 
 def summarise(path: Path, done: Callable[[int], None] = lambda _: None) -> Summary:
-    """Reads the whole file once, and calls `done` with the rows of each part. Raises DataError for the first thing
-    that is wrong with it."""
+    """Validate the whole file and return its counts, calling `done` with the size of each chunk.
+
+    Raises DataError at the first problem.
+    """
     rows = failed = 0
     first = last = -1
     by_type, frauds = np.zeros(len(TYPES) + 1, np.int64), np.zeros(len(TYPES) + 1, np.int64)
@@ -92,12 +93,12 @@ def summarise(path: Path, done: Callable[[int], None] = lambda _: None) -> Summa
 
 
 def blocks(path: Path) -> Iterator[Block]:
-    """The rows that count, whole steps at a time, each step in the order that was made for it."""
+    """Yield the successful rows in blocks of whole steps, each step reordered as the module's docstring describes."""
     waiting: list[Block] = []
     for block, _ in _chunks(path):
         if not len(block):
             continue
-        begin = int(np.searchsorted(block.step, block.step[-1]))  # the last step may go on in the next chunk
+        begin = int(np.searchsorted(block.step, block.step[-1]))  # the last step may continue in the next chunk
         if begin:
             yield _ordered(_joined([*waiting, block.take(slice(0, begin))]))
             waiting = []
@@ -120,7 +121,7 @@ def _ordered(block: Block) -> Block:
 
 
 def _chunks(path: Path) -> Iterator[tuple[Block, int]]:
-    """Checked rows in the file's order, and how many failed ones were dropped."""
+    """Yield chunks of validated rows in file order, each with the number of failed rows that were dropped."""
     last_step = 0
     for frame in frames(path, CHUNK_ROWS):
         block, failed = _checked(frame, last_step)
@@ -204,7 +205,7 @@ def _name(frame: Frame, name: str) -> npt.NDArray[np.uint64]:
 
 
 def _failed(frame: Frame, block: Block) -> npt.NDArray[np.bool_]:
-    """Payments that moved nothing: the file says so, or the origin could not pay and its balance stayed."""
+    """Return a mask of the failed payments: flagged so in the file, or unaffordable with an unchanged balance."""
     if FAILED in frame.cells.columns:
         return np.equal(_number(frame, FAILED, 0, 1, whole=True), 1)
     if NEW_BALANCE not in frame.cells.columns:
@@ -217,7 +218,7 @@ def _failed(frame: Frame, block: Block) -> npt.NDArray[np.bool_]:
 
 
 def _draw(*parts: npt.NDArray[np.generic]) -> npt.NDArray[np.uint64]:
-    """64 bits drawn from a row's content (never from its label or its line)."""
+    """Return a 64-bit hash of each row's content, which never depends on its label or its line number."""
     mixed = np.zeros(len(parts[0]), dtype=np.uint64)
     for part in parts:
         mixed = (mixed ^ part.astype(np.uint64)) * np.uint64(0x9E3779B97F4A7C15)

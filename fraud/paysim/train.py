@@ -1,8 +1,8 @@
-"""`kibubu fraud train --format paysim`: learn from the first 70 % of a file's time, report on the rest.
+"""Implements `kibubu fraud train --format paysim`: trains on the first 70 % of a file's time and evaluates on the rest.
 
-The file is read twice, never held: once to check every line, once to learn and then to judge. Rows beyond a number are
-sampled for learning, honest ones and frauds each, and weigh as much more as were left out, so that probabilities stay
-those of the file; every later row is judged. Nothing that is held grows with the file (memory.py, tally.py).
+The file is streamed twice: once to validate every line, and once to train and evaluate. Large numbers of honest and
+fraudulent training rows are each sampled, and weighted so that probabilities match the file. Every later row is
+evaluated. Memory use does not grow with the file (memory.py, tally.py).
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from fraud.paysim.reading import TYPES, Block, Summary, blocks, summarise
 from fraud.paysim.tally import Tally
 from fraud.paysim.unpacking import readable
 
-TRAINED = LABEL_DATES[-1]  # share of the time
+TRAINED = LABEL_DATES[-1]  # the share of the time span used for training
 STEPS_MIN = 10
-HONEST_ROWS_MAX, FRAUD_ROWS_MAX = 250_000, 100_000  # that are learned from
-PART_ROWS = 50_000  # whose features are held at a time
+HONEST_ROWS_MAX, FRAUD_ROWS_MAX = 250_000, 100_000  # the most rows used for training
+PART_ROWS = 50_000  # how many rows' features are in memory at a time
 FALSE_POSITIVE_SHARES = (0.001, 0.01)
 
 Card = dict[str, Any]
@@ -41,7 +41,7 @@ Echo = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Learned:
-    """Rows of the types in which fraud occurs, of the training time."""
+    """The training rows. They include only the transaction types in which fraud occurs."""
 
     rows: Floats
     labels: npt.NDArray[np.int8]
@@ -50,8 +50,10 @@ class Learned:
 
 
 def train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, allow_leaky: bool = False) -> Card:
-    """Writes model.cbm, card.json, metrics.json and CARD.md into `output`. Raises DataError, LeakError; then nothing
-    was written."""
+    """Train a model, write model.cbm, card.json, metrics.json and CARD.md to `output`, and return the card.
+
+    Raises DataError or LeakError, in which case nothing is written.
+    """
     with readable(path) as file:
         return _train(file, output, seed, budget, echo, allow_leaky=allow_leaky)
 
@@ -92,7 +94,7 @@ def last_line(report: Card) -> str:
 
 
 def _border(path: Path, summary: Summary) -> int:
-    """The first step that is not trained on."""
+    """Return the first step of the evaluation period."""
     span = summary.last_step - summary.first_step + 1
     if span < STEPS_MIN:
         raise DataError(f"{path}: step: {span} different steps of time at most, at least {STEPS_MIN} are needed")
@@ -103,8 +105,11 @@ def _border(path: Path, summary: Summary) -> int:
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """Shares of the training time's rows that are learned from, drawn by a row's content: by the lower half of
-    Block.draw, for the upper one is the order within a step, and the first of a step have seen nothing of it."""
+    """The sampling rates of honest and fraudulent training rows.
+
+    Rows are sampled by the lower half of Block.draw. The upper half orders the rows within a step, so it would favour
+    rows that have seen nothing of their step.
+    """
 
     honest: float
     fraud: float
@@ -123,7 +128,10 @@ class _Sample:
 def _featured(
     path: Path, summary: Summary, border: int, sample: _Sample, done: Callable[[int], None]
 ) -> Iterator[tuple[Block, Floats]]:
-    """Every row goes into the history; of the types with fraud come out the sample before the border, and all after."""
+    """Add every row to the history, and yield features for the types in which fraud occurs.
+
+    Before `border` only sampled rows are yielded, and from `border` on all of them.
+    """
     frauds, types = sum(summary.frauds_by_type.values()), summary.fraud_types
     history = History(
         Labels.of(summary.first_step, summary.last_step, frauds),
@@ -140,7 +148,10 @@ def _featured(
 def _learn(
     path: Path, stream: Iterator[tuple[Block, Floats]], sample: _Sample, border: int
 ) -> tuple[Learned, tuple[Block, Floats] | None]:
-    """The training rows, and what of the block at the border belongs to the later time."""
+    """Collect the training rows from the stream.
+
+    Also returns the evaluation rows of the block that spans the border.
+    """
     parts: list[tuple[Floats, Any, Any]] = []
     later: tuple[Block, Floats] | None = None
     for block, rows in stream:

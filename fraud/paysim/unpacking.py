@@ -1,5 +1,7 @@
-"""Makes of a PaySim file one that Polars can stream. It is read twice and in pieces, and Polars would unpack or decode
-it whole in memory."""
+"""Converts a PaySim file into a form that Polars can stream.
+
+Polars would otherwise decompress or decode it in memory.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,10 @@ _PIECE = 1 << 20
 
 @contextmanager
 def readable(path: Path) -> Iterator[Path]:
-    """The file itself, or a copy on disk for as long as it is read. Raises DataError."""
+    """Yield the path if Polars can stream it, or else a temporary converted copy.
+
+    Raises DataError if conversion fails.
+    """
     with ExitStack() as copies:
         if begins_with(path, _GZIP):
             path = copies.enter_context(_copied(path, _gunzip, "unpacked"))

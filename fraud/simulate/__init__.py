@@ -1,4 +1,4 @@
-"""A seeded town of mobile-money users with thieves and swindlers in it, run through the nodes' own feature code."""
+"""Simulates a seeded population of mobile-money users, thieves and scammers, with features from the nodes' own code."""
 
 from fraud.simulate.replay import SimulatedHistory, simulate
 from fraud.simulate.town import DAY_NS, START_NS, Typology

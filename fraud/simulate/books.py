@@ -1,5 +1,7 @@
-"""The town's accounts, compiled: balances, fees and limits. Features are read before each payment and it is noted
-after, by the nodes' own code."""
+"""Implements the simulation's ledger as compiled kernels: balances, fees and limits.
+
+The nodes' own code extracts the features before each payment and updates them after it.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
 from node.ledger.statuses import TransferCode
 
-BALANCE_MAX_MINOR = 50_000_000  # of a customer
+BALANCE_MAX_MINOR = 50_000_000  # for a customer account
 ROUND_UNITS_MINOR = (100, 100, 1_000, 1_000, 5_000, 5_000, 10_000, 10_000, 10_000)
 TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
 _KINDS = ("send_money", "pay_till", "pay_bill", "buy_airtime")
@@ -44,12 +46,15 @@ D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KI
 
 
 class Sieve(NamedTuple):
-    """Picks the few honest payments that a fraud check might stop, so that the others never leave compiled code. It
-    decides nothing. The trees are a model's, calibrated; by default nothing is picked."""
+    """A pre-filter that selects the few honest payments that a fraud check might stop.
+
+    The other payments never leave compiled code. It holds a model's calibrated trees and makes no decisions. By default
+    it selects nothing.
+    """
 
     from_ns: int = 1 << 62
     odds_min: float = 0.0
-    stake_min_minor: float = 0.0  # odds times amount
+    stake_min_minor: float = 0.0  # the minimum of odds times amount
     bias: float = 0.0
     depths: npt.NDArray[np.uint64] = np.zeros(0, np.uint64)
     split_features: npt.NDArray[np.uint8] = np.zeros((0, 0), np.uint8)
@@ -77,7 +82,7 @@ def accounts_of(town: Town) -> Ints:
 
 
 def tariff_bands() -> Ints:
-    """(kinds, bands, 3): from, to, fee in minor units, as the ledger's own tariff file has them; zeros pad."""
+    """Return the tariff file's bands as (kinds, bands, 3): from, to and fee in minor units, padded with zeros."""
     table = tomllib.loads(TARIFF.read_text(encoding="utf-8"))
     bands = [np.array([band[:3] for band in table[kind]["bands"]], dtype=np.int64) * 100 for kind in _KINDS]
     out = np.zeros((len(bands), max(map(len, bands)), 3), dtype=np.int64)
@@ -88,7 +93,7 @@ def tariff_bands() -> Ints:
 
 @njit
 def _fee(bands: Any, kind: int, amount: int) -> int:
-    """-1 = the tariff has no such amount."""
+    """Return the fee for an amount, or -1 if no band covers it."""
     for k in range(bands.shape[1]):
         # A band ends where the next begins: cents between two whole shillings belong to the lower one.
         if bands[kind - 1, k, 1] and bands[kind - 1, k, 0] <= amount < bands[kind - 1, k, 1] + 100:
@@ -98,14 +103,20 @@ def _fee(bands: Any, kind: int, amount: int) -> int:
 
 @njit
 def _charge(columns: Any, bands: Any, payer: int, payee: int, kind: int, amount: int) -> int:
-    """Deposits are free, and what cash out costs is the agent's business here."""
+    """Return the fee, or -1 if no band covers the amount.
+
+    The simulation charges only for payments between customers.
+    """
     fee = _fee(bands, kind, amount)
     return fee if columns[payer, KIND] == CUSTOMER and columns[payee, KIND] == CUSTOMER else min(fee, 0)
 
 
 @njit
 def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> bool:
-    """Whether the ledger would take it. Then `payment` is the event with its amount, and `row` has its features."""
+    """Return whether the ledger would accept the event.
+
+    If so, fill `payment` with its final amount and `row` with its features.
+    """
     now_ns, payer, payee, kind, mode, amount, _, _ = event
     available = columns[payer, C_POSTED] - columns[payer, D_POSTED]
     if mode == SHARE:
@@ -113,7 +124,7 @@ def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> boo
         amount = min(amount, available - max(0, _charge(columns, bands, payer, payee, kind, amount)))
     elif mode == OF_LAST_IN:
         amount = columns[payer, f.LAST_IN_AMOUNT] * amount // 1_000_000
-    # Honest people round a part of their balance as they round anything, and as thieves do.
+    # Honest customers round these amounts too, so that round amounts do not identify thieves.
     unit = ROUND_UNITS_MINOR[amount // 7 % len(ROUND_UNITS_MINOR)] if mode != EXACT and amount > 10_000 else 100
     amount = amount // unit * unit
     fee = _charge(columns, bands, payer, payee, kind, amount)
@@ -141,7 +152,10 @@ def post(columns: Any, bands: Any, payment: Any) -> None:
 
 @njit
 def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, leaves: Any, row: Any) -> float:
-    """Of one row, where fraud/trees.py would score eight. Unsigned indexes need no check for counting from the end."""
+    """Sum the trees' leaves for a single row; fraud/trees.py would score eight.
+
+    Unsigned indexes avoid a wraparound check.
+    """
     total = 0.0
     for tree in range(np.uint64(len(depths))):
         leaf = leaf_offsets[tree]
@@ -169,7 +183,11 @@ def _needs_a_decision(sieve: Any, columns: Any, payment: Any, row: Any) -> bool:
 
 @njit
 def advance(columns: Any, bands: Any, events: Any, sieve: Any, payments: Any, rows: Any) -> tuple[int, int, bool]:
-    """Events done, payments written, and whether the last of them is not posted because it needs a decision."""
+    """Apply honest events until one needs a fraud decision.
+
+    Returns the number of events processed, the number of payments written, and whether the last payment is still
+    unposted because it needs a decision.
+    """
     made = 0
     for i in range(len(events)):
         event = events[i]

@@ -1,5 +1,8 @@
-"""Honest lives change, and then look like a patient thief's work: people lose phones, move, marry, begin businesses,
-travel, try a number with a little first, pay in instalments, and take their savings out at the usual agent."""
+"""Simulates life events that make honest customers look like victims of a patient thief.
+
+Customers lose phones, move, marry, start businesses, travel, send a test amount first, pay in instalments and withdraw
+their savings.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +27,14 @@ from fraud.simulate.town import (
 )
 
 TRIAL_AMOUNTS_MINOR = (1_000, 1_000, 1_000, 2_000, 5_000, 10_000, 20_000)
-LOSE_PHONES_MONTHLY, MOVE_MONTHLY = 0.008, 0.008  # about one in ten, each year
+LOSE_PHONES_MONTHLY, MOVE_MONTHLY = 0.008, 0.008  # about one customer in ten per year
 
 
 def happen(town: Town, pay: Pay) -> None:
-    """After the everyday payments were drawn, since some of those change."""
+    """Add the life events to the population.
+
+    Call it after everyday payments are drawn, because it changes some of them.
+    """
     _move(town)
     _lose_phones(town, pay)
     for act, monthly in (
@@ -45,7 +51,9 @@ def _people(town: Town, monthly: float) -> tuple[Ints, Ints]:
 
 
 def _by_account(town: Town, who: Ints, at_ns: Ints) -> Ints:
-    """The moment for each account; for all others it never comes."""
+    """Return each account's event time: `at_ns` for the accounts in `who`, and the end of the simulation for the
+    others.
+    """
     moments_ns = np.full(len(town.joined_ns), town.end_ns)
     moments_ns[who] = at_ns
     return moments_ns
@@ -56,7 +64,7 @@ def _amount(town: Town, who: int, least: float, most: float) -> int:
 
 
 def _move(town: Town) -> None:
-    """A landlord gets a deposit, and from then on all agents and shops are other ones."""
+    """Simulate customers who move house: they pay a landlord a deposit, and then use different agents and shops."""
     who, at_ns = _people(town, MOVE_MONTHLY)
     moved_ns, elsewhere = _by_account(town, who, at_ns), np.arange(len(town.joined_ns))
     for places in (town.agents, town.merchants):
@@ -70,7 +78,7 @@ def _move(town: Town) -> None:
 
 
 def _lose_phones(town: Town, pay: Pay) -> None:
-    """Days of silence, a new PIN, and then what has waited; half pay for the new phone at once."""
+    """Simulate lost phones: days without payments, a PIN reset, then catch-up payments. Half also buy a new phone."""
     rng = town.rng
     who, at_ns = _people(town, LOSE_PHONES_MONTHLY)
     lost_ns = _by_account(town, who, at_ns - rng.integers(1, 6, len(who)) * DAY_NS)
@@ -88,7 +96,7 @@ def _lose_phones(town: Town, pay: Pay) -> None:
 
 
 def _marries(town: Town, who: int, at_ns: int) -> None:
-    """Guests contribute for a week, and strangers get most of it for food, tents and music."""
+    """Simulate a wedding: guests contribute for a week, and most of the money then goes to new payees."""
     rng = town.rng
     for _ in range(int(rng.integers(8, 30))):
         guest = town.customer()
@@ -101,7 +109,7 @@ def _marries(town: Town, who: int, at_ns: int) -> None:
 
 
 def _begins_a_business(town: Town, who: int, at_ns: int) -> None:
-    """Savings go to a supplier, again every few days, and strangers begin to pay."""
+    """Simulate a new business: savings go to a supplier every few days, and strangers start to pay the owner."""
     rng, supplier = town.rng, town.customer()
     for day in range(21):
         day_ns = at_ns + day * DAY_NS
@@ -112,7 +120,7 @@ def _begins_a_business(town: Town, who: int, at_ns: int) -> None:
 
 
 def _travels(town: Town, who: int, at_ns: int) -> None:
-    """For some days every agent, shop and driver is a new one, at any hour."""
+    """Simulate a trip: a few days of payments to new agents, shops and people, at any hour."""
     rng = town.rng
     for _ in range(int(rng.integers(3, 9))):
         payee, kind = ((town.agent(), SEND), (town.customer(), SEND), (rng.choice(town.merchants), TILL))[
@@ -123,7 +131,9 @@ def _travels(town: Town, who: int, at_ns: int) -> None:
 
 
 def _sends_a_little_first(town: Town, who: int, at_ns: int) -> None:
-    """To see that the number is right. The sum follows in minutes or on another day, and is often cashed."""
+    """Simulate a small test payment to a new number, followed minutes or days later by a large one that is often
+    withdrawn.
+    """
     rng, payee, amount = town.rng, town.customer(), _amount(town, who, 2, 12)
     town.add(at_ns, who, payee, SEND, rng.choice(TRIAL_AMOUNTS_MINOR))
     at_ns += town.minutes(10) if rng.random() < 0.7 else int(rng.integers(1, 4)) * DAY_NS + town.minutes(90)
@@ -135,7 +145,7 @@ def _sends_a_little_first(town: Town, who: int, at_ns: int) -> None:
 
 
 def _pays_in_instalments(town: Town, who: int, at_ns: int) -> None:
-    """A builder, or a relative in hospital: the same new number, day after day."""
+    """Simulate daily payments to the same new number, as to a builder or a relative in hospital."""
     payee = town.customer()
     for day in range(int(town.rng.integers(3, 7))):
         town.add(at_ns + day * DAY_NS + town.minutes(120), who, payee, SEND, _amount(town, who, 1, 4))

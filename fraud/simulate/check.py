@@ -1,5 +1,8 @@
-"""A node's fraud check inside the town, and the people who answer it. Model, costs and the ledger's memory of stops are
-the product's own code; the order of the steps is that of node/service/payments/stages/risk.py."""
+"""Applies a node's fraud check inside the simulation, and models how people answer its challenges.
+
+The model, the costs and the ledger's record of earlier stops use the product's own code. The steps run in the same
+order as in node/service/payments/stages/risk.py.
+"""
 
 from __future__ import annotations
 
@@ -39,14 +42,17 @@ from node.ledger.statuses import FraudDecision, TransferCode
 
 SPARES_H, SPARES_ANYBODY_H = 24, 1
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
-_ROUNDING = 0.99  # the sieve picks a little more than it must, since it adds in another order
+_ROUNDING = 0.99  # the pre-filter sums in another order, so it needs a safety margin
 
 Row = npt.NDArray[np.float32]
 
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """Assumptions. A guess at three digits is right once in 1,000: thieves who pass are family, or took the ID, too."""
+    """Assumed rates at which people pass or fail challenges and analysts miss fraud.
+
+    A guess at three digits succeeds once in 1,000, so the thieves who pass are relatives or have also stolen the ID.
+    """
 
     thief_knows_share: float = 0.1
     owner_fails_share: float = 0.08
@@ -72,11 +78,11 @@ class FraudCheck:
     def __init__(self, proofs: Proofs, model: Model, costs: Costs, answers: Answers, from_ns: int) -> None:
         self.sieve = sieve_of(model, costs, from_ns)
         self._proofs, self._model, self._costs, self._answers = proofs, model, costs, answers
-        self._held: list[int] = []  # payments, each known by time + payer
+        self._held: list[int] = []  # each payment is identified by time + payer
         self._challenged: list[int] = []
 
     def stops(self, history: SimulatedHistory) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
-        """Which payments were held or refused, and which were questioned."""
+        """Return two masks over the history: the payments that were held or refused, and those that were challenged."""
         keys = history.times_ns + history.payers
         return np.isin(keys, np.array(self._held, np.int64)), np.isin(keys, np.array(self._challenged, np.int64))
 
@@ -119,7 +125,10 @@ class FraudCheck:
 
 
 def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proof, *, would_ask: bool) -> FraudDecision:
-    """What a node with default settings makes of the model's word on a customer's payment. A test compares the two."""
+    """Return the decision that a node with default settings makes from the model's result for a customer's payment.
+
+    A test compares this function with the node.
+    """
     payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
     if would_ask and (decision is _ALLOW or proof is Proof.SECRET):
         largest_minor = relations.largest_minor(relations.find(payer, payment[PAYEE]))

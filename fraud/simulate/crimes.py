@@ -1,4 +1,4 @@
-"""Which crimes happen in a town, how often, when, to whom and with which mule."""
+"""Plans the simulated fraud incidents: their kinds, frequencies, times, victims and mules."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from fraud.simulate import swindlers, thieves
 from fraud.simulate.incident import Incident, Scene, Script, recruit, resident
 from fraud.simulate.town import DAY_NS, Town, Typology
 
-INCIDENTS_PER_CUSTOMER_MONTH = 0.04  # far above the field's, so that there is something to learn from
-INCIDENTS_MIN = 3  # of each crime
-REUSED_SHARE, REUSED_WITHIN_NS = 0.4, 10 * DAY_NS  # of mules
+INCIDENTS_PER_CUSTOMER_MONTH = 0.04  # far above real rates, so that there is enough fraud to learn from
+INCIDENTS_MIN = 3  # for each kind of fraud
+REUSED_SHARE, REUSED_WITHIN_NS = 0.4, 10 * DAY_NS  # how often, and how soon, a mule is used again
 
 
 @dataclass(frozen=True, slots=True)
 class Crime:
     script: Callable[[Incident], Script]
-    share: float  # of the incidents
-    victims: int = 1  # on average: a caller works down a list of numbers, with one mule
+    share: float  # this kind's share of all incidents
+    victims: int = 1  # the mean number of victims; a scammer calls many numbers with one mule
 
 
 CRIMES = {
@@ -44,7 +44,7 @@ CRIMES = {
 
 @dataclass(frozen=True, slots=True)
 class Plot:
-    """An incident before it begins. The same plots can meet one fraud check after another."""
+    """A planned fraud incident. The same plans can be replayed against different fraud checks."""
 
     at_ns: int
     strategy: Typology
@@ -64,7 +64,7 @@ def usual_incidents(town: Town) -> int:
 
 
 def plots(town: Town, incidents: int, first_day: int = 3, spare_days: int = 0) -> list[Plot]:
-    """About so many. Victims have been there for two days at least."""
+    """Plan about `incidents` incidents. Victims are chosen among accounts that are at least two days old."""
     rng = town.rng
     beginnings = sorted(
         (town.moment(first_day, spare_days), strategy)

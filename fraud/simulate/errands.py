@@ -1,6 +1,7 @@
-"""Honest payments in quick succession, and honest strangers who pay one account: what a careless model takes for a
-drain or for a mule. Shopping trips, bills on pay day, a new customer who tries things out, airtime again and again, a
-village where everything is new, savings groups, people who sell by phone.
+"""Simulates honest bursts of payments, and accounts that many strangers pay, which resemble account drains and mules.
+
+They include shopping trips, bills on pay day, new customers trying the service, repeated airtime purchases, newly
+served villages, savings groups and people who sell by phone.
 """
 
 from __future__ import annotations
@@ -28,20 +29,20 @@ from fraud.simulate.town import (
     rounded,
 )  # fmt: skip
 
-# Shares of: to people, to shops, bills, airtime; the rest is cash at an agent.
+# The shares of payments to people, to shops, for bills and for airtime. The rest are cash withdrawals.
 Mix = tuple[float, float, float, float]
 USUAL: Mix = (0.38, 0.20, 0.08, 0.16)
 SHOPPING: Mix = (0.13, 0.50, 0.12, 0.20)
 BILLS: Mix = (0.20, 0.08, 0.57, 0.12)
 TRYING: Mix = (0.30, 0.25, 0.20, 0.23)
 CALLING: Mix = (0.0, 0.0, 0.0, 1.0)
-Pay = Callable[[Town, Ints, Ints, Mix], None]  # honest.pay
+Pay = Callable[[Town, Ints, Ints, Mix], None]  # the signature of honest.pay
 VILLAGE_EVERY_DAYS = 3
 VILLAGE_PEOPLE, VILLAGE_SHOPS, VILLAGE_BILLERS = 24, 3, 1
 
 
 def run(town: Town, pay: Pay, trips_per_day: float) -> None:
-    """`trips_per_day`: of one customer."""
+    """Add shopping trips, savings groups and home sellers to the population. `trips_per_day` is per customer."""
     rng, everybody = town.rng, np.arange(1, town.customers + 1)
     trips = rng.poisson(town.customers * town.days * trips_per_day)
     who = rng.choice(everybody, trips)
@@ -55,7 +56,7 @@ def run(town: Town, pay: Pay, trips_per_day: float) -> None:
 
 
 def try_things_out(town: Town, who: Ints, at_ns: Ints, pay: Pay) -> None:
-    """The first minutes after the first money came, for those who have just joined."""
+    """Add a burst of payments by most new customers, in the minutes after their first deposit."""
     new = (town.joined_ns[who] > START_NS) & (town.rng.random(len(who)) < 0.7)
     pay(town, *_stops(town, who[new], at_ns[new] + 20 * SECOND_NS, 5), TRYING)
 
@@ -67,7 +68,7 @@ def _moments(town: Town, count: int) -> Ints:
 
 
 def _stops(town: Town, who: Ints, at_ns: Ints, mean: int) -> tuple[Ints, Ints]:
-    """Each person two or more times, seconds to minutes apart; a machine-quick hand now and then."""
+    """Expand each (customer, time) into two or more payment times, seconds to minutes apart."""
     rng = town.rng
     counts = 2 + rng.poisson(mean - 2, len(who))
     first = np.repeat(np.cumsum(counts) - counts, counts)
@@ -78,7 +79,9 @@ def _stops(town: Town, who: Ints, at_ns: Ints, mean: int) -> tuple[Ints, Ints]:
 
 
 def found_villages(town: Town) -> None:
-    """Every few days a village gets its agent: people, shops and a biller join within the hour and use it at once."""
+    """Launch the service in a new village every few days: people, shops and a biller join within an hour and start
+    paying.
+    """
     rng = town.rng
     people, shops = _new(town, np.arange(1, town.customers + 1)), _new(town, town.merchants)
     billers = _new(town, town.billers)
@@ -118,8 +121,9 @@ def _first_day(town: Town, people: Ints, shops: Ints, billers: Ints) -> None:
 
 
 def _groups(town: Town) -> None:
-    """A savings group meets: its members pay the treasurer within the hour, and the pot goes to the one whose turn
-    it is, or to an agent."""
+    """Simulate savings groups: members pay the treasurer at each meeting, and the total goes to one member or an
+    agent.
+    """
     rng = town.rng
     for _ in range(max(1, town.customers // 250)):
         treasurer, size = town.customer(), int(rng.integers(5, 16))
@@ -137,7 +141,7 @@ def _groups(town: Town) -> None:
 
 
 def _sellers(town: Town) -> None:
-    """Some sell from home, to strangers, against money to their own number; then they pay for new goods."""
+    """Simulate home sellers, whom strangers pay on their personal number and who then pay a supplier or withdraw."""
     rng = town.rng
     sellers = rng.choice(np.arange(1, town.customers + 1), max(2, town.customers // 200), replace=False)
     for seller in sellers.tolist():

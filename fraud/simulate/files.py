@@ -1,6 +1,6 @@
-"""A history as Parquet: one row a payment, its features as the node had them before it, and what it turned out to be.
+"""Reads and writes a payment history as Parquet, with each payment's features and label in one row.
 
-The file says which features it holds; one that was made with other features is refused.
+The file records its feature schema, and a file with another schema is refused.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ SCHEMA = pa.schema(
 
 
 def write_simulated(path: Path, customers: int, days: int, seed: int, on_progress: OnProgress) -> int:
-    """Returns the number of payments. Raises ValueError for a town that is too small; the file appears when whole."""
+    """Simulate a history, write it to `path` atomically, and return the number of payments.
+
+    Raises ValueError if there are too few customers or days.
+    """
     partial = path.with_name(path.name + ".partial")
     parts = simulate_in_parts(customers, days, seed, on_progress)
     first = next(parts)
@@ -59,7 +62,11 @@ def _table(history: SimulatedHistory) -> pa.Table:
 
 
 def read_history(path: Path) -> SimulatedHistory:
-    """Raises DataError: no such file, not Parquet, other features, not in order of time, values that are NaN."""
+    """Read a history from Parquet.
+
+    Raises DataError for a missing or invalid file, another feature schema, rows out of time order, or values that are
+    not finite.
+    """
     if not begins_with(path, PARQUET):
         raise DataError(f"{path}: is not Parquet; for a PaySim file say --format paysim")
     try:

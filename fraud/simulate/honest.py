@@ -1,7 +1,8 @@
-"""Honest lives, drawn for the whole town at once; and the honest people who look like criminals for a moment.
+"""Generates the honest payments of the whole simulated population.
 
-For each crime there is a look-alike, so that no single rule separates them: people empty their own account, pay
-strangers much, cash out what has just come, change their PIN, return a wrong transfer, deposit twice, top up a family.
+Each kind of fraud has an honest look-alike, so that no single rule separates the two. Honest customers also empty their
+accounts, pay strangers large amounts, withdraw money that has just arrived, change their PIN, return a mistaken
+transfer, deposit twice and buy airtime for a family.
 """
 
 from __future__ import annotations
@@ -31,8 +32,8 @@ from fraud.simulate.town import (
     rounded,
 )  # fmt: skip
 
-PAYMENTS_PER_DAY = 17.5 / 30  # an account (GSMA 2024)
-ONE_BY_ONE, TRIPS = 0.76, 0.04  # of these: so many alone, and so many trips of several payments each
+PAYMENTS_PER_DAY = 17.5 / 30  # per account (GSMA 2024)
+ONE_BY_ONE, TRIPS = 0.76, 0.04  # single payments, and trips of several payments, as fractions of that rate
 TOP_UPS = np.repeat([2_000, 5_000, 10_000, 25_000, 50_000, 100_000, 200_000], [22, 24, 24, 18, 7, 4, 1])
 
 
@@ -50,7 +51,10 @@ def live(town: Town) -> None:
 
 
 def _occasions(town: Town, per_day: float, spread: float = 0.8) -> tuple[Ints, Ints]:
-    """(customers, moments): how often differs much between people, at which hours a little."""
+    """Draw the customers and times of events.
+
+    Frequency varies widely between customers, and the time of day slightly.
+    """
     rng = town.rng
     everybody = np.arange(1, town.customers + 1)
     start_ns = np.maximum(START_NS, town.joined_ns[everybody]) + 2 * HOUR_NS
@@ -66,7 +70,7 @@ def _occasions(town: Town, per_day: float, spread: float = 0.8) -> tuple[Ints, I
 
 
 def _fund(town: Town, households: Ints) -> None:
-    """Agents get float every few days; each customer begins with a deposit."""
+    """Give agents float every three days, and give each customer a first deposit."""
     rng = town.rng
     for day in range(0, town.days, 3):
         at_ns = START_NS + day * DAY_NS + rng.integers(0, 6 * HOUR_NS, len(town.agents))
@@ -84,7 +88,7 @@ def _fund(town: Town, households: Ints) -> None:
 
 
 def _use_at_once(town: Town, who: Ints, at_ns: Ints, share: float) -> None:
-    """Money is often deposited for a payment that follows within a minute or two, at the same counter."""
+    """Follow the fraction `share` of these deposits with a payment a minute or two later."""
     rng = town.rng
     uses = rng.random(len(who)) < share
     later_ns = at_ns[uses] + (rng.lognormal(np.log(60), 1.2, uses.sum()) * SECOND_NS).astype(np.int64)
@@ -92,7 +96,7 @@ def _use_at_once(town: Town, who: Ints, at_ns: Ints, share: float) -> None:
 
 
 def _households(town: Town) -> Ints:
-    """Pairs that open accounts one after the other: the first thing that one does is to pay the other. (n, 2)"""
+    """Return (n, 2) pairs of customers who open accounts together. The first of each pair soon pays the second."""
     rng = town.rng
     new = np.flatnonzero(town.joined_ns[1 : town.customers + 1] > START_NS) + 1
     pairs = new[: len(new) // 2 * 2].reshape(-1, 2)
@@ -102,7 +106,9 @@ def _households(town: Town) -> Ints:
 
 
 def pay(town: Town, who: Ints, at_ns: Ints, mix: errands.Mix) -> None:
-    """One payment for each person and moment: to friends, now and then to strangers, at shops, to billers."""
+    """Add one payment for each customer and time: to a friend, a stranger, a shop, a biller, an agent or for
+    airtime.
+    """
     rng = town.rng
     amounts = rounded(rng, town.typical[who] * rng.lognormal(0, 0.8, len(who)))
     what = rng.random(len(who))
@@ -129,14 +135,17 @@ def pay(town: Town, who: Ints, at_ns: Ints, mix: errands.Mix) -> None:
 
 
 def _deposit(town: Town) -> None:
-    """Cash comes in at the usual agents; some people take most of it out again within the hour, habitually."""
+    """Add cash deposits, mostly at each customer's usual agent.
+
+    Some customers habitually withdraw again within an hour.
+    """
     rng = town.rng
     who, at_ns = _occasions(town, PAYMENTS_PER_DAY * 0.38)
     agents = np.where(rng.random(len(who)) < 0.85, town.home[who, 0], rng.choice(town.agents, len(who)))
     amounts = rounded(rng, town.typical[who] * rng.lognormal(0.8, 0.8, len(who)))
     town.add_many(at_ns, agents, who, SEND, amounts)
     _use_at_once(town, who, at_ns, 0.3)
-    twice = rng.random(len(who)) < 0.03  # forgot something: a second deposit minutes later
+    twice = rng.random(len(who)) < 0.03  # a second deposit minutes later
     town.add_many(
         at_ns[twice] + rng.integers(1, 40, twice.sum()) * MINUTE_NS, agents[twice], who[twice], SEND,
         rounded(rng, amounts[twice] * rng.uniform(0.3, 1.2, twice.sum())),
@@ -148,7 +157,7 @@ def _deposit(town: Town) -> None:
 
 
 def _pay_days(town: Town) -> None:
-    """Half are paid once a month; of those some send nearly all of it on within the day: rent, family, savings."""
+    """Pay half of the customers a monthly salary. Some of them send nearly all of it on within the day."""
     rng = town.rng
     paid = np.flatnonzero(rng.random(town.customers) < 0.5) + 1
     spends_all = rng.random(len(paid)) < 0.25
@@ -164,7 +173,7 @@ def _pay_days(town: Town) -> None:
 
 
 def _merchants(town: Town) -> None:
-    """Shops take their money home every day or two; some send it on several times a day, as soon as it comes."""
+    """Transfer shops' takings to their owners every day or two, and for some shops several times a day."""
     rng = town.rng
     owners = rng.integers(1, town.customers + 1, len(town.merchants))
     hasty = rng.random(len(town.merchants)) < 0.15
@@ -189,7 +198,7 @@ def _look_alikes(town: Town) -> None:
 
 
 def _resets_the_pin(town: Town, who: int, at_ns: int) -> None:
-    """A forgotten PIN; the payment that was wanted follows, sometimes a large one."""
+    """Simulate a forgotten PIN: a reset, followed by a payment that may be large."""
     town.add(at_ns, who, 0, FUNDING, 0, PIN_RESET)
     share = town.rng.uniform(0.1, 0.9) * 1_000_000
     town.add(at_ns + town.minutes(40), who, int(town.friends[who, 0]), SEND, share, SHARE)
@@ -204,7 +213,7 @@ def _empties_the_account(town: Town, who: int, at_ns: int) -> None:
 
 
 def _pays_a_stranger_much(town: Town, who: int, at_ns: int) -> None:
-    """Rent, school fees, a second-hand phone."""
+    """Simulate a large payment to a new payee, such as rent or school fees."""
     rng = town.rng
     amount = rounded(rng, town.typical[who] * rng.uniform(2, 10))
     town.add(at_ns, town.issuer, who, FUNDING, amount * 1.2)
@@ -212,7 +221,7 @@ def _pays_a_stranger_much(town: Town, who: int, at_ns: int) -> None:
 
 
 def _returns_a_mistake(town: Town, who: int, at_ns: int) -> None:
-    """Somebody mistyped a number; the money goes back to whom it came from."""
+    """Simulate a payment to a mistyped number, which its receiver sends back."""
     sender = town.customer()
     amount = rounded(town.rng, town.typical[sender] * town.rng.uniform(0.5, 3))
     town.add(at_ns, sender, who, SEND, amount)
@@ -226,7 +235,7 @@ def _tops_up_the_family(town: Town, who: int, at_ns: int) -> None:
 
 
 def _is_helped_abroad(town: Town, who: int, at_ns: int) -> None:
-    """A relative deposits at an agent far away, and part of it is cashed at home."""
+    """Simulate a relative's deposit at a distant agent, part of which is then withdrawn at the usual agent."""
     rng = town.rng
     amount = rounded(rng, town.typical[who] * rng.uniform(1, 5))
     town.add(at_ns, town.agent(), who, SEND, amount)
@@ -234,7 +243,7 @@ def _is_helped_abroad(town: Town, who: int, at_ns: int) -> None:
 
 
 def _moves_float(town: Town, _: int, at_ns: int) -> None:
-    """Agents lend each other float in round pieces."""
+    """Simulate one agent lending float to another in round amounts."""
     lender, borrower = town.agent(), town.agent()
     for _ in range(int(town.rng.integers(1, 4))):
         at_ns += town.minutes(8)

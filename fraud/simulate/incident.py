@@ -1,7 +1,9 @@
-"""What all criminals share: they see what became of a payment, try again when it was stopped, and have mules.
+"""Implements the behaviour that all simulated fraudsters share: retrying stopped payments, and cashing out through
+mules.
 
-A crime is a generator that pays through the scene and yields the nanoseconds that it waits. So what would follow from a
-stopped payment does not happen. Each incident draws its own numbers, so it begins alike under any fraud check.
+A fraud script is a generator that pays through the `Scene` and yields the nanoseconds to wait. A stopped payment
+therefore also prevents the payments that would have followed it. Each incident has its own random generator, so it
+starts the same way under any fraud check.
 """
 
 from __future__ import annotations
@@ -27,16 +29,16 @@ from fraud.simulate.town import (
 )
 
 Script = Iterator[int]
-RETRIES_MAX = 3  # of one account in one incident
+RETRIES_MAX = 3  # per account and incident
 PIECES_MAX = 16
 WORTH_IT_MINOR = 5_000
 PAYMENT_MAX_MINOR, FEE_MAX_MINOR = 25_000_000, 10_800
-RECRUITED_SHARE = 0.45  # of mules: customers of any age; the others' accounts are young
+RECRUITED_SHARE = 0.45  # the share of mules with accounts of any age; the others have new accounts
 YOUNG_NS = 30 * DAY_NS
 
 
 class Hand(Enum):
-    """Who holds the phone, which decides how a question is answered."""
+    """Who is operating the phone, which determines how a challenge is answered."""
 
     OWNER = auto()
     THIEF = auto()
@@ -46,9 +48,9 @@ class Hand(Enum):
 
 class Result(Enum):
     PAID = auto()
-    IMPOSSIBLE = auto()  # by balance or tariff
-    STOPPED = auto()  # refused, or left at a question: another try is possible
-    EXPOSED = auto()  # an analyst or the victim has understood
+    IMPOSSIBLE = auto()  # the balance or the tariff does not allow it
+    STOPPED = auto()  # refused, or abandoned at a challenge; a retry is possible
+    EXPOSED = auto()  # an analyst or the victim has recognised the fraud
 
 
 class Scene(Protocol):
@@ -68,12 +70,12 @@ class Scene(Protocol):
 
 
 def recruit(town: Town, rng: np.random.Generator, at_ns: int) -> int:
-    """A mule. Young or not, the account has an honest life as well."""
+    """Choose a customer to act as a mule. The account also makes honest payments."""
     return resident(town, rng, at_ns - HOUR_NS, 0 if rng.random() < RECRUITED_SHARE else at_ns - YOUNG_NS)
 
 
 def resident(town: Town, rng: np.random.Generator, before_ns: int, after_ns: int = 0) -> int:
-    """A customer who joined between two moments; where few did, one of long standing."""
+    """Choose a random customer who joined between the two times, or a long-standing one if none is found."""
     drawn = rng.integers(1, town.customers + 1, 200)
     joined_ns = town.joined_ns[drawn]
     fitting = drawn[(after_ns < joined_ns) & (joined_ns < before_ns)]
@@ -88,18 +90,18 @@ class Incident:
     strategy: Typology
     victim: int
     mule: int
-    luck: float  # 0..1, the same for all questions: a thief knows the answer or does not
+    luck: float  # 0..1, used for every challenge: a thief either knows the answers or does not
     cash_after_minutes: float = 15.0
-    taken_minor: int = 0  # has left the victim
-    passed_minor: int = 0  # of that, what came to mules
-    stuck_minor: int = 0  # of that, what mules could not get out
-    stops: dict[int, int] = field(default_factory=dict)  # by payer
+    taken_minor: int = 0  # taken from the victim
+    passed_minor: int = 0  # the part of taken_minor that reached mules
+    stuck_minor: int = 0  # the part of passed_minor that mules could not withdraw
+    stops: dict[int, int] = field(default_factory=dict)  # the number of stopped payments, by payer
 
     def minutes(self, median: float) -> int:
         return int(self.rng.lognormal(np.log(median), 0.7) * MINUTE_NS) + SECOND_NS
 
     def days(self, count: int) -> int:
-        """Until an hour of a later day at which honest people pay, too."""
+        """Return the nanoseconds until a typical payment hour `count` days from now."""
         now_ns, hour = self.scene.now_ns, self.rng.choice(24, p=HOUR_SHARE) + self.rng.random()
         return CURRENCY.clock.midnight_ns(now_ns) + count * DAY_NS + int(hour * HOUR_NS) - now_ns
 
@@ -110,7 +112,7 @@ class Incident:
         return int(self.scene.town.typical[self.victim] * self.rng.uniform(least, most))
 
     def clean_mule(self) -> int:
-        """One that the fraud check has met is not used again."""
+        """Return the incident's mule, first replacing it if the fraud check has stopped it before."""
         if self.mule in self.scene.burnt_mules or self.mule == self.victim:
             self.change_mule()
         return self.mule
@@ -119,11 +121,11 @@ class Incident:
         self.mule = recruit(self.scene.town, self.rng, self.scene.now_ns)
 
     def take(self, amount_minor: int, hand: Hand = Hand.THIEF, payee: int = 0, kind: int = SEND) -> Script:
-        """From the victim to a mule, or to a payee where it is gone at once."""
+        """Move money from the victim to a mule or, if `payee` is given, to a payee from whom it cannot be recovered."""
         yield from self._move(hand, self.victim, payee, kind, amount_minor)
 
     def _move(self, hand: Hand, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
-        """After each stop in smaller pieces. Returns what was paid."""
+        """Pay `total_minor`, in smaller pieces after each stop, and return the amount that was paid."""
         left_minor = piece_minor = total_minor
         for _ in range(PIECES_MAX):
             wanted_minor = min(
@@ -151,7 +153,9 @@ class Incident:
         return self.stops.get(payer, 0) > RETRIES_MAX
 
     def _after_stop(self, hand: Hand, payer: int, result: Result) -> int:
-        """The wait until the next try: minutes, a day, or until the ledger has forgotten the stop."""
+        """Record a stop and return the wait until the next attempt: minutes, a day, or until the ledger forgets the
+        stop.
+        """
         self.stops[payer] = RETRIES_MAX + 1 if result is Result.EXPOSED else self.stops.get(payer, 0) + 1
         if hand is Hand.MULE:
             self.scene.burnt_mules.add(payer)
@@ -169,7 +173,10 @@ class Incident:
             self.scene.start(self._cash(mule, amount_minor), self.scene.now_ns + wait_ns)
 
     def _cash(self, mule: int, loot_minor: int) -> Script:
-        """At the mule's own agent or at any, whole or in pieces; every fourth time over a second mule."""
+        """Have a mule withdraw stolen money at an agent, whole or in pieces.
+
+        One time in four, it goes through another mule.
+        """
         town, rng = self.scene.town, self.rng
         left_minor = loot_minor
         if mule > town.customers or rng.random() < 0.25:
@@ -183,5 +190,5 @@ class Incident:
                 agent = int(rng.choice(town.home[mule] if rng.random() < 0.5 else town.agents))
                 left_minor -= yield from self._move(Hand.MULE, mule, agent, SEND, left_minor // pieces)
                 yield self.minutes(15)
-        if self._has_given_up(mule):  # whatever else stays with a mule is as good as gone
+        if self._has_given_up(mule):  # money with a mule who has not given up counts as lost
             self.stuck_minor += min(left_minor, self.scene.balance_minor(mule))

@@ -1,5 +1,8 @@
-"""Whether a payer in the town has something to be asked for that only the owner knows: digits of the ID, or, while a
-PIN that the ID may have reset is fresh, of an old acquaintance whom no screen shows."""
+"""Determines whether a simulated payer can be given a challenge that only the owner can answer.
+
+The usual challenge asks for digits of the ID number. After a recent PIN reset, the thief may know the ID. The challenge
+then needs a long-known payee whose number no screen shows.
+"""
 
 from __future__ import annotations
 
@@ -9,18 +12,18 @@ from fraud.simulate.town import AMOUNT, DAY_NS, KIND, PAYEE, PAYER, SEND, TIME, 
 from node.ledger import features as f
 from node.ledger import relations
 
-FRESH_NS = 7 * DAY_NS  # of a PIN, and of an acquaintance
+FRESH_NS = 7 * DAY_NS  # how long a PIN reset or a payee counts as recent
 SHOWN_PAYEES = 3
 
 
 class Proof(Enum):
     SECRET = auto()
-    SPENT_ID = auto()  # every thief is taken to know the ID once it got a new PIN; it replaces no hold
+    SPENT_ID = auto()  # only the ID is left, which a thief knows after a PIN reset; it cannot replace a hold
 
 
 class Proofs:
     def __init__(self, town: Town, events: Ints) -> None:
-        """From what people meant to pay, of which a few payments fail for want of money."""
+        """Index the planned payments between customers. A few of them will fail for lack of money, which is ignored."""
         self._to_people = events[(events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= town.customers).all(axis=1)]
         self._payers = self._to_people[:, PAYER].copy()
 

@@ -1,5 +1,8 @@
-"""From intentions to a history, in order of time: honest events in compiled runs, and between them the criminals, who
-act on what they see. With a fraud check, each payment meets it before the money moves."""
+"""Runs the simulation in time order and produces its history.
+
+Honest events run in compiled batches, and between them the fraudsters act on the results of their payments. An optional
+fraud check decides each payment before money moves.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +36,14 @@ from fraud.simulate.town import (
 from node.ledger import features as f
 
 PART_PAYMENTS = 200_000
-_STEP_PAYMENTS_MAX = 64  # that a script makes without waiting in between
+_STEP_PAYMENTS_MAX = 64  # the most payments that a script makes without waiting
 
-OnProgress = Callable[[int, int], None]  # events done, events in all
+OnProgress = Callable[[int, int], None]  # events done, total events
 
 
 @dataclass(frozen=True, slots=True)
 class SimulatedHistory:
-    """One row for each payment that was tried, in time order."""
+    """A history of attempted payments in time order, with their features and labels, as columns."""
 
     features: npt.NDArray[np.float32]  # (n, FEATURE_COUNT)
     typology: npt.NDArray[np.int8]  # Typology
@@ -49,8 +52,8 @@ class SimulatedHistory:
     payers: Ints
     payees: Ints
     kinds: npt.NDArray[np.int8]  # PaymentKind
-    cases: npt.NDArray[np.int32]  # which incident, 0 = none
-    weights: npt.NDArray[Any] | None = None  # for how many payments a row stands; None = each for itself
+    cases: npt.NDArray[np.int32]  # the incident's number; 0 = no incident
+    weights: npt.NDArray[Any] | None = None  # how many payments each row stands for; None = one each
 
     @property
     def fraud(self) -> npt.NDArray[np.int8]:
@@ -61,13 +64,13 @@ class SimulatedHistory:
         return np.ones(len(self.typology)) if self.weights is None else self.weights.astype(np.float64)
 
     def only(self, rows: npt.NDArray[Any]) -> SimulatedHistory:
-        """By a mask or by row numbers."""
+        """Return the selected rows, given as a mask or as row numbers."""
         columns = {name: getattr(self, name) for name in self.__slots__}
         return SimulatedHistory(**{name: column[rows] for name, column in columns.items() if column is not None})
 
 
 def joined(parts: Sequence[SimulatedHistory]) -> SimulatedHistory:
-    """Of parts without weights."""
+    """Concatenate histories. Weights are not kept."""
     names = (name for name in SimulatedHistory.__slots__ if name != "weights")
     return SimulatedHistory(*(np.concatenate([getattr(part, name) for part in parts]) for name in names))
 
@@ -79,7 +82,7 @@ class Check(Protocol):
 
 
 def simulate(customers: int, days: int, seed: int, *, is_new: bool = False) -> SimulatedHistory:
-    """The whole history at once, with nothing stopped. Raises ValueError for a town that is too small."""
+    """Simulate a whole history without a fraud check. Raises ValueError if there are too few customers or days."""
     return joined(list(simulate_in_parts(customers, days, seed, lambda _done, _total: None, is_new=is_new)))
 
 
@@ -96,7 +99,7 @@ def simulate_in_parts(
 
 
 class TownRun:
-    """One run through a town's days; the `Scene` of its incidents."""
+    """One run of the simulation over a population's events. It implements `Scene` for the fraud incidents."""
 
     def __init__(
         self,
@@ -106,7 +109,7 @@ class TownRun:
         check: Check | None = None,
         columns: Ints | None = None,
     ) -> None:
-        """`columns`: the accounts as an earlier run left them."""
+        """Prepare a run. `columns`, if given, are the account rows at the end of an earlier run."""
         self.town, self.now_ns, self.events_done = town, 0, 0
         self.burnt_mules: set[int] = set()
         self._events, self._times_ns = events, events[:, TIME].copy()
@@ -121,7 +124,10 @@ class TownRun:
         self.incidents = [plot.begin(self, case) for case, plot in enumerate(plots, 1)]
 
     def parts(self) -> Iterator[SimulatedHistory]:
-        """Incidents are played to their end, though the history ends with the town's last day."""
+        """Run the simulation and yield its history in parts.
+
+        Incidents run to completion, but payments after the last day are left out of the history.
+        """
         while self._waiting or self.events_done < len(self._events):
             until_ns = self._waiting[0][0] if self._waiting else self.town.end_ns
             due = int(self._times_ns.searchsorted(until_ns)) - self.events_done

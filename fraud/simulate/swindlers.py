@@ -1,4 +1,6 @@
-"""Crimes without a stolen PIN: victims who are talked into paying, and agents who cheat or are cheated."""
+"""Defines the fraud scripts that need no stolen PIN: scams that persuade a victim to pay, and fraud by or against
+agents.
+"""
 
 from __future__ import annotations
 
@@ -6,20 +8,24 @@ from fraud.simulate.incident import Hand, Incident, Result, Script, resident
 from fraud.simulate.thieves import prime
 from fraud.simulate.town import DAY_NS, SEND, START_NS, TILL, rounded
 
-BAND_FLOORS = (10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100)  # just above a commission's edge
+# amounts just above the boundaries of commission bands
+BAND_FLOORS = (10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100)
 CLAIMS_MINOR = (100_000, 150_000, 200_000, 250_000, 300_000, 500_000, 863_000)
 GREEDY_AGENTS_ONE_IN = 12
 
 
 def social(swindle: Incident) -> Script:
-    """One to three times the usual; some victims do it again within the day."""
+    """Persuade the victim to send one to three times their usual amount. Some victims pay again the same day."""
     for _ in range(1 + int(swindle.rng.random() < 0.3)):
         yield from swindle.take(swindle.of_usual(1, 3), Hand.DECEIVED)
         yield swindle.minutes(300)
 
 
 def customer_care(swindle: Incident) -> Script:
-    """The account is said to be in danger. Half of the callers begin with a "test"."""
+    """Pose as customer care and have the victim move the balance to safety.
+
+    Half of the scams start with a test payment.
+    """
     if swindle.rng.random() < 0.5:
         prime(swindle, Hand.DECEIVED)
         yield swindle.minutes(5)
@@ -27,13 +33,16 @@ def customer_care(swindle: Incident) -> Script:
 
 
 def fake_reversal(swindle: Incident) -> Script:
-    """A faked message says that money came by mistake. All who are sent to one mule have read the same sum."""
+    """Claim by a fake SMS that money was sent by mistake, and ask for it back.
+
+    All of a mule's victims get the same claim.
+    """
     claimed_minor = CLAIMS_MINOR[swindle.mule % len(CLAIMS_MINOR)]
     yield from swindle.take(min(claimed_minor, swindle.of_usual(5, 7)), Hand.DECEIVED)
 
 
 def real_reversal(swindle: Incident) -> Script:
-    """Stolen money does come, and nearly all of it is asked on to a third number half an hour later."""
+    """Send the victim stolen money, and about half an hour later have nearly all of it forwarded to a third number."""
     scene, rng = swindle.scene, swindle.rng
     robbed = resident(scene.town, rng, scene.now_ns - 2 * DAY_NS)
     amount_minor = int(rounded(rng, swindle.of_usual(2, 12)))
@@ -45,9 +54,9 @@ def real_reversal(swindle: Incident) -> Script:
 
 
 def fake_till(swindle: Incident) -> Script:
-    """One of the youngest tills sells nothing: strangers pay it once, and the money does not stay there for long."""
+    """Have the victim pay a recently opened till that sells nothing and soon passes the money on."""
     scene, town = swindle.scene, swindle.scene.town
-    whole_days = (scene.now_ns - START_NS) // DAY_NS  # so that one caller's victims mostly meet the same till
+    whole_days = (scene.now_ns - START_NS) // DAY_NS  # so that one scammer's victims mostly pay the same till
     tills = town.merchants[town.joined_ns[town.merchants] < START_NS + whole_days * DAY_NS]
     youngest = tills[town.joined_ns[tills].argsort(kind="stable")][-max(1, len(tills) // 8) :]
     till, amount_minor = (
@@ -64,7 +73,7 @@ def _greedy_agent(swindle: Incident) -> int:
 
 
 def split_deposits(swindle: Incident) -> Script:
-    """The operator loses commission; no customer loses anything."""
+    """Have an agent split a deposit to earn more commission. Only the operator loses money."""
     rng, agent = swindle.rng, _greedy_agent(swindle)
     floor_minor = int(rng.choice(BAND_FLOORS))
     for _ in range(int(rng.integers(2, 7))):
@@ -74,14 +83,16 @@ def split_deposits(swindle: Incident) -> Script:
 
 
 def direct_deposit(swindle: Incident) -> Script:
-    """The sender hands cash to an agent for somebody far away: the operator loses the fee for a transfer."""
+    """Have an agent deposit cash straight into a distant person's account, so that the operator loses the transfer
+    fee.
+    """
     yield swindle.minutes(1)
     amount_minor = int(rounded(swindle.rng, swindle.of_usual(0.5, 4)))
     swindle.scene.pay(swindle, Hand.OWNER, _greedy_agent(swindle), swindle.victim, SEND, amount_minor)
 
 
 def float_drain(swindle: Incident) -> Script:
-    """A faked confirmation has an agent pay out float to strangers, again and again until somebody notices."""
+    """Trick an agent with fake confirmations into sending float to mules, up to three times."""
     rng = swindle.rng
     swindle.victim = int(rng.choice(swindle.scene.town.agents))
     for _ in range(int(rng.integers(1, 4))):

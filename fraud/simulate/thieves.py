@@ -1,5 +1,7 @@
-"""Thieves who have the victim's phone or SIM and the PIN, and who know the rules. Amounts and delays are drawn, so that
-there is no one script to learn."""
+"""Defines the fraud scripts of thieves who have the victim's phone or SIM and PIN, and who know the fraud rules.
+
+Amounts and delays are random, so that the model cannot learn one fixed pattern.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,7 @@ from fraud.simulate.changes import TRIAL_AMOUNTS_MINOR
 from fraud.simulate.incident import Hand, Incident, Result, Script
 from fraud.simulate.town import AIRTIME, COOL_DOWN_FROM_MINOR, COOL_DOWN_NS, SEND
 
-_PATIENCE_MINUTES = (15, 180, 1_440, 1_440, 2_880)  # of a mule, before cashing
+_PATIENCE_MINUTES = (15, 180, 1_440, 1_440, 2_880)  # how long a mule waits before withdrawing
 
 
 def at_once(theft: Incident) -> Script:
@@ -23,7 +25,7 @@ def at_once(theft: Incident) -> Script:
 
 
 def prime(theft: Incident, hand: Hand = Hand.THIEF) -> None:
-    """Makes the mule a known payee: mostly with a trifle, sometimes with what the victim might send anybody."""
+    """Make the mule a known payee of the victim, usually with a tiny payment and sometimes with an ordinary one."""
     rng = theft.rng
     amount_minor = (
         int(rng.choice(TRIAL_AMOUNTS_MINOR)) if rng.random() < 0.8 else theft.of_usual(0.3, 1) // 1_000 * 1_000
@@ -33,7 +35,10 @@ def prime(theft: Incident, hand: Hand = Hand.THIEF) -> None:
 
 
 def primed(theft: Incident) -> Script:
-    """Some wait for more than the week in which a relation counts as young."""
+    """Make the mule a known payee, wait, and take the rest.
+
+    Some thieves wait out the week in which a payee counts as new.
+    """
     rng = theft.rng
     theft.cash_after_minutes = rng.choice(_PATIENCE_MINUTES)
     for _ in range(int(rng.choice([1, 1, 1, 2, 3]))):

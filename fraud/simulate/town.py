@@ -1,7 +1,7 @@
-"""Who lives in the simulated town, and the list of what they mean to do. Amounts are minor units of shillings.
+"""Defines the simulated population and its planned payments. Amounts are in minor units of Kenyan shillings.
 
-An event is a row of int64: what becomes of it (is there enough money? what was the last receipt?) is settled in the
-replay, where the balances are.
+Each planned event is a row of int64. Whether it succeeds, and any amount that depends on a balance, is determined when
+the simulation runs.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ START_NS = 1_767_225_600_000_000_000  # 2026-01-01 00:00 UTC
 HOUR_NS, DAY_NS, MINUTE_NS, SECOND_NS = f.HOUR_NS, 24 * f.HOUR_NS, 60_000_000_000, 1_000_000_000
 FIRST_MIDNIGHT_NS = CURRENCY.clock.midnight_ns(START_NS)
 CUSTOMERS_MIN, DAYS_MIN = 200, 10
-LAUNCH_DAYS = 14  # within which a new operator's customers join
-COOL_DOWN_NS, COOL_DOWN_FROM_MINOR = DAY_NS, 1_000_000  # a node's rule after a PIN reset, as shipped
+LAUNCH_DAYS = 14  # a new operator's customers join within this many days
+COOL_DOWN_NS, COOL_DOWN_FROM_MINOR = DAY_NS, 1_000_000  # a node's default cool-down after a PIN reset
 # Share of payments by hour of the day, local time (PaySim's aggregates of a real operator).
 HOUR_SHARE = np.array(
     [3.3, 1.2, 0.28, 0.1, 0.1, 0.1, 0.2, 0.35, 0.95, 1.4, 1.2, 1.6, 2.5, 3.6, 4.4, 4.4, 6.1, 7.0, 10.6, 12.9, 12.9,
@@ -33,8 +33,9 @@ HOUR_SHARE = HOUR_SHARE / HOUR_SHARE.sum()
 SEND, TILL, BILL, AIRTIME = (
     int(kind) for kind in (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
 )
-FUNDING = 0  # not a payment that anybody scores: float for an agent, a salary
-EXACT, SHARE, OF_LAST_IN, PIN_RESET = range(4)  # amount: minor units, or ppm of the balance, or ppm of the last receipt
+FUNDING = 0  # an unscored credit, such as an agent's float or a salary
+# Event modes. The amount is in minor units (EXACT), ppm of the balance (SHARE) or ppm of the last receipt (OF_LAST_IN).
+EXACT, SHARE, OF_LAST_IN, PIN_RESET = range(4)
 TIME, PAYER, PAYEE, KIND, MODE, AMOUNT, LABEL, CASE = range(8)
 FIELDS = 8
 
@@ -43,28 +44,31 @@ Ints = npt.NDArray[np.int64]
 
 class Typology(IntEnum):
     HONEST = 0
-    TAKE_OVER = 1  # SIM swap or stolen PIN, then the balance goes at once
-    MULE = 2  # passes stolen money on, over one hop or two
+    TAKE_OVER = 1  # SIM swap or stolen PIN, and the balance is taken at once
+    MULE = 2  # a mule passes stolen money on, over one or two hops
     SOCIAL = 3  # the victim is talked into paying
-    FAKE_REVERSAL = 4  # "returns" money that never came
-    REAL_REVERSAL = 5  # returns stolen money that did come, to a third number
-    SPLIT_DEPOSITS = 6  # an agent cuts a deposit into pieces for the commission
+    FAKE_REVERSAL = 4  # the victim "returns" money that never arrived
+    REAL_REVERSAL = 5  # the victim receives stolen money and "returns" it to a third number
+    SPLIT_DEPOSITS = 6  # an agent splits a deposit to earn more commission
     DIRECT_DEPOSIT = 7  # an agent deposits into a stranger's account
-    FAKE_TILL = 8  # customers pay a till that is nobody's shop
-    AIRTIME_DRAIN = 9  # an account is emptied as airtime
-    FLOAT_DRAIN = 10  # an agent's float goes after a faked confirmation
-    FOUND = 11  # of an operator's own history: found to be fraud, of whatever kind
-    PRIMED = 12  # a little first, so that the mule is known, and the rest a day or some later
-    DAY_BY_DAY = 13  # about a fifth each day
-    AFTER_RESET = 14  # a new PIN, and then the cool-down is waited out or undercut
-    USUAL_AGENT = 15  # cash where the victim always gets it
+    FAKE_TILL = 8  # customers pay a till that belongs to no real shop
+    AIRTIME_DRAIN = 9  # an account is emptied by buying airtime
+    FLOAT_DRAIN = 10  # an agent pays out float after a fake confirmation
+    FOUND = 11  # labelled as fraud in an operator's own history; the kind is unknown
+    PRIMED = 12  # a small payment makes the mule a known payee, and the rest follows days later
+    DAY_BY_DAY = 13  # about a fifth of the balance is taken each day
+    AFTER_RESET = 14  # the thief resets the PIN, then waits out the cool-down or stays below its amount
+    USUAL_AGENT = 15  # the thief withdraws at the victim's usual agent
     CUT_UP = 16  # many payments of about the victim's usual size
     CUSTOMER_CARE = 17  # a caller has the victim move the balance to a "safe account"
 
 
 @dataclass(slots=True)
 class Town:
-    """Account numbers from 1: customers, then agents, merchants, billers, the airtime provider, the issuer."""
+    """The simulated accounts, their habits and their planned events.
+
+    Account numbers start at 1: customers, then agents, merchants, billers, the airtime provider and the issuer.
+    """
 
     rng: np.random.Generator
     customers: int
@@ -74,11 +78,11 @@ class Town:
     billers: Ints
     airtime: int
     issuer: int
-    joined_ns: Ints  # of each account; 0 is nobody's
-    typical: npt.NDArray[np.float64]  # what a customer usually sends; 0 is nobody's
+    joined_ns: Ints  # when each account was opened; index 0 is unused
+    typical: npt.NDArray[np.float64]  # each customer's usual amount; index 0 is unused
     home: Ints  # (customers + 1, 3): the agents that a customer uses
-    hours: npt.NDArray[np.float64]  # (profiles, 24): shares, added up
-    profile: Ints  # of a customer
+    hours: npt.NDArray[np.float64]  # (profiles, 24): cumulative shares of payments by hour
+    profile: Ints  # each customer's row in `hours`
     friends: Ints  # (customers + 1, 8)
     chunks: list[Ints] = field(default_factory=list)
     single: list[tuple[int, ...]] = field(default_factory=list)
@@ -88,7 +92,7 @@ class Town:
         return START_NS + self.days * DAY_NS
 
     def add_many(self, at_ns: Ints, payer: Any, payee: Any, kind: Any, amount: Any, mode: int = EXACT) -> None:
-        """Honest events, all arguments (n,) or one for all."""
+        """Add honest events. Each argument is an array with one value per event, or a single value for all of them."""
         rows = np.zeros((len(at_ns), FIELDS), dtype=np.int64)
         for column, values in ((TIME, at_ns), (PAYER, payer), (PAYEE, payee), (KIND, kind), (AMOUNT, amount)):
             rows[:, column] = values
@@ -100,7 +104,7 @@ class Town:
             self.single.append((int(at_ns), int(payer), int(payee), kind, mode, int(amount), 0, 0))
 
     def events(self) -> Ints:
-        """In order of time; of equal times the earlier intention first. Only accounts that exist take part."""
+        """Return all planned events in time order, without those outside the period or before an account was opened."""
         rows = np.concatenate([*self.chunks, np.array(self.single, dtype=np.int64).reshape(-1, FIELDS)])
         rows = rows[(rows[:, TIME] >= START_NS) & (rows[:, TIME] < self.end_ns)]
         joined_ns = np.maximum(self.joined_ns[rows[:, PAYER]], self.joined_ns[rows[:, PAYEE]])
@@ -108,14 +112,14 @@ class Town:
         return rows[np.argsort(rows[:, TIME], kind="stable")]
 
     def moment(self, first_day: float, spare_days: int = 0) -> int:
-        """Any moment from a day on until some days before the end, at the hours of the town."""
+        """Return a random time from `first_day` until `spare_days` before the end, at a typical hour for payments."""
         day = int(self.rng.uniform(first_day, self.days - spare_days))
         hour = int(self.rng.choice(24, p=HOUR_SHARE))
         return FIRST_MIDNIGHT_NS + day * DAY_NS + hour * HOUR_NS + int(self.rng.integers(0, HOUR_NS))
 
     @staticmethod
     def local_ns(day: Any, hour: Any) -> Any:
-        """The moment at which this hour of this day (from 0) begins on the town's clocks."""
+        """Return the time at which a local hour of a simulated day begins. Days count from 0."""
         return FIRST_MIDNIGHT_NS + (np.asarray(day, np.int64) * 24 + hour) * HOUR_NS
 
     def customer(self) -> int:
@@ -129,7 +133,11 @@ class Town:
 
 
 def found(customers: int, days: int, seed: int, *, is_new: bool = False) -> Town:
-    """`is_new`: its operator begins on the first day. Raises ValueError when it would be too small for any crime."""
+    """Create a population.
+
+    With `is_new`, the operator launches on the first day. Raises ValueError if there are too few customers or days to
+    simulate fraud.
+    """
     if customers < CUSTOMERS_MIN or days < DAYS_MIN:
         raise ValueError(f"a town needs at least {CUSTOMERS_MIN} customers and {DAYS_MIN} days")
     rng = np.random.default_rng(seed)
@@ -137,15 +145,15 @@ def found(customers: int, days: int, seed: int, *, is_new: bool = False) -> Town
     edges = customers + 1 + np.concatenate([[0], np.cumsum(counts)])
     agents, merchants, billers = (np.arange(edges[k], edges[k + 1], dtype=np.int64) for k in range(3))
     airtime = int(edges[-1])
-    # Three in four were there before; the rest join while we look. So do one in four of the shops.
+    # Three in four customers and shops joined before the simulation starts, and the rest join during it.
     joined_days = np.where(
         rng.random(airtime + 2) < 0.75, -rng.exponential(300, airtime + 2) - 1, rng.uniform(0, days, airtime + 2)
     )
     joined_days[agents] = -rng.uniform(30, 900, len(agents))
-    joined_days[[edges[2], airtime, airtime + 1]] = -900  # one biller at least was always there
+    joined_days[[edges[2], airtime, airtime + 1]] = -900  # at least one biller exists from the start
     if is_new:
         joined_days = rng.uniform(0, min(days, LAUNCH_DAYS), airtime + 2)
-        joined_days[customers + 1 :] *= rng.random(airtime + 1 - customers) < 0.4  # most shops are there at the launch
+        joined_days[customers + 1 :] *= rng.random(airtime + 1 - customers) < 0.4  # most shops exist at the launch
         joined_days[[*agents, edges[1], edges[2], airtime, airtime + 1]] = 0
     joined_days[0] = -900
     hours = HOUR_SHARE * rng.gamma(2.0, 1.0, (64, 24))
@@ -169,7 +177,7 @@ def found(customers: int, days: int, seed: int, *, is_new: bool = False) -> Town
 
 
 def rounded(rng: np.random.Generator, amounts: npt.NDArray[Any] | float) -> Any:
-    """People say round amounts: whole shillings always, tens or hundreds often."""
+    """Round amounts down as people do: always to whole shillings, and often to tens or hundreds."""
     amounts = np.asarray(amounts, dtype=np.float64)
     unit = rng.choice([100, 1_000, 5_000, 10_000], size=amounts.shape, p=[0.2, 0.2, 0.25, 0.35])
     return np.clip(amounts // unit * unit, 1_000, 25_000_000).astype(np.int64)
