@@ -43,7 +43,7 @@ class Search:
 def train_paysim(data: Path, output: Path, seed: int, echo: Echo, search: Search, *, allow_leaky: bool) -> None:
     """Train a model on a PaySim file, and print its evaluation as the last line. Raises DataError for invalid data."""
     card = paysim.train(data, output, seed, search.of(Budget(), seed), echo, allow_leaky=allow_leaky)
-    echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
+    echo(f"wrote {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
     echo(paysim.last_line(card["report"]))
 
 
@@ -66,7 +66,7 @@ def train_kibubu(
     else:
         history, source = read_history(data), {"source": data.name}
         card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), echo, allow_leaky=allow_leaky)
-    echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
+    echo(f"wrote {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
     echo(train.last_line(card["report"]))
 
 
@@ -118,7 +118,7 @@ def train_ledger(
               "label_maturity_days": maturity_days, "unseen_from_ns": unseen_from_ns}  # fmt: skip
     budget = search.of(train.BUDGET, seed)
     card = train.train(history, source, seed, output, budget, echo, allow_leaky=allow_leaky, by_payments=True)
-    echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
+    echo(f"wrote {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
     echo(train.last_line(card["report"]))
 
 
@@ -133,7 +133,7 @@ def evaluate(
     source = f"{customers:,} simulated customers, {days} days, seed {seed}" if data is None else str(data.name)
     compared = compare(history, seed, EVALUATION_BUDGET, echo, leave_one_out=leave_one_out)
     for path in report.write(compared, source, output):
-        echo(f"written {path}")
+        echo(f"wrote {path}")
     return report.rows_of(compared)
 
 
@@ -177,5 +177,5 @@ def simulate_to(
     started_at = time.perf_counter()
     rows = write_simulated(output, customers, days, seed, progress)
     seconds = time.perf_counter() - started_at
-    echo(f"written {output}: {rows:,} payments in {seconds:.1f} s ({rows / seconds * 60 / 1e6:.1f} million a minute)")
+    echo(f"wrote {output}: {rows:,} payments in {seconds:.1f} s ({rows / seconds * 60 / 1e6:.1f} million a minute)")
     return rows

@@ -103,7 +103,9 @@ def fit(
             if choices and budget.search_s and monotonic() - began_s > budget.search_s:
                 break
             choices.append(_try(setting, learn, watch, labels[late], weights[late], seed, budget, monotone))
-            echo(f"{_named(setting)}: {choices[-1].trees} trees, AUPRC {choices[-1].auprc:.4f} on the later slice")
+            echo(
+                f"{_named(setting)}: {choices[-1].trees} trees, AUPRC {choices[-1].auprc:.4f} on the validation period"
+            )
         best = max(choices, key=lambda choice: choice.auprc)
     everything = Pool(rows, labels, weight=weights, feature_names=list(names))
     trees = budget.trees_max if budget.is_settled else max(20, int(best.trees * (1.0 + SLICE / 2)))
@@ -111,7 +113,7 @@ def fit(
     for number in range(budget.seeds):
         member = _classifier(best.setting, trees, seed + number, monotone, budget)
         members.append(member.fit(everything))
-        echo(f"trained on all of the training time with seed {seed + number}")
+        echo(f"trained on the whole training period with seed {seed + number}")
     merged = members[0] if len(members) == 1 else sum_models(members, weights=[1.0 / len(members)] * len(members))
     return Fitted(merged, trees, *best.setting, len(choices), best.auprc)
 

@@ -172,7 +172,9 @@ class Model:
         expected = np.array(self.card["golden"]["raw"], dtype=np.float64)
         for name, raw in (("own trees", self.trees.raw(rows)), ("CatBoost", self._raw_of_catboost(rows))):
             if not np.allclose(raw, expected, rtol=0, atol=1e-9):
-                raise ModelError(f"{CARD_FILE}: golden: {name} says otherwise than when the model was trained")
+                raise ModelError(
+                    f"{CARD_FILE}: golden: {name} scored the test rows differently than when the model was trained"
+                )
 
 
 def _fraud_share(card: dict[str, Any]) -> float:
@@ -254,12 +256,14 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
     if not isinstance(card, dict):
         raise ModelError(f"{CARD_FILE}: must be an object")
     if card.get("format") == "paysim":
-        raise ModelError(f"{CARD_FILE}: format: a model of PaySim data; a node does not compute its features")
+        raise ModelError(
+            f"{CARD_FILE}: format: this model was trained on PaySim data, whose features a node does not compute"
+        )
     for key in _NEEDED:
         if key not in card:
             raise ModelError(f"{CARD_FILE}: {key}: missing")
     if card["model_sha256"] != hashlib.sha256(content).hexdigest():
-        raise ModelError(f"{CARD_FILE}: model_sha256: the card is of another model than {MODEL_FILE}")
+        raise ModelError(f"{CARD_FILE}: model_sha256: the card belongs to another model than {MODEL_FILE}")
     count = features.COUNTS_BY_SCHEMA.get(card["feature_schema"]) if isinstance(card["feature_schema"], int) else None
     if count is None:
         raise ModelError(f"{CARD_FILE}: feature_schema: trained on other features; train again")

@@ -62,7 +62,7 @@ def _read(own: Path) -> None:
     if done.returncode == _NO_MODEL:
         raise ModelError(done.stdout.decode(errors="replace").strip())
     if done.returncode:
-        raise ModelError(f"{MODEL_FILE}: is damaged: reading it ended the reader (status {done.returncode})")
+        raise ModelError(f"{MODEL_FILE}: is damaged: the process that read it crashed (status {done.returncode})")
 
 
 def _trees(own: Path) -> Trees:

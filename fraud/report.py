@@ -112,7 +112,7 @@ def _precision_recall(compared: Compared) -> Any:
 
 
 def _reliability(compared: Compared) -> Any:
-    figure, axes = _axes("probability said", "share that was fraud")
+    figure, axes = _axes("predicted probability", "observed fraud rate")
     for name, scores in compared.scores.items():
         order = np.argsort(scores, kind="stable")[-len(scores) // 50 :]
         parts = [part for part in np.array_split(order, 10) if len(part)]

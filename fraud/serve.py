@@ -234,11 +234,13 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
                 model = await asyncio.to_thread(load_apart, Path(request.model_dir))
             except ModelError as error:
                 self._metrics.refused.labels("model").inc()
-                _log.warning("a model is refused, %s stays: %s", self._slots.champion.sha256[:8], error)
+                _log.warning(
+                    "a new model was refused, and model %s stays in use: %s", self._slots.champion.sha256[:8], error
+                )
                 await context.abort(grpc.StatusCode.FAILED_PRECONDITION, f"model_dir: {error}")
             put = self._slots.challenge if request.as_challenger else self._slots.promote
             put(model)
-        _log.info("model %s is %s", model.sha256[:8], "challenger" if request.as_challenger else "champion")
+        _log.info("model %s is now the %s", model.sha256[:8], "challenger" if request.as_challenger else "champion")
         return fraud_pb2.LoadModelResponse(model_sha256=model.sha256)
 
     async def RollBackModel(
@@ -254,7 +256,9 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
 
     async def _check_role(self, context: Any, roles: frozenset[str] = ROLES) -> None:
         if self._distrusts(context.auth_context()):
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "this certificate's authority was dropped")
+            await context.abort(
+                grpc.StatusCode.PERMISSION_DENIED, "the CA that issued this certificate is no longer trusted"
+            )
         if not may_call(context.auth_context(), roles):
             self._metrics.refused.labels("role").inc()
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"only {' and '.join(sorted(roles))} may call this")

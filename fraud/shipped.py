@@ -75,7 +75,7 @@ def make(customers: int, days: int, seed: int, output: Path, budget: Budget, ech
         allow_leaky=allow_leaky,
         fraud_share=FRAUD_SHARE,
     )
-    echo("trying it in another town")
+    echo("running the trial on another simulated population")
     trial = Trial(min(customers, TRIAL_CUSTOMERS_MAX), seed + TRIAL_SEED_STEP)
     card["trial"] = trial.whole(load_model(output), with_curve=True)
     write_card(card, output)

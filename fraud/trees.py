@@ -83,19 +83,19 @@ def parse(exported: dict[str, Any]) -> Trees:
     nan_is_above = np.array([feature.get("nan_value_treatment") == "AsTrue" for feature in features])
     depths = np.array([len(tree["splits"]) for tree in trees], dtype=np.int64)
     if depths.max() > DEPTH_MAX:
-        raise TreesError(f"a tree is {depths.max()} deep, at most {DEPTH_MAX} are read")
+        raise TreesError(f"a tree is {depths.max()} deep, but at most {DEPTH_MAX} levels are supported")
     width = max(1, int(depths.max()))
     split_features = np.zeros((len(trees), width), dtype=np.int64)
     borders = np.zeros((len(trees), width), dtype=np.float32)
     for number, tree in enumerate(trees):
         for level, split in enumerate(tree["splits"]):
             if split["split_type"] != "FloatFeature":
-                raise TreesError(f"a split of type {split['split_type']}")
+                raise TreesError(f"a split of type {split['split_type']} is not supported")
             split_features[number, level] = split["float_feature_index"]
             borders[number, level] = split["border"]
     sizes = np.array([len(tree["leaf_values"]) for tree in trees], dtype=np.int64)
     if not np.array_equal(sizes, 1 << depths):
-        raise TreesError("a tree's leaves do not fit its depth: one number a leaf is read")
+        raise TreesError("a tree's leaves do not fit its depth: only one number per leaf is supported")
     scale, bias = exported["scale_and_bias"]
     means, shapley = np.zeros(len(trees)), np.zeros((sizes.sum(), width))
     for depth in np.unique(depths).tolist():

@@ -107,8 +107,8 @@ class Replay:
         for one in entries:
             if not may_follow(one.position, one.entry, self.position):
                 raise ValueError(
-                    f"position {one.position} comes after {self.position}: the log must be whole; if a backup was "
-                    "restored since, read it anew into an empty folder"
+                    f"position {one.position} comes after {self.position}: the log must be whole; if a "
+                    "backup was restored since, read the log again into an empty folder"
                 )
             self.position, self.timestamp_ns = one.position, one.timestamp_ns
             if one.entry:

@@ -53,15 +53,21 @@ class HistoryFolder:
                 arrays = dict(stored)
             columns, pending, pins = arrays["columns"], arrays["pending"], arrays["born_with_pin"]
         except (OSError, ValueError, KeyError) as error:
-            raise DataError(f"{self.path}: cannot be read ({error}); remove it, and the log is read anew") from error
+            raise DataError(
+                f"{self.path}: cannot be read ({error}); remove the folder so that the log is read again"
+            ) from error
         if state["cluster"] != self._cluster:
-            raise DataError(f"{self.path}: is of the cluster {state['cluster']}, this one is {self._cluster}")
+            raise DataError(
+                f"{self.path}: belongs to the cluster {state['cluster']}, but this cluster is {self._cluster}"
+            )
         if state["feature_schema"] == f.schema_of(f.FIRST_FEATURE_COUNT):  # from release 0.1.0: read the log again
             for file in (self.path / STATE, *self.path.glob("payments-*.parquet")):
                 file.unlink()
             return
         if state["feature_schema"] != f.FEATURE_SCHEMA:
-            raise DataError(f"{self.path}: made with other features; remove it, and the log is read anew")
+            raise DataError(
+                f"{self.path}: was made with other features; remove the folder so that the log is read again"
+            )
         self.parts = state["parts"]
         self.replay.position, self.replay.timestamp_ns = state["position"], state["timestamp_ns"]
         self.replay.columns, self.replay.born_with_pin = columns, set(pins.tolist())

@@ -72,8 +72,8 @@ def _train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, a
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(
-            f"{path}: one feature alone passes AUPRC {AUPRC_MAX}: {named}. A model of it learns how it was made, "
-            "not fraud; --allow-leaky trains anyway, and the card will say so"
+            f"{path}: one feature alone passes AUPRC {AUPRC_MAX}: {named}. A model would learn how the "
+            "data was generated instead of fraud; --allow-leaky trains anyway, and the card will say so"
         )
     fitted = fit(
         learned.rows, learned.labels, learned.weights, learned.steps, FEATURE_NAMES, seed,
@@ -97,7 +97,7 @@ def _border(path: Path, summary: Summary) -> int:
     """Return the first step of the evaluation period."""
     span = summary.last_step - summary.first_step + 1
     if span < STEPS_MIN:
-        raise DataError(f"{path}: step: {span} different steps of time at most, at least {STEPS_MIN} are needed")
+        raise DataError(f"{path}: step: the file spans only {span} steps, and at least {STEPS_MIN} are needed")
     if not summary.fraud_types:
         raise DataError(f"{path}: isFraud: no row is fraud: nothing to learn")
     return summary.first_step + int(np.ceil(span * TRAINED))

@@ -58,7 +58,9 @@ def _gunzip(path: Path, target: Path) -> None:
         while piece := source.read(_PIECE):
             file.write(piece)
             if workbooks.is_bomb(packed.tell(), file.tell()):
-                raise TableError("it grows more than any log of payments does; if it is one, unpack it first")
+                raise TableError(
+                    "it expands far more than a payment log would; if it is a payment log, unpack it first"
+                )
 
 
 def _of_sheet(path: Path, target: Path) -> None:

@@ -68,7 +68,7 @@ def read_history(path: Path) -> SimulatedHistory:
     not finite.
     """
     if not begins_with(path, PARQUET):
-        raise DataError(f"{path}: is not Parquet; for a PaySim file say --format paysim")
+        raise DataError(f"{path}: is not Parquet; for a PaySim file, pass --format paysim")
     try:
         table = pq.read_table(path)
     except (OSError, pa.ArrowException) as error:

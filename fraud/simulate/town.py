@@ -139,7 +139,7 @@ def found(customers: int, days: int, seed: int, *, is_new: bool = False) -> Town
     simulate fraud.
     """
     if customers < CUSTOMERS_MIN or days < DAYS_MIN:
-        raise ValueError(f"a town needs at least {CUSTOMERS_MIN} customers and {DAYS_MIN} days")
+        raise ValueError(f"a simulation needs at least {CUSTOMERS_MIN} customers and {DAYS_MIN} days")
     rng = np.random.default_rng(seed)
     counts = np.array([max(12, customers // 50), max(16, customers // 30), max(8, customers // 300)])
     edges = customers + 1 + np.concatenate([[0], np.cumsum(counts)])

@@ -59,7 +59,7 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
     [
         ({"model_sha256": "0" * 64}, "another model"),
         ({"feature_schema": 1}, "trained on other features"),
-        ({"format": "paysim"}, "a node does not compute its features"),
+        ({"format": "paysim"}, "whose features a node does not compute"),
         ({"platt": None}, "platt: missing"),
         ({"platt": [1]}, "platt: must be two numbers"),
         ({"platt": [float("nan"), 0]}, "platt: must be two numbers"),
@@ -67,7 +67,7 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
         ({"costs": {"loss_share": 9}}, "loss_share: must be at most 1"),
         ({"golden": {"rows": [[1, 2]], "raw": [1]}}, r"golden\.rows: must be rows of"),
         ({"golden": {"rows": [ROW], "raw": []}}, r"golden\.raw: must be one number a row"),
-        ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees says otherwise"),
+        ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees scored the test rows differently"),
         ({"drift": {}}, "drift: must have every feature"),
         ({"drift": 3}, "drift: must have every feature"),
         (

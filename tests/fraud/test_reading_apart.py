@@ -112,7 +112,7 @@ def test_what_is_no_model_is_refused_and_the_old_one_goes_on(sidecar: Sidecar, t
     assert isinstance(error, grpc.RpcError)
     assert error.code() is grpc.StatusCode.FAILED_PRECONDITION  # type: ignore[attr-defined]
     assert "model_dir: " in error.details()  # type: ignore[attr-defined]
-    assert {"foreign": "has 5 features, must have", "other card": "the card is of another model"}.get(
+    assert {"foreign": "has 5 features, must have", "other card": "the card belongs to another model"}.get(
         how, "model.cbm: "
     ) in error.details()  # type: ignore[attr-defined]
     assert scored_meanwhile > 5, "payments waited for a model to be read"
@@ -128,7 +128,7 @@ def test_the_file_under_a_running_sidecar_is_overwritten(sidecar: Sidecar) -> No
     (sidecar.models / "model.cbm").write_bytes(b"CBM1" + bytes(1_000))
     assert sidecar.score() == before
     error = sidecar.load(sidecar.models).exception()
-    assert "the card is of another model than model.cbm" in error.details()  # type: ignore[union-attr]
+    assert "the card belongs to another model than model.cbm" in error.details()  # type: ignore[union-attr]
     shutil.copyfile(SHIPPED / "model.cbm", sidecar.models / "model.cbm")
     assert sidecar.load(sidecar.models).result().model_sha256 == sha256_of(SHIPPED / "model.cbm")
     assert sidecar.score() == before
@@ -140,7 +140,9 @@ def test_a_file_that_brings_the_reader_down_is_named_damaged(tmp_path: Path, mon
     (tmp_path / "python").chmod(0o755)
     with monkeypatch.context() as patched:
         patched.setattr(reading_apart.sys, "executable", str(tmp_path / "python"))
-        with pytest.raises(ModelError, match=r"model\.cbm: is damaged: reading it ended the reader \(status -11\)"):
+        with pytest.raises(
+            ModelError, match=r"model\.cbm: is damaged: the process that read it crashed \(status -11\)"
+        ):
             load_apart(SHIPPED)
     shutil.copytree(SHIPPED, tmp_path / "big")
     with monkeypatch.context() as patched:

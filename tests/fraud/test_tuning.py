@@ -46,7 +46,7 @@ def fitted(budget: Budget, **more: Any) -> tuple[Fitted, list[str]]:
 def test_every_trial_is_tried_and_the_best_is_taken(trials: int) -> None:
     found, said = fitted(QUICK.searching(trials, 0.0, 7))
     assert found.tried == trials + 1
-    tried = [float(line.split("AUPRC ")[1].split()[0]) for line in said if "later slice" in line]
+    tried = [float(line.split("AUPRC ")[1].split()[0]) for line in said if "validation period" in line]
     assert found.slice_auprc == pytest.approx(max(tried), abs=1e-4)
     again, _ = fitted(QUICK.searching(trials, 0.0, 7))
     assert (again.depth, again.learning_rate, again.l2, again.share) == (

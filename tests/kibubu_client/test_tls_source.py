@@ -106,7 +106,7 @@ async def test_no_score_is_lost_and_a_stream_of_the_dropped_authority_ends(folde
                 assert await client.score(ROWS) is not None
             assert await client.score(ROWS) is not None
         await stream.write(request(ROWS))
-        with pytest.raises(grpc.aio.AioRpcError, match="authority was dropped"):
+        with pytest.raises(grpc.aio.AioRpcError, match="is no longer trusted"):
             await stream.read()
     connecting.cancel()
     await client.close()

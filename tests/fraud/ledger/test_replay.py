@@ -161,11 +161,11 @@ def test_labels_count_once_a_payment_is_old_enough(node: OneNode, tmp_path: Path
 
 def test_anothers_folder_is_refused(node: OneNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     HistoryFolder(tmp_path, "c1", facts_of(node)).follow([entries(node)])
-    with pytest.raises(DataError, match="is of the cluster c1, this one is c2"):
+    with pytest.raises(DataError, match="belongs to the cluster c1, but this cluster is c2"):
         HistoryFolder(tmp_path, "c2", facts_of(node))
     with monkeypatch.context() as patched:
         patched.setattr(f, "FEATURE_SCHEMA", 1)
-        with pytest.raises(DataError, match="made with other features; remove it"):
+        with pytest.raises(DataError, match="made with other features; remove the folder"):
             HistoryFolder(tmp_path, "c1", facts_of(node))
     (tmp_path / "state.json").write_text("{", encoding="utf-8")
     with pytest.raises(DataError, match="cannot be read"):

@@ -45,5 +45,5 @@ def test_thousands_and_totals(tmp_path: Path) -> None:
 def test_a_bomb_is_not_unpacked(tmp_path: Path) -> None:
     path = tmp_path / "log.csv.gz"
     path.write_bytes(gzip.compress(bytes(3 << 20)))
-    with pytest.raises(DataError, match="grows more than any log"):
+    with pytest.raises(DataError, match="expands far more than a payment log"):
         read(path)

@@ -84,7 +84,7 @@ def test_a_parquet_file_that_is_none_and_one_with_bad_values(frame: pl.DataFrame
 @pytest.mark.parametrize(
     ("first", "second", "complaint"),
     [
-        (1, 1, "step: 1 different steps of time at most, at least 10 are needed"),
+        (1, 1, "step: the file spans only 1 steps, and at least 10 are needed"),
         (1, 100, "no fraud before step 71: nothing to learn"),
     ],
 )

@@ -198,7 +198,7 @@ GOOD = "1,TRANSFER,50,C1,100,50,C2,0,50,0"
         (f"{HEADER}\n{GOOD}\n1,TRANSFER,1,,1,1,C2,0,0,0\n", "line 3: nameOrig: must not be empty"),
         (f"{HEADER}\n5{GOOD[1:]}\n{GOOD}\n", "line 3: step: 1 comes after 5; the rows must be in order of time"),
         (f"{HEADER}\n{GOOD},1,2,3\n", "line 2 or later"),
-        (f"{HEADER}\n{GOOD}\n", "different steps of time"),
+        (f"{HEADER}\n{GOOD}\n", "the file spans only"),
         (f"{HEADER}\n{GOOD}\n99{GOOD[1:]}\n", "isFraud: no row is fraud"),
         (f"{HEADER}\n{GOOD}\n98{GOOD[1:-1]}1\n99{GOOD[1:]}\n", "no fraud before step"),
     ],

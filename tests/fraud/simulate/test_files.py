@@ -26,7 +26,7 @@ def test_a_file_that_is_no_history_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "h.parquet"
     with pytest.raises(DataError, match=r"h\.parquet: No such file"):
         read_history(path)
-    for content, complaint in ((b"step,type,amount", "say --format paysim"), (b"PAR1 and no more", "Parquet")):
+    for content, complaint in ((b"step,type,amount", "pass --format paysim"), (b"PAR1 and no more", "Parquet")):
         path.write_bytes(content)
         with pytest.raises(DataError, match=complaint):
             read_history(path)
