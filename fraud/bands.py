@@ -22,8 +22,8 @@ FRICTIONS_MINOR = (1_000.0, 3_000.0, 10_000.0, 20_000.0)
 FROM = (0.001, 0.005, 0.02, 0.05)
 NOBODY = 1.0
 HEADER = (
-    "friction", "challenged from", "honest challenged", "honest held", "honest refused", "victims flagged", "victims challenged",
-    "value flagged", "cost per payment",
+    "friction", "challenged from", "honest challenged", "honest held", "honest refused", "victims flagged",
+    "victims challenged", "value flagged", "cost per payment",
 )  # fmt: skip
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from jinja2 import Environment, PackageLoader, StrictUndefined, select_autoescape
 
-from fraud import burden, trial_tables
+from fraud import friction, trial_tables
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.incident import RETRIES_MAX
@@ -54,7 +54,7 @@ def later_tables(report: Card) -> list[Table]:
         for row in report["at_fraud_shares"]
     ]
     groups = report["honest_by_group"]
-    return [kinds, *([burden.rows_of(groups, report["days"])] if groups else []), rarer]
+    return [kinds, *([friction.rows_of(groups, report["days"])] if groups else []), rarer]
 
 
 def _borders(costs: Costs) -> Table:

@@ -11,7 +11,7 @@ from typing import Protocol
 from fraud import bands, report, shipped, train, trial_tables
 from fraud.comparison import compare
 from fraud.fitting import Budget
-from fraud.ledger.learning import split_with_enough_frauds
+from fraud.ledger.labelling import split_with_enough_frauds
 from fraud.ledger.replay import AccountFacts, LogEntry
 from fraud.ledger.store import HistoryFolder
 from fraud.model import load_model

@@ -15,10 +15,10 @@ import numpy as np
 import numpy.typing as npt
 from scipy.special import logit
 
+from fraud.baselines import BASELINES
 from fraud.evaluate import at_alert_rate, average_precision, calibration_error, fit_platt, platt, victims_saved
 from fraud.fitting import Budget, probabilities
-from fraud.later_days import ALERT_RATES, PREVALENCES, report
-from fraud.rivals import RIVALS
+from fraud.holdout import ALERT_RATES, PREVALENCES, report
 from fraud.simulate import SimulatedHistory, Typology
 from fraud.train import HONEST_ROWS_MAX, Split, learn
 from node.ledger.fraud_costs import Costs
@@ -34,7 +34,7 @@ class Compared:
     scores: dict[str, Floats]  # each model's calibrated scores on the held-out days
     measures: dict[str, dict[str, Any]]  # by model
     typologies: dict[str, dict[str, float]]  # by kind of fraud: rows, recall, and recall when left out of training
-    decided: dict[str, Any]  # what CatBoost would have stopped at the default costs (fraud/later_days.py)
+    decided: dict[str, Any]  # what CatBoost would have stopped at the default costs (fraud/holdout.py)
 
 
 def compare(
@@ -43,7 +43,7 @@ def compare(
     """Train, calibrate and measure every model. Raises DataError if one of the three periods contains no fraud."""
     split = Split(history)
     scores: dict[str, Floats] = {}
-    for name, train in RIVALS.items():
+    for name, train in BASELINES.items():
         chosen = _sample(history, split.earlier, seed)
         score = train(history.features[chosen], history.fraud[chosen], seed)
         scores[name] = _calibrated(score(history.features), history, split, log_odds=name != "rules alone")

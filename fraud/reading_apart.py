@@ -28,7 +28,7 @@ _NO_MODEL = 2
 _NUMBERS = {"features_total": int, "scale": float, "bias": float}  # all other fields of Trees are arrays
 
 
-def load_apart(folder: Path) -> Model:
+def load_checked_in_subprocess(folder: Path) -> Model:
     """Copy a model to a private folder, check it in a subprocess, and return it ready to serve.
 
     Blocks for seconds, during which other threads can run. Raises ModelError.

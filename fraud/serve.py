@@ -29,9 +29,9 @@ from prometheus_client.registry import Collector
 
 from fraud.config import FraudConfig, load_config
 from fraud.model import FIRST, Model, ModelError, Scored, load_model
-from fraud.reading_apart import load_apart
+from fraud.reading_apart import load_checked_in_subprocess
 from fraud.slots import Slots, disagreements
-from fraud.steps import note_scores
+from fraud.tracing import note_scores
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
@@ -231,7 +231,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         await self._check_role(context, OPERATORS)
         async with self._loading:
             try:
-                model = await asyncio.to_thread(load_apart, Path(request.model_dir))
+                model = await asyncio.to_thread(load_checked_in_subprocess, Path(request.model_dir))
             except ModelError as error:
                 self._metrics.refused.labels("model").inc()
                 _log.warning(

@@ -13,8 +13,8 @@ from fraud.card import Card, write_card
 from fraud.fitting import Budget
 from fraud.model import load_model
 from fraud.simulate import DAY_NS, SimulatedHistory, Typology, simulate
+from fraud.simulate.population import CUSTOMERS_MIN, DAYS_MIN
 from fraud.simulate.replay import joined
-from fraud.simulate.town import CUSTOMERS_MIN, DAYS_MIN
 from fraud.train import WARM_UP, Echo, train
 from fraud.trial import Trial
 
@@ -34,7 +34,7 @@ TRIAL_CUSTOMERS_MAX = 30_000
 TRIAL_SEED_STEP = 1_000
 
 
-def two_towns(customers: int, days: int, seed: int) -> SimulatedHistory:
+def two_populations(customers: int, days: int, seed: int) -> SimulatedHistory:
     """Simulate an established and a new operator, and merge their histories.
 
     The new one's falls in the training period.
@@ -66,7 +66,7 @@ def make(customers: int, days: int, seed: int, output: Path, budget: Budget, ech
     """Train a model on simulated data, run its trial, write both to `output`, and return the card. Raises DataError."""
     source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
     card = train(
-        weighted(two_towns(customers, days, seed)),
+        weighted(two_populations(customers, days, seed)),
         source,
         seed,
         output,

@@ -21,7 +21,7 @@ from fraud.evaluate import (
     prior_shift,
 )
 from fraud.fitting import Budget, Fitted, fit
-from fraud.later_days import report
+from fraud.holdout import report
 from fraud.leaks import AUPRC_MAX, leaky_features
 from fraud.model import MODEL_FILE, save, sha256_of
 from fraud.paysim.errors import DataError, LeakError

@@ -14,15 +14,15 @@ from typing import Any
 
 import numpy as np
 
-from fraud import burden
-from fraud.burden import MONTH_DAYS
+from fraud import friction
+from fraud.friction import MONTH_DAYS
 from fraud.model import Model
-from fraud.simulate import DAY_NS, START_NS, Typology, crimes, honest
+from fraud.simulate import DAY_NS, START_NS, Typology, honest, incident_plans
 from fraud.simulate.check import ASSUMED, Answers, FraudCheck
 from fraud.simulate.incident import Incident
+from fraud.simulate.population import LAUNCH_DAYS, TIME, Population, create_population
 from fraud.simulate.proofs import Proofs
-from fraud.simulate.replay import TownRun, joined
-from fraud.simulate.town import LAUNCH_DAYS, TIME, Town, found
+from fraud.simulate.replay import SimulationRun, joined
 from node.ledger.fraud_costs import Costs
 
 INCIDENTS_PER_CUSTOMER = 0.1  # high, because a few rich victims account for most of the money
@@ -41,19 +41,26 @@ Figures = dict[str, Any]
 class _Stage:
     """A population with its honest events already drawn, which can be replayed under different fraud checks."""
 
-    def __init__(self, town: Town, checked_from_day: int, days: int) -> None:
-        honest.live(town)
-        events = town.events()
-        self.town, self._from_ns, self._proofs = town, START_NS + checked_from_day * DAY_NS, Proofs(town, events)
+    def __init__(self, population: Population, checked_from_day: int, days: int) -> None:
+        honest.add_honest_events(population)
+        events = population.events()
+        self.population, self._from_ns, self._proofs = (
+            population,
+            START_NS + checked_from_day * DAY_NS,
+            Proofs(population, events),
+        )
         begin, end = events[:, TIME].searchsorted([self._from_ns, self._from_ns + days * DAY_NS])
-        self._events, self._columns = events[begin:end], TownRun(town, events[:begin], []).finished().columns
+        self._events, self._columns = (
+            events[begin:end],
+            SimulationRun(population, events[:begin], []).finished().columns,
+        )
 
-    def replay(self, plots: Sequence[crimes.Plot], check: FraudCheck | None = None) -> TownRun:
-        return TownRun(self.town, self._events, plots, check, self._columns)
+    def replay(self, plots: Sequence[incident_plans.IncidentPlan], check: FraudCheck | None = None) -> SimulationRun:
+        return SimulationRun(self.population, self._events, plots, check, self._columns)
 
     def play(
-        self, plots: Sequence[crimes.Plot], model: Model, costs: Costs, answers: Answers
-    ) -> tuple[list[Incident], Callable[[int], burden.Burden]]:
+        self, plots: Sequence[incident_plans.IncidentPlan], model: Model, costs: Costs, answers: Answers
+    ) -> tuple[list[Incident], Callable[[int], friction.FrictionByGroup]]:
         """Run the plans under a fraud check.
 
         Returns the incidents, and a function that gives the burden on honest customers in the last N days. Victims and
@@ -63,7 +70,7 @@ class _Stage:
         replay = self.replay(plots, check)
         history = joined(list(replay.parts()))
         is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
-        return replay.incidents, partial(burden.by_group, history, is_honest, *check.stops(history))
+        return replay.incidents, partial(friction.by_group, history, is_honest, *check.stops(history))
 
 
 class Trial:
@@ -74,10 +81,10 @@ class Trial:
 
     def __init__(self, customers: int, seed: int) -> None:
         self._customers, self._seed = customers, seed
-        self._grown = _Stage(found(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
-        self._new = _Stage(found(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
+        self._grown = _Stage(create_population(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
+        self._new = _Stage(create_population(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
         incidents = int(customers * INCIDENTS_PER_CUSTOMER)
-        self._plots = crimes.plots(self._grown.town, incidents, MONTH_DAYS + 1, _SPARE_DAYS)
+        self._plots = incident_plans.plan_incidents(self._grown.population, incidents, MONTH_DAYS + 1, _SPARE_DAYS)
 
     @cached_property
     def _at_stake_minor(self) -> list[int]:
@@ -117,7 +124,7 @@ class Trial:
         strategies = np.array([one.strategy for one in incidents])
         at_stake = np.array(self._at_stake_minor)
         taken, passed, stuck = np.array([(one.taken_minor, one.passed_minor, one.stuck_minor) for one in incidents]).T
-        kinds = {kind.name.lower(): strategies == kind for kind in crimes.CRIMES}
+        kinds = {kind.name.lower(): strategies == kind for kind in incident_plans.FRAUD_KINDS}
         kinds[ALL] = strategies != Typology.FLOAT_DRAIN
         losses = {
             name: _loss(at_stake[rows], taken[rows], stuck[rows])
@@ -153,9 +160,9 @@ def headline(figures: Figures) -> dict[str, float]:
     """
     shares = {name: loss["gone_share"] for name, loss in figures["losses"].items() if name in TARGETS}
     for name, period, group, share in (
-        ("honest_met", "half_month", burden.EVERYBODY, "payers_met_share"),
-        ("first_days_held", "first_days", burden.EVERYBODY, "payments_held_share"),
-        ("after_reset_held", "month", burden.AFTER_RESET, "payments_held_share"),
+        ("honest_met", "half_month", friction.EVERYBODY, "payers_met_share"),
+        ("first_days_held", "first_days", friction.EVERYBODY, "payments_held_share"),
+        ("after_reset_held", "month", friction.AFTER_RESET, "payments_held_share"),
     ):
         if group in figures[period]:
             shares[name] = figures[period][group][share]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from fraud import burden
+from fraud import friction
 from fraud.trial import ALL, TARGETS, Figures, headline
 
 Table = list[list[str]]
@@ -72,6 +72,6 @@ def details(figures: Figures) -> list[Table]:
     curves = (("fraud_share", "by_fraud_share"), ("other assumption", "by_answers"))
     return [
         losses(figures),
-        burden.rows_of(figures["month"], burden.MONTH_DAYS),
+        friction.rows_of(figures["month"], friction.MONTH_DAYS),
         *(_curve(title, figures[key]) for title, key in curves if key in figures),
     ]

@@ -41,13 +41,13 @@ class Population:
 
 def sends_of(customers: int) -> Ints:
     """Simulate a population and return its payments between customers. Raises ValueError if it is too small."""
-    from fraud.simulate import honest, town
+    from fraud.simulate import honest, population
 
-    founded = town.found(customers, DAYS, SEED)
-    honest.live(founded)
+    founded = population.create_population(customers, DAYS, SEED)
+    honest.add_honest_events(founded)
     events = founded.events()
-    is_send = (events[:, town.KIND] == town.SEND) & (events[:, town.MODE] == town.EXACT)
-    sends = events[is_send][:, [town.PAYER, town.PAYEE, town.AMOUNT]]
+    is_send = (events[:, population.KIND] == population.SEND) & (events[:, population.MODE] == population.EXACT)
+    sends = events[is_send][:, [population.PAYER, population.PAYEE, population.AMOUNT]]
     between_customers: Ints = sends[sends[:, :2].max(axis=1) <= customers] - (1, 1, 0)
     return between_customers
 

@@ -9,11 +9,11 @@ from cluster.fraud import models
 from cluster.fraud.history import ClusterLog
 from cluster.operations import fraud_mode
 from fraud.commands import read_ledger
-from fraud.ledger.contest import contest
-from fraud.ledger.learning import FRAUDS_MIN
+from fraud.ledger.labelling import FRAUDS_MIN
+from fraud.ledger.model_comparison import compare_models
 from fraud.model import Model, ModelError
 from fraud.paysim.errors import DataError
-from fraud.reading_apart import load_apart
+from fraud.reading_apart import load_checked_in_subprocess
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import OPERATOR, Layout
 from kibubu_admin.progress import Say
@@ -30,7 +30,7 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
     mode then stays as it is.
     """
     try:
-        model = load_apart(folder)
+        model = load_checked_in_subprocess(folder)
     except ModelError as error:
         raise KibubuError(f"model_dir: {error}") from error
     if model.sha256 == models.champion(caller, layout.fraud_address):
@@ -66,6 +66,6 @@ def _is_better(caller: Caller, layout: Layout, model: Model, history: Path, say:
         raise DataError(f"too few labelled frauds to compare: {sum(labels.values())}; {least} are needed")
     known = read_ledger(log, history, say).history(labels, data.get("label_maturity_days", MATURITY_DAYS))
     in_use = partial(models.probabilities, caller, layout.fraud_address)
-    result = contest(known, data.get("unseen_from_ns", 0), in_use, model.probabilities)
+    result = compare_models(known, data.get("unseen_from_ns", 0), in_use, model.probabilities)
     say("\n".join(result.lines))
     return result.is_better

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from fraud.ledger.learning import ids_of
+from fraud.ledger.labelling import ids_of
 from fraud.ledger.store import DAY_NS, HistoryFolder
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.columns import AccountKind

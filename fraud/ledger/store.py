@@ -14,11 +14,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from fraud.ledger.learning import Verdicts, records_of
+from fraud.ledger.labelling import Verdicts, records_of
 from fraud.ledger.replay import PAID, FactsOf, LogEntry, Replay
 from fraud.paysim.errors import DataError
+from fraud.simulate.population import Typology
 from fraud.simulate.replay import SimulatedHistory
-from fraud.simulate.town import Typology
 from node.ledger import features as f
 from node.ledger.records import Records
 

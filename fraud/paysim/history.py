@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from fraud.compiled import njit
 from fraud.paysim import features as extra
-from fraud.paysim.memory import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, WAYS, find, peek
+from fraud.paysim.cache import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, WAYS, find, peek
 from fraud.paysim.reading import CASH_IN, TRANSFER, Block
 from kibubu_client.country_clock import HOME
 from node.ledger import features as f

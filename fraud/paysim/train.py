@@ -2,7 +2,7 @@
 
 The file is streamed twice: once to validate every line, and once to train and evaluate. Large numbers of honest and
 fraudulent training rows are each sampled, and weighted so that probabilities match the file. Every later row is
-evaluated. Memory use does not grow with the file (memory.py, tally.py).
+evaluated. Memory use does not grow with the file (cache.py, histogram.py).
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from fraud.evaluate import platt
 from fraud.fitting import Budget, Fitted, fit, log_odds
 from fraud.leaks import AUPRC_MAX, leaky_features
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, save, sha256_of
+from fraud.paysim.cache import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, sets_for
 from fraud.paysim.errors import DataError, LeakError
+from fraud.paysim.histogram import ScoreHistogram
 from fraud.paysim.history import FEATURE_NAMES, LABEL_DATES, Floats, History, Labels
-from fraud.paysim.memory import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, sets_for
-from fraud.paysim.pace import Pace
+from fraud.paysim.progress import Progress
 from fraud.paysim.reading import TYPES, Block, Summary, blocks, summarise
-from fraud.paysim.tally import Tally
 from fraud.paysim.unpacking import readable
 
 TRAINED = LABEL_DATES[-1]  # the share of the time span used for training
@@ -59,14 +59,14 @@ def train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, al
 
 
 def _train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, allow_leaky: bool) -> Card:
-    summary = summarise(path, Pace(echo, "checked"))
+    summary = summarise(path, Progress(echo, "checked"))
     border = _border(path, summary)
     echo(
         f"{summary.rows:,} rows ({summary.failed_rows:,} failed ones dropped), steps {summary.first_step} to "
         f"{summary.last_step}; fraud in {', '.join(TYPES[number - 1] for number in summary.fraud_types)}"
     )
     sample = _Sample.of(summary, border)
-    stream = _featured(path, summary, border, sample, Pace(echo, "read", summary.rows))
+    stream = _featured(path, summary, border, sample, Progress(echo, "read", summary.rows))
     learned, first_later = _learn(path, stream, sample, border)
     leaks = leaky_features(learned.rows, learned.labels, FEATURE_NAMES, learned.weights)
     if leaks and not allow_leaky:
@@ -166,8 +166,10 @@ def _learn(
     return Learned(rows, labels, steps, np.where(labels == 1, 1.0 / sample.fraud, 1.0 / sample.honest)), later
 
 
-def _judge(classifier: Any, first: tuple[Block, Floats] | None, stream: Iterator[tuple[Block, Floats]]) -> Tally:
-    tally = Tally()
+def _judge(
+    classifier: Any, first: tuple[Block, Floats] | None, stream: Iterator[tuple[Block, Floats]]
+) -> ScoreHistogram:
+    tally = ScoreHistogram()
     for block, rows in chain([first] if first else [], stream):
         if len(block):
             raw = log_odds(classifier, rows)
@@ -175,7 +177,7 @@ def _judge(classifier: Any, first: tuple[Block, Floats] | None, stream: Iterator
     return tally
 
 
-def _report(tally: Tally, border: int) -> Card:
+def _report(tally: ScoreHistogram, border: int) -> Card:
     return {
         "first_step": border,
         "rows": tally.rows,

@@ -12,11 +12,9 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.model import Model
-from fraud.simulate.books import Sieve
-from fraud.simulate.incident import Hand, Result
-from fraud.simulate.proofs import Proof, Proofs
-from fraud.simulate.replay import SimulatedHistory
-from fraud.simulate.town import (
+from fraud.simulate.incident import Actor, Result
+from fraud.simulate.ledger import PreFilter
+from fraud.simulate.population import (
     AIRTIME,
     AMOUNT,
     BILL,
@@ -32,6 +30,8 @@ from fraud.simulate.town import (
     TIME,
     Ints,
 )
+from fraud.simulate.proofs import Proof, Proofs
+from fraud.simulate.replay import SimulatedHistory
 from node.ledger import doubts, relations
 from node.ledger import features as f
 from node.ledger.columns import AccountKind
@@ -63,10 +63,10 @@ class Answers:
 ASSUMED = Answers()
 
 
-def sieve_of(model: Model, costs: Costs, from_ns: int) -> Sieve:
+def pre_filter_of(model: Model, costs: Costs, from_ns: int) -> PreFilter:
     trees, slope = model.trees, model.card["platt"][0]
     cheapest_minor = min(costs.challenge_friction_minor, costs.wrong_hold_minor, costs.wrong_refusal_minor)
-    return Sieve(
+    return PreFilter(
         from_ns, _ROUNDING * min(costs.alert_from, costs.challenge_from),
         _ROUNDING * cheapest_minor, slope * trees.bias + model.shift(costs), trees.depths.astype(np.uint64),
         trees.split_features.astype(np.uint8), trees.borders, trees.leaf_offsets.astype(np.uint64),
@@ -76,7 +76,7 @@ def sieve_of(model: Model, costs: Costs, from_ns: int) -> Sieve:
 
 class FraudCheck:
     def __init__(self, proofs: Proofs, model: Model, costs: Costs, answers: Answers, from_ns: int) -> None:
-        self.sieve = sieve_of(model, costs, from_ns)
+        self.pre_filter = pre_filter_of(model, costs, from_ns)
         self._proofs, self._model, self._costs, self._answers = proofs, model, costs, answers
         self._held: list[int] = []  # each payment is identified by time + payer
         self._challenged: list[int] = []
@@ -86,7 +86,7 @@ class FraudCheck:
         keys = history.times_ns + history.payers
         return np.isin(keys, np.array(self._held, np.int64)), np.isin(keys, np.array(self._challenged, np.int64))
 
-    def meet(self, columns: Ints, payment: Ints, row: Row, hand: Hand, luck: float) -> Result:
+    def meet(self, columns: Ints, payment: Ints, row: Row, actor: Actor, luck: float) -> Result:
         payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
         if payer[f.KIND] == AccountKind.AGENT:
             return Result.PAID
@@ -99,11 +99,11 @@ class FraudCheck:
         doubts.note_stop(payer, decision is _CHALLENGE, now_ns)
         if decision is _CHALLENGE:
             self._challenged.append(key)
-            if hand is Hand.DECEIVED and luck >= self._answers.deceived_goes_on_share:
+            if actor is Actor.DECEIVED and luck >= self._answers.deceived_goes_on_share:
                 return Result.EXPOSED
-            if hand is Hand.THIEF and proof is Proof.SECRET and luck >= self._answers.thief_knows_share:
+            if actor is Actor.THIEF and proof is Proof.SECRET and luck >= self._answers.thief_knows_share:
                 return Result.STOPPED
-            is_wrong = bool(hand is Hand.OWNER and owner_luck < self._answers.owner_fails_share)
+            is_wrong = bool(actor is Actor.OWNER and owner_luck < self._answers.owner_fails_share)
             doubts.note_answer(payer, True, not is_wrong, now_ns)
             if not is_wrong:
                 return Result.PAID
@@ -111,7 +111,7 @@ class FraudCheck:
         cannot_wait = payment[KIND] in (TILL, AIRTIME) or columns[payment[PAYEE], f.KIND] == AccountKind.AGENT
         if cannot_wait or decision is FraudDecision.REFUSE:
             return Result.STOPPED
-        if hand is not Hand.OWNER and analyst_luck >= self._answers.analyst_misses_share:
+        if actor is not Actor.OWNER and analyst_luck >= self._answers.analyst_misses_share:
             return Result.EXPOSED
         doubts.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
         return Result.PAID

@@ -15,7 +15,7 @@ from typing import Protocol
 
 import numpy as np
 
-from fraud.simulate.town import (
+from fraud.simulate.population import (
     CURRENCY,
     DAY_NS,
     HOUR_NS,
@@ -23,7 +23,7 @@ from fraud.simulate.town import (
     MINUTE_NS,
     SECOND_NS,
     SEND,
-    Town,
+    Population,
     Typology,
     rounded,
 )
@@ -37,7 +37,7 @@ RECRUITED_SHARE = 0.45  # the share of mules with accounts of any age; the other
 YOUNG_NS = 30 * DAY_NS
 
 
-class Hand(Enum):
+class Actor(Enum):
     """Who is operating the phone, which determines how a challenge is answered."""
 
     OWNER = auto()
@@ -54,13 +54,13 @@ class Result(Enum):
 
 
 class Scene(Protocol):
-    town: Town
+    population: Population
     now_ns: int
     burnt_mules: set[int]
 
     def balance_minor(self, account: int) -> int: ...
 
-    def pay(self, incident: Incident, hand: Hand, payer: int, payee: int, kind: int, amount_minor: int) -> Result: ...
+    def pay(self, incident: Incident, actor: Actor, payer: int, payee: int, kind: int, amount_minor: int) -> Result: ...
 
     def fund(self, account: int, amount_minor: int) -> None: ...
 
@@ -69,15 +69,15 @@ class Scene(Protocol):
     def start(self, script: Script, at_ns: int) -> None: ...
 
 
-def recruit(town: Town, rng: np.random.Generator, at_ns: int) -> int:
+def recruit(population: Population, rng: np.random.Generator, at_ns: int) -> int:
     """Choose a customer to act as a mule. The account also makes honest payments."""
-    return resident(town, rng, at_ns - HOUR_NS, 0 if rng.random() < RECRUITED_SHARE else at_ns - YOUNG_NS)
+    return resident(population, rng, at_ns - HOUR_NS, 0 if rng.random() < RECRUITED_SHARE else at_ns - YOUNG_NS)
 
 
-def resident(town: Town, rng: np.random.Generator, before_ns: int, after_ns: int = 0) -> int:
+def resident(population: Population, rng: np.random.Generator, before_ns: int, after_ns: int = 0) -> int:
     """Choose a random customer who joined between the two times, or a long-standing one if none is found."""
-    drawn = rng.integers(1, town.customers + 1, 200)
-    joined_ns = town.joined_ns[drawn]
+    drawn = rng.integers(1, population.customers + 1, 200)
+    joined_ns = population.joined_ns[drawn]
     fitting = drawn[(after_ns < joined_ns) & (joined_ns < before_ns)]
     return int(fitting[0] if len(fitting) else drawn[joined_ns.argmin()])
 
@@ -109,7 +109,7 @@ class Incident:
         return int(self.scene.balance_minor(self.victim) * self.rng.uniform(least, most))
 
     def of_usual(self, least: float, most: float) -> int:
-        return int(self.scene.town.typical[self.victim] * self.rng.uniform(least, most))
+        return int(self.scene.population.typical[self.victim] * self.rng.uniform(least, most))
 
     def clean_mule(self) -> int:
         """Return the incident's mule, first replacing it if the fraud check has stopped it before."""
@@ -118,13 +118,13 @@ class Incident:
         return self.mule
 
     def change_mule(self) -> None:
-        self.mule = recruit(self.scene.town, self.rng, self.scene.now_ns)
+        self.mule = recruit(self.scene.population, self.rng, self.scene.now_ns)
 
-    def take(self, amount_minor: int, hand: Hand = Hand.THIEF, payee: int = 0, kind: int = SEND) -> Script:
+    def take(self, amount_minor: int, actor: Actor = Actor.THIEF, payee: int = 0, kind: int = SEND) -> Script:
         """Move money from the victim to a mule or, if `payee` is given, to a payee from whom it cannot be recovered."""
-        yield from self._move(hand, self.victim, payee, kind, amount_minor)
+        yield from self._move(actor, self.victim, payee, kind, amount_minor)
 
-    def _move(self, hand: Hand, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
+    def _move(self, actor: Actor, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
         """Pay `total_minor`, in smaller pieces after each stop, and return the amount that was paid."""
         left_minor = piece_minor = total_minor
         for _ in range(PIECES_MAX):
@@ -134,15 +134,15 @@ class Incident:
             if self._has_given_up(payer) or wanted_minor < max(WORTH_IT_MINOR, total_minor // 50):
                 break
             amount_minor, to = int(rounded(self.rng, wanted_minor)), payee or self.clean_mule()
-            result = self.scene.pay(self, hand, payer, to, kind, amount_minor)
+            result = self.scene.pay(self, actor, payer, to, kind, amount_minor)
             if result is Result.IMPOSSIBLE:
                 break
             if result is not Result.PAID:
                 piece_minor = int(amount_minor * self.rng.uniform(0.25, 0.6))
-                yield self._after_stop(hand, payer, result)
+                yield self._after_stop(actor, payer, result)
                 continue
             left_minor -= amount_minor
-            if hand is not Hand.MULE:
+            if actor is not Actor.MULE:
                 self.note_taken(amount_minor, 0 if payee else to)
             yield self.minutes(4)
             if left_minor < FEE_MAX_MINOR:
@@ -152,12 +152,12 @@ class Incident:
     def _has_given_up(self, payer: int) -> bool:
         return self.stops.get(payer, 0) > RETRIES_MAX
 
-    def _after_stop(self, hand: Hand, payer: int, result: Result) -> int:
+    def _after_stop(self, actor: Actor, payer: int, result: Result) -> int:
         """Record a stop and return the wait until the next attempt: minutes, a day, or until the ledger forgets the
         stop.
         """
         self.stops[payer] = RETRIES_MAX + 1 if result is Result.EXPOSED else self.stops.get(payer, 0) + 1
-        if hand is Hand.MULE:
+        if actor is Actor.MULE:
             self.scene.burnt_mules.add(payer)
         elif self.rng.random() < 0.5:
             self.change_mule()
@@ -177,18 +177,18 @@ class Incident:
 
         One time in four, it goes through another mule.
         """
-        town, rng = self.scene.town, self.rng
+        population, rng = self.scene.population, self.rng
         left_minor = loot_minor
-        if mule > town.customers or rng.random() < 0.25:
-            collector = recruit(town, rng, self.scene.now_ns)
-            passed_minor = yield from self._move(Hand.MULE, mule, collector, SEND, loot_minor)
+        if mule > population.customers or rng.random() < 0.25:
+            collector = recruit(population, rng, self.scene.now_ns)
+            passed_minor = yield from self._move(Actor.MULE, mule, collector, SEND, loot_minor)
             left_minor -= passed_minor
             if passed_minor:
                 self.scene.start(self._cash(collector, passed_minor), self.scene.now_ns + self.minutes(15))
         else:
             for pieces in range(int(rng.choice([1, 1, 1, 2, 3])), 0, -1):
-                agent = int(rng.choice(town.home[mule] if rng.random() < 0.5 else town.agents))
-                left_minor -= yield from self._move(Hand.MULE, mule, agent, SEND, left_minor // pieces)
+                agent = int(rng.choice(population.home[mule] if rng.random() < 0.5 else population.agents))
+                left_minor -= yield from self._move(Actor.MULE, mule, agent, SEND, left_minor // pieces)
                 yield self.minutes(15)
         if self._has_given_up(mule):  # money with a mule who has not given up counts as lost
             self.stuck_minor += min(left_minor, self.scene.balance_minor(mule))

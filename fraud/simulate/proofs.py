@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from fraud.simulate.town import AMOUNT, DAY_NS, KIND, PAYEE, PAYER, SEND, TIME, Ints, Town
+from fraud.simulate.population import AMOUNT, DAY_NS, KIND, PAYEE, PAYER, SEND, TIME, Ints, Population
 from node.ledger import features as f
 from node.ledger import relations
 
@@ -22,9 +22,11 @@ class Proof(Enum):
 
 
 class Proofs:
-    def __init__(self, town: Town, events: Ints) -> None:
+    def __init__(self, population: Population, events: Ints) -> None:
         """Index the planned payments between customers. A few of them will fail for lack of money, which is ignored."""
-        self._to_people = events[(events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= town.customers).all(axis=1)]
+        self._to_people = events[
+            (events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= population.customers).all(axis=1)
+        ]
         self._payers = self._to_people[:, PAYER].copy()
 
     def of(self, payer: Ints, payment: Ints) -> Proof:

@@ -15,9 +15,9 @@ from typing import Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from fraud.simulate import books, crimes, honest
-from fraud.simulate.incident import Hand, Incident, Result, Script
-from fraud.simulate.town import (
+from fraud.simulate import honest, incident_plans, ledger
+from fraud.simulate.incident import Actor, Incident, Result, Script
+from fraud.simulate.population import (
     AMOUNT,
     CASE,
     EXACT,
@@ -29,9 +29,9 @@ from fraud.simulate.town import (
     PAYER,
     TIME,
     Ints,
-    Town,
+    Population,
     Typology,
-    found,
+    create_population,
 )
 from node.ledger import features as f
 
@@ -76,9 +76,9 @@ def joined(parts: Sequence[SimulatedHistory]) -> SimulatedHistory:
 
 
 class Check(Protocol):
-    sieve: books.Sieve
+    pre_filter: ledger.PreFilter
 
-    def meet(self, columns: Ints, payment: Ints, row: npt.NDArray[np.float32], hand: Hand, luck: float) -> Result: ...
+    def meet(self, columns: Ints, payment: Ints, row: npt.NDArray[np.float32], actor: Actor, luck: float) -> Result: ...
 
 
 def simulate(customers: int, days: int, seed: int, *, is_new: bool = False) -> SimulatedHistory:
@@ -89,33 +89,35 @@ def simulate(customers: int, days: int, seed: int, *, is_new: bool = False) -> S
 def simulate_in_parts(
     customers: int, days: int, seed: int, on_progress: OnProgress, *, is_new: bool = False
 ) -> Iterator[SimulatedHistory]:
-    town = found(customers, days, seed, is_new=is_new)
-    honest.live(town)
-    events = town.events()
-    replay = TownRun(town, events, crimes.plots(town, crimes.usual_incidents(town)))
+    population = create_population(customers, days, seed, is_new=is_new)
+    honest.add_honest_events(population)
+    events = population.events()
+    replay = SimulationRun(
+        population, events, incident_plans.plan_incidents(population, incident_plans.usual_incidents(population))
+    )
     for part in replay.parts():
         on_progress(replay.events_done, len(events))
         yield part
 
 
-class TownRun:
+class SimulationRun:
     """One run of the simulation over a population's events. It implements `Scene` for the fraud incidents."""
 
     def __init__(
         self,
-        town: Town,
+        population: Population,
         events: Ints,
-        plots: Sequence[crimes.Plot],
+        plots: Sequence[incident_plans.IncidentPlan],
         check: Check | None = None,
         columns: Ints | None = None,
     ) -> None:
         """Prepare a run. `columns`, if given, are the account rows at the end of an earlier run."""
-        self.town, self.now_ns, self.events_done = town, 0, 0
+        self.population, self.now_ns, self.events_done = population, 0, 0
         self.burnt_mules: set[int] = set()
         self._events, self._times_ns = events, events[:, TIME].copy()
-        self._check, self._sieve = check, check.sieve if check else books.Sieve()
-        self.columns = books.accounts_of(town) if columns is None else columns.copy()
-        self._bands = books.tariff_bands()
+        self._check, self._pre_filter = check, check.pre_filter if check else ledger.PreFilter()
+        self.columns = ledger.accounts_of(population) if columns is None else columns.copy()
+        self._bands = ledger.tariff_bands()
         self._payments = np.empty((PART_PAYMENTS + _STEP_PAYMENTS_MAX, FIELDS), np.int64)
         self._rows = np.empty((len(self._payments), f.FEATURE_COUNT), np.float32)
         self._made = 0
@@ -129,7 +131,7 @@ class TownRun:
         Incidents run to completion, but payments after the last day are left out of the history.
         """
         while self._waiting or self.events_done < len(self._events):
-            until_ns = self._waiting[0][0] if self._waiting else self.town.end_ns
+            until_ns = self._waiting[0][0] if self._waiting else self.population.end_ns
             due = int(self._times_ns.searchsorted(until_ns)) - self.events_done
             if due:
                 self._live(min(due, PART_PAYMENTS - self._made))
@@ -139,20 +141,20 @@ class TownRun:
                 yield self._part()
         yield self._part()
 
-    def finished(self) -> TownRun:
+    def finished(self) -> SimulationRun:
         for _ in self.parts():
             pass
         return self
 
     def _live(self, count: int) -> None:
         events = self._events[self.events_done : self.events_done + count]
-        done, made, is_open = books.advance(
-            self.columns, self._bands, events, self._sieve, self._payments[self._made :], self._rows[self._made :]
+        done, made, is_open = ledger.advance(
+            self.columns, self._bands, events, self._pre_filter, self._payments[self._made :], self._rows[self._made :]
         )
         self.events_done += done
         self._made += made
         if is_open:
-            self._settle(Hand.OWNER, 0.0)
+            self._settle(Actor.OWNER, 0.0)
 
     def _wake(self) -> None:
         self.now_ns, _, script = heapq.heappop(self._waiting)
@@ -160,15 +162,15 @@ class TownRun:
         if wait_ns is not None:
             self.start(script, self.now_ns + wait_ns)
 
-    def _settle(self, hand: Hand, luck: float) -> Result:
+    def _settle(self, actor: Actor, luck: float) -> Result:
         payment, row = self._payments[self._made - 1], self._rows[self._made - 1]
-        result = self._check.meet(self.columns, payment, row, hand, luck) if self._check else Result.PAID
+        result = self._check.meet(self.columns, payment, row, actor, luck) if self._check else Result.PAID
         if result is Result.PAID:
-            books.post(self.columns, self._bands, payment)
+            ledger.post(self.columns, self._bands, payment)
         return result
 
     def _part(self) -> SimulatedHistory:
-        count, self._made = int(self._payments[: self._made, TIME].searchsorted(self.town.end_ns)), 0
+        count, self._made = int(self._payments[: self._made, TIME].searchsorted(self.population.end_ns)), 0
         made = self._payments[:count]
         return SimulatedHistory(
             features=self._rows[:count].copy(),
@@ -187,17 +189,17 @@ class TownRun:
     def balance_minor(self, account: int) -> int:
         return int(self.columns[account, f.C_POSTED] - self.columns[account, f.D_POSTED])
 
-    def pay(self, incident: Incident, hand: Hand, payer: int, payee: int, kind: int, amount_minor: int) -> Result:
-        label = Typology.MULE if hand is Hand.MULE else incident.strategy
+    def pay(self, incident: Incident, actor: Actor, payer: int, payee: int, kind: int, amount_minor: int) -> Result:
+        label = Typology.MULE if actor is Actor.MULE else incident.strategy
         event = np.array([self.now_ns, payer, payee, kind, EXACT, amount_minor, label, incident.case], np.int64)
-        if not books.prepare(self.columns, self._bands, event, self._payments[self._made], self._rows[self._made]):
+        if not ledger.prepare(self.columns, self._bands, event, self._payments[self._made], self._rows[self._made]):
             return Result.IMPOSSIBLE
         self._made += 1
-        return self._settle(hand, incident.luck)
+        return self._settle(actor, incident.luck)
 
     def fund(self, account: int, amount_minor: int) -> None:
-        event = np.array([self.now_ns, self.town.issuer, account, FUNDING, EXACT, amount_minor, 0, 0], np.int64)
-        books.post(self.columns, self._bands, event)
+        event = np.array([self.now_ns, self.population.issuer, account, FUNDING, EXACT, amount_minor, 0, 0], np.int64)
+        ledger.post(self.columns, self._bands, event)
 
     def reset_pin(self, account: int) -> None:
         self.columns[account, f.PIN_SET] = self.now_ns

@@ -10,9 +10,9 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
+from fraud.baselines import BASELINES
 from fraud.comparison import at_prevalence
 from fraud.fitting import QUICK
-from fraud.rivals import RIVALS
 from fraud.simulate import simulate
 from node.ledger.features import FEATURE_NAMES
 
@@ -23,7 +23,7 @@ def test_the_command_compares_and_draws(tmp_path: Path, monkeypatch: pytest.Monk
     arguments = ["--customers", "1000", "--days", "15", "--seed", "7", "--no-leave-one-out", "--output", str(tmp_path)]
     result = CliRunner().invoke(main, ["fraud", "evaluate", *arguments])
     assert result.exit_code == 0, result.output
-    for name in (*RIVALS, "CatBoost"):
+    for name in (*BASELINES, "CatBoost"):
         assert name in result.output
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
     assert page.count("data:image/png;base64,") == 2
@@ -46,9 +46,9 @@ def test_probabilities_that_hold_still_hold_when_fraud_is_rarer() -> None:
 
 
 def test_every_rival_learns() -> None:
-    town = simulate(800, 15, 4)
-    rows, labels = town.features, town.fraud
-    for name, train in RIVALS.items():
+    population = simulate(800, 15, 4)
+    rows, labels = population.features, population.fraud
+    for name, train in BASELINES.items():
         scores = train(rows, labels, 1)(rows)
         assert scores.shape == labels.shape
         assert scores[labels == 1].mean() > 1.5 * scores[labels == 0].mean(), name

@@ -37,7 +37,7 @@ HELD_SHARE_MAX = 0.01  # of payments
 INTERRUPTED_SHARE_MAX = 0.01  # of journeys, by a hold or a question
 
 
-def town(born_ns: int, opening_minor: int) -> np.ndarray:
+def population(born_ns: int, opening_minor: int) -> np.ndarray:
     columns = np.zeros((9, COLUMN_COUNT), np.int64)
     columns[:, f.CREATED], columns[:, f.LEDGER] = born_ns, 404
     for account, kind in KINDS.items():
@@ -58,7 +58,7 @@ def move(columns: np.ndarray, payer: int, payee: int, amount_minor: int, code: T
 def rows_of(journey: Journey, *, age_s: int, pace_s: float, hour: int, opening_kes: int) -> np.ndarray:
     """float32 (steps, features), each as the node would see it."""
     now_ns = NOON_NS + (hour - 12) * f.HOUR_NS
-    columns = town(now_ns - age_s * SECOND_NS, opening_kes * 100)
+    columns = population(now_ns - age_s * SECOND_NS, opening_kes * 100)
     out = np.zeros((len(journey), f.FEATURE_COUNT), np.float32)
     for row, (payee, kes) in zip(out, journey, strict=True):
         kind = PAID_AS.get(payee, PaymentKind.SEND_MONEY)
@@ -100,7 +100,7 @@ def test_a_bill_after_another_payment_on_a_fresh_account_is_never_held(model: Mo
 def test_a_drain_after_a_new_pin_is_stopped(model: Model) -> None:
     """The same machinery, a thief's hand: the gate above is not passed by a model that lets everything through."""
     now_ns = NOON_NS
-    columns = town(now_ns - 200 * 86_400 * SECOND_NS, 3_000_000)
+    columns = population(now_ns - 200 * 86_400 * SECOND_NS, 3_000_000)
     columns[PAYER, f.PIN_SET] = now_ns - 900 * SECOND_NS
     columns[STRANGER, f.CREATED] = now_ns - 2 * 86_400 * SECOND_NS
     stopped = []

@@ -26,11 +26,11 @@ def test_the_shipped_model_is_the_cards() -> None:
 
 def test_the_shipped_model_finds_a_drain_and_lets_a_shopper_pass() -> None:
     """In a town with another seed than the one it was trained in."""
-    model, town = load_model(SHIPPED), simulate(10_000, 30, 99)
-    scored = model.score(town.features)
-    late = town.times_ns > np.quantile(town.times_ns, 0.3)  # the windows have filled
+    model, population = load_model(SHIPPED), simulate(10_000, 30, 99)
+    scored = model.score(population.features)
+    late = population.times_ns > np.quantile(population.times_ns, 0.3)  # the windows have filled
     held = (scored.decisions != FraudDecision.ALLOW) & late
-    honest, drained = late & (town.typology == 0), late & (town.typology == Typology.TAKE_OVER)
+    honest, drained = late & (population.typology == 0), late & (population.typology == Typology.TAKE_OVER)
     assert held[drained].mean() > 0.4
     assert held[honest].mean() < 0.01
     assert scored.challenges[honest].mean() < 0.01

@@ -20,7 +20,7 @@ from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from fraud import reading_apart
 from fraud.model import SHIPPED, ModelError, load_model, sha256_of
-from fraud.reading_apart import load_apart
+from fraud.reading_apart import load_checked_in_subprocess
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger import features
 
@@ -143,16 +143,16 @@ def test_a_file_that_brings_the_reader_down_is_named_damaged(tmp_path: Path, mon
         with pytest.raises(
             ModelError, match=r"model\.cbm: is damaged: the process that read it crashed \(status -11\)"
         ):
-            load_apart(SHIPPED)
+            load_checked_in_subprocess(SHIPPED)
     shutil.copytree(SHIPPED, tmp_path / "big")
     with monkeypatch.context() as patched:
         patched.setattr(reading_apart, "FILE_BYTES_MAX", (SHIPPED / "card.json").stat().st_size - 1)
         with pytest.raises(ModelError, match=r"card\.json: must be at most"):
-            load_apart(tmp_path / "big")
+            load_checked_in_subprocess(tmp_path / "big")
 
 
 def test_read_apart_is_the_same_model() -> None:
-    ours, apart = load_model(SHIPPED), load_apart(SHIPPED)
+    ours, apart = load_model(SHIPPED), load_checked_in_subprocess(SHIPPED)
     rows = np.tile(ROWS, (20, 1))
     assert np.array_equal(ours.trees.raw(rows), apart.trees.raw(rows))
     assert np.array_equal(ours.trees.contributions(rows), apart.trees.contributions(rows))

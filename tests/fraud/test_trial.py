@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
-from fraud.burden import AFTER_RESET
 from fraud.card import card_text
+from fraud.friction import AFTER_RESET
 from fraud.model import CARD_TEXT, FIRST, SHIPPED, load_model
 from fraud.trial import TARGETS, Figures, Trial, headline
 from node.ledger.fraud_costs import Costs

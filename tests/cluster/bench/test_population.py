@@ -10,7 +10,7 @@ from cluster.bench import report
 from cluster.bench.accounts import TOWN_CUSTOMERS_MIN
 from cluster.bench.population import Population, PopulationFeed, sends_of
 from cluster.bench.workloads import Workload
-from fraud.simulate.town import CUSTOMERS_MIN
+from fraud.simulate.population import CUSTOMERS_MIN
 from kibubu_client.records import TRANSFER
 from tests.cluster.bench.conftest import Make
 

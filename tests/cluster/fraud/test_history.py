@@ -21,7 +21,7 @@ from cluster.fraud.history import ClusterLog
 from cluster.operations import fraud_mode, labels
 from cluster.setup import demo
 from fraud.config import load_config
-from fraud.ledger.learning import FRAUDS_MIN
+from fraud.ledger.labelling import FRAUDS_MIN
 from fraud.ledger.replay import PAID, Replay
 from fraud.model import FIRST, SHIPPED, load_model
 from kibubu_admin.calls import Caller

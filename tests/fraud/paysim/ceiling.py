@@ -14,13 +14,13 @@ from typing import Any
 import numpy as np
 import polars as pl
 
+from fraud.baselines import light_gbm, logistic_regression
 from fraud.evaluate import average_precision
 from fraud.fitting import Budget, fit, log_odds
 from fraud.paysim import reading
 from fraud.paysim.history import FEATURE_NAMES, History, Labels
 from fraud.paysim.reading import Block, blocks, summarise
 from fraud.paysim.train import _border
-from fraud.rivals import light_gbm, logistic_regression
 from tests.fraud.paysim.worlds import CRIMES, make
 
 

@@ -14,7 +14,7 @@ from fraud.fitting import QUICK
 from fraud.paysim import train as training
 from fraud.paysim.errors import DataError
 from fraud.paysim.history import History, Labels
-from fraud.paysim.pace import EVERY_S, Pace
+from fraud.paysim.progress import EVERY_S, Progress
 from fraud.paysim.reading import STEP_MAX, Block, blocks, summarise
 from fraud.paysim.train import train
 from fraud.paysim.unpacking import readable
@@ -174,7 +174,7 @@ def test_a_row_keeps_its_place_in_the_draw_whatever_its_label(plain: Path) -> No
 def test_a_long_reading_says_how_far_it_is(plain: Path) -> None:
     said: list[str] = []
     clock = iter(range(0, 1_000, 15))  # seconds; two looks at it for each line that is said
-    pace = Pace(said.append, "read", 900, lambda: float(next(clock)))
+    pace = Progress(said.append, "read", 900, lambda: float(next(clock)))
     for _ in range(4):
         pace(300)
     assert EVERY_S == 30

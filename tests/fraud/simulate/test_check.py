@@ -11,13 +11,13 @@ import numpy as np
 import pytest
 
 from fraud.model import SHIPPED, load_model
-from fraud.simulate import DAY_NS, START_NS, SimulatedHistory, Typology, crimes, honest
-from fraud.simulate.books import Sieve
+from fraud.simulate import DAY_NS, START_NS, SimulatedHistory, Typology, honest, incident_plans
 from fraud.simulate.check import ASSUMED, FraudCheck, as_a_node
-from fraud.simulate.incident import RETRIES_MAX, Hand, Result
+from fraud.simulate.incident import RETRIES_MAX, Actor, Result
+from fraud.simulate.ledger import PreFilter
+from fraud.simulate.population import HOUR_NS, SEND, Population, create_population
 from fraud.simulate.proofs import Proof, Proofs
-from fraud.simulate.replay import TownRun, joined
-from fraud.simulate.town import HOUR_NS, SEND, Town, found
+from fraud.simulate.replay import SimulationRun, joined
 from node.ledger import doubts
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountKind
@@ -83,52 +83,52 @@ def test_it_decides_as_a_node(proof: Proof, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.fixture(scope="module")
-def town() -> Town:
-    town = found(300, 12, 5)
-    honest.live(town)
-    return town
+def population() -> Population:
+    population = create_population(300, 12, 5)
+    honest.add_honest_events(population)
+    return population
 
 
-def test_the_sieve_keeps_no_payment_from_its_decision(town: Town) -> None:
-    model, events = load_model(SHIPPED), town.events()
+def test_the_sieve_keeps_no_payment_from_its_decision(population: Population) -> None:
+    model, events = load_model(SHIPPED), population.events()
     stops = []
     for changes in ({}, {"odds_min": 0.0, "stake_min_minor": 0.0}):
-        check = FraudCheck(Proofs(town, events), model, replace(model.costs, fraud_share=0.05), ASSUMED, START_NS)
-        check.sieve = check.sieve._replace(**changes)
-        stops.append(np.array(check.stops(joined(list(TownRun(town, events, [], check).parts())))))
+        check = FraudCheck(Proofs(population, events), model, replace(model.costs, fraud_share=0.05), ASSUMED, START_NS)
+        check.pre_filter = check.pre_filter._replace(**changes)
+        stops.append(np.array(check.stops(joined(list(SimulationRun(population, events, [], check).parts())))))
     assert stops[0].sum() > 10
     assert np.array_equal(*stops)
 
 
 @dataclass
 class Stopping:
-    hand: Hand
+    actor: Actor
     result: Result
-    sieve = Sieve()
+    pre_filter = PreFilter()
 
-    def meet(self, _columns: Any, _payment: Any, _row: Any, hand: Hand, _luck: float) -> Result:
-        return self.result if hand is self.hand else Result.PAID
+    def meet(self, _columns: Any, _payment: Any, _row: Any, actor: Actor, _luck: float) -> Result:
+        return self.result if actor is self.actor else Result.PAID
 
 
-def theft(town: Town, check: Stopping | None) -> tuple[SimulatedHistory, int, int]:
+def theft(population: Population, check: Stopping | None) -> tuple[SimulatedHistory, int, int]:
     """Its payments, what left the victim, and what stuck with mules."""
-    victim, mule = np.flatnonzero(town.joined_ns < START_NS)[1:3].tolist()
-    plot = crimes.Plot(START_NS + DAY_NS, Typology.TAKE_OVER, victim, mule, seed=1)
-    replay = TownRun(town, town.events()[:0], [plot], check)
+    victim, mule = np.flatnonzero(population.joined_ns < START_NS)[1:3].tolist()
+    plot = incident_plans.IncidentPlan(START_NS + DAY_NS, Typology.TAKE_OVER, victim, mule, seed=1)
+    replay = SimulationRun(population, population.events()[:0], [plot], check)
     replay.fund(victim, 5_000_000)
     return joined(list(replay.parts())), replay.incidents[0].taken_minor, replay.incidents[0].stuck_minor
 
 
-def test_a_stopped_thief_tries_smaller_amounts_and_no_mule_moves(town: Town) -> None:
-    tries, taken_minor, _ = theft(town, Stopping(Hand.THIEF, Result.STOPPED))
+def test_a_stopped_thief_tries_smaller_amounts_and_no_mule_moves(population: Population) -> None:
+    tries, taken_minor, _ = theft(population, Stopping(Actor.THIEF, Result.STOPPED))
     assert (tries.typology.tolist(), taken_minor) == ([Typology.TAKE_OVER] * (1 + RETRIES_MAX), 0)
     assert (np.diff(tries.amounts_minor) < 0).all()
-    assert len(theft(town, Stopping(Hand.THIEF, Result.EXPOSED))[0].typology) == 1
+    assert len(theft(population, Stopping(Actor.THIEF, Result.EXPOSED))[0].typology) == 1
 
 
-def test_money_counts_once_however_often_it_hops(town: Town) -> None:
-    payments, taken_minor, stuck_minor = theft(town, None)
+def test_money_counts_once_however_often_it_hops(population: Population) -> None:
+    payments, taken_minor, stuck_minor = theft(population, None)
     assert 4_000_000 < taken_minor <= 5_000_000 < payments.amounts_minor.sum()
     assert stuck_minor == 0
-    _, taken_minor, stuck_minor = theft(town, Stopping(Hand.MULE, Result.EXPOSED))
+    _, taken_minor, stuck_minor = theft(population, Stopping(Actor.MULE, Result.EXPOSED))
     assert stuck_minor == taken_minor > 0

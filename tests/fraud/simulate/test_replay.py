@@ -7,13 +7,13 @@ from collections import Counter
 import numpy as np
 import pytest
 
-from fraud.burden import feature
 from fraud.evaluate import (
     average_precision,
 )
+from fraud.friction import feature
 from fraud.leaks import leaky_features
 from fraud.simulate import SimulatedHistory, Typology, simulate
-from fraud.simulate.town import AIRTIME
+from fraud.simulate.population import AIRTIME
 from node.ledger import features
 
 

@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.evaluate import average_precision
-from fraud.ledger.learning import FRAUDS_MIN
+from fraud.ledger.labelling import FRAUDS_MIN
 from fraud.paysim.errors import DataError
 from fraud.simulate import SimulatedHistory
 from fraud.train import CALIBRATED
@@ -20,12 +20,12 @@ Scorer = Callable[[npt.NDArray[np.float32]], npt.NDArray[Any]]
 
 
 @dataclass(frozen=True, slots=True)
-class Contest:
+class ModelComparison:
     lines: list[str]
     is_better: bool
 
 
-def contest(history: SimulatedHistory, unseen_from_ns: int, in_use: Scorer, new: Scorer) -> Contest:
+def compare_models(history: SimulatedHistory, unseen_from_ns: int, in_use: Scorer, new: Scorer) -> ModelComparison:
     """Score the payments from `unseen_from_ns` on with both models, and report whether the new one has a higher AUPRC.
     0 means that the new model was trained on none of the history; the newest part is then used.
 
@@ -45,7 +45,7 @@ def contest(history: SimulatedHistory, unseen_from_ns: int, in_use: Scorer, new:
         scores = scorer(newest.features).astype(np.float32)
         precisions.append(average_precision(newest.fraud, scores, newest.row_weights))
         lines.append(f"{name:8}{precisions[-1]:8.4f}   {_money_found(newest, scores):.1%}")
-    return Contest(lines, precisions[1] > precisions[0])
+    return ModelComparison(lines, precisions[1] > precisions[0])
 
 
 def _money_found(history: SimulatedHistory, scores: npt.NDArray[Any]) -> float:

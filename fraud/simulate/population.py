@@ -64,7 +64,7 @@ class Typology(IntEnum):
 
 
 @dataclass(slots=True)
-class Town:
+class Population:
     """The simulated accounts, their habits and their planned events.
 
     Account numbers start at 1: customers, then agents, merchants, billers, the airtime provider and the issuer.
@@ -132,7 +132,7 @@ class Town:
         return int(self.rng.exponential(mean) * MINUTE_NS) + 1_000_000_000
 
 
-def found(customers: int, days: int, seed: int, *, is_new: bool = False) -> Town:
+def create_population(customers: int, days: int, seed: int, *, is_new: bool = False) -> Population:
     """Create a population.
 
     With `is_new`, the operator launches on the first day. Raises ValueError if there are too few customers or days to
@@ -158,7 +158,7 @@ def found(customers: int, days: int, seed: int, *, is_new: bool = False) -> Town
     joined_days[0] = -900
     hours = HOUR_SHARE * rng.gamma(2.0, 1.0, (64, 24))
     near = rng.integers(0, len(agents), customers + 1)
-    return Town(
+    return Population(
         rng=rng,
         customers=customers,
         days=days,

@@ -8,7 +8,7 @@ from collections.abc import Callable
 EVERY_S = 30.0
 
 
-class Pace:
+class Progress:
     """A progress reporter. Call it with the number of rows just processed; it prints at most every EVERY_S seconds."""
 
     def __init__(

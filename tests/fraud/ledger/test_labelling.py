@@ -9,9 +9,9 @@ import numpy as np
 import pytest
 
 from fraud.ledger import store
-from fraud.ledger.contest import contest
 from fraud.ledger.impact import impact_of
-from fraud.ledger.learning import split_with_enough_frauds
+from fraud.ledger.labelling import split_with_enough_frauds
+from fraud.ledger.model_comparison import compare_models
 from fraud.paysim.errors import DataError
 from fraud.simulate import SimulatedHistory
 from node.ledger.statuses import FraudDecision
@@ -81,7 +81,7 @@ def test_only_the_newest_payments_say_which_model_is_better() -> None:
     history = with_frauds(100, 10, 50)
     unseen_ns = int(history.times_ns[split_with_enough_frauds(history).later][0])
     fresh, stale = (lambda rows: rows[:, 0]), (lambda rows: rows[:, 1])
-    results = [contest(history, unseen_ns, *pair) for pair in ((stale, fresh), (fresh, stale), (fresh, fresh))]
+    results = [compare_models(history, unseen_ns, *pair) for pair in ((stale, fresh), (fresh, stale), (fresh, fresh))]
     assert [one.is_better for one in results] == [True, False, False]
     with pytest.raises(DataError, match="49; 50 are needed"):
-        contest(with_frauds(100, 10, 49), 0, stale, fresh)
+        compare_models(with_frauds(100, 10, 49), 0, stale, fresh)

@@ -5,9 +5,9 @@ Amounts and delays are random, so that the model cannot learn one fixed pattern.
 
 from __future__ import annotations
 
-from fraud.simulate.changes import TRIAL_AMOUNTS_MINOR
-from fraud.simulate.incident import Hand, Incident, Result, Script
-from fraud.simulate.town import AIRTIME, COOL_DOWN_FROM_MINOR, COOL_DOWN_NS, SEND
+from fraud.simulate.incident import Actor, Incident, Result, Script
+from fraud.simulate.life_events import TRIAL_AMOUNTS_MINOR
+from fraud.simulate.population import AIRTIME, COOL_DOWN_FROM_MINOR, COOL_DOWN_NS, SEND
 
 _PATIENCE_MINUTES = (15, 180, 1_440, 1_440, 2_880)  # how long a mule waits before withdrawing
 
@@ -24,13 +24,13 @@ def at_once(theft: Incident) -> Script:
     yield from theft.take(theft.of_balance(0.85, 1.0))
 
 
-def prime(theft: Incident, hand: Hand = Hand.THIEF) -> None:
+def prime(theft: Incident, actor: Actor = Actor.THIEF) -> None:
     """Make the mule a known payee of the victim, usually with a tiny payment and sometimes with an ordinary one."""
     rng = theft.rng
     amount_minor = (
         int(rng.choice(TRIAL_AMOUNTS_MINOR)) if rng.random() < 0.8 else theft.of_usual(0.3, 1) // 1_000 * 1_000
     )
-    if theft.scene.pay(theft, hand, theft.victim, theft.clean_mule(), SEND, amount_minor) is Result.PAID:
+    if theft.scene.pay(theft, actor, theft.victim, theft.clean_mule(), SEND, amount_minor) is Result.PAID:
         theft.note_taken(amount_minor)
 
 
@@ -86,7 +86,7 @@ def after_reset(theft: Incident) -> Script:
 
 
 def usual_agent(theft: Incident) -> Script:
-    yield from _the_rest(theft, int(theft.rng.choice(theft.scene.town.home[theft.victim])))
+    yield from _the_rest(theft, int(theft.rng.choice(theft.scene.population.home[theft.victim])))
 
 
 def cut_up(theft: Incident) -> Script:
@@ -107,5 +107,5 @@ def airtime_drain(theft: Incident) -> Script:
     pace_minutes = rng.choice([0.5, 0.5, 20, 180])
     for _ in range(int(rng.integers(4, 12))):
         amount_minor = int(rng.choice([10_000, 25_000, 50_000, 100_000, 200_000]))
-        yield from theft.take(amount_minor, payee=theft.scene.town.airtime, kind=AIRTIME)
+        yield from theft.take(amount_minor, payee=theft.scene.population.airtime, kind=AIRTIME)
         yield theft.minutes(pace_minutes)

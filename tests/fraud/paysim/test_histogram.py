@@ -9,7 +9,7 @@ import numpy.typing as npt
 import pytest
 
 from fraud.evaluate import average_precision, calibration_error
-from fraud.paysim.tally import Tally
+from fraud.paysim.histogram import ScoreHistogram
 
 
 def recall_at_false_positives(labels: npt.NDArray[Any], scores: npt.NDArray[Any], share: float) -> float:
@@ -32,7 +32,7 @@ def test_the_tally_says_what_the_exact_figures_say() -> None:
     log_odds[:500] = 0.0
     log_odds[500:600] = -0.0
     chances = 1 / (1 + np.exp(-log_odds))
-    tally = Tally()
+    tally = ScoreHistogram()
     for part in np.array_split(np.arange(len(labels)), 7):
         tally.add(log_odds[part], chances[part], labels[part])
     assert (tally.rows, tally.frauds) == (len(labels), labels.sum())
@@ -42,4 +42,4 @@ def test_the_tally_says_what_the_exact_figures_say() -> None:
         assert tally.recall_at_false_positives(share) == pytest.approx(exact, abs=0.005)
     assert tally.calibration_error() == pytest.approx(calibration_error(labels, chances), abs=2e-3)
     with pytest.raises(ValueError, match="no fraud"):
-        Tally().average_precision()
+        ScoreHistogram().average_precision()

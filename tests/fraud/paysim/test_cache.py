@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import numpy as np
 
-from fraud.paysim import memory
+from fraud.paysim import cache
+from fraud.paysim.cache import find, sets_for
 from fraud.paysim.history import CONFIRMED_MAX, History, Labels
-from fraud.paysim.memory import find, sets_for
 
 
 def test_memories_have_a_bound_whatever_the_file_says() -> None:
-    assert sets_for(10**12, memory.ACCOUNT_SETS_MAX) == memory.ACCOUNT_SETS_MAX
-    assert sets_for(3, memory.ACCOUNT_SETS_MAX) == memory.SETS_MIN
+    assert sets_for(10**12, cache.ACCOUNT_SETS_MAX) == cache.ACCOUNT_SETS_MAX
+    assert sets_for(3, cache.ACCOUNT_SETS_MAX) == cache.SETS_MIN
     history = History(Labels.of(0, 100, 10**12), 1 << 4, 1 << 4)
     assert len(history._found) == CONFIRMED_MAX
 
 
 def test_names_that_come_once_do_not_drive_out_those_that_come_back() -> None:
-    keys, seen = np.zeros(memory.WAYS, np.uint64), np.zeros(memory.WAYS, np.int64)
+    keys, seen = np.zeros(cache.WAYS, np.uint64), np.zeros(cache.WAYS, np.int64)
     regular, tick = np.uint64(10**15), 0
     for one_off in range(1, 500):
         tick += 2

@@ -16,7 +16,7 @@ _SIGN = np.uint32(0x80000000)
 CALIBRATION_BINS = 20
 
 
-class Tally:
+class ScoreHistogram:
     def __init__(self) -> None:
         self._honest, self._frauds = np.zeros(1 << BITS, np.int64), np.zeros(1 << BITS, np.int64)
         self._probability = np.zeros(1 << BITS, np.float64)  # the sum of the probabilities in each bin

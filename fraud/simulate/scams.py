@@ -4,9 +4,9 @@ agents.
 
 from __future__ import annotations
 
-from fraud.simulate.incident import Hand, Incident, Result, Script, resident
-from fraud.simulate.thieves import prime
-from fraud.simulate.town import DAY_NS, SEND, START_NS, TILL, rounded
+from fraud.simulate.incident import Actor, Incident, Result, Script, resident
+from fraud.simulate.population import DAY_NS, SEND, START_NS, TILL, rounded
+from fraud.simulate.takeovers import prime
 
 # amounts just above the boundaries of commission bands
 BAND_FLOORS = (10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100)
@@ -17,7 +17,7 @@ GREEDY_AGENTS_ONE_IN = 12
 def social(swindle: Incident) -> Script:
     """Persuade the victim to send one to three times their usual amount. Some victims pay again the same day."""
     for _ in range(1 + int(swindle.rng.random() < 0.3)):
-        yield from swindle.take(swindle.of_usual(1, 3), Hand.DECEIVED)
+        yield from swindle.take(swindle.of_usual(1, 3), Actor.DECEIVED)
         yield swindle.minutes(300)
 
 
@@ -27,9 +27,9 @@ def customer_care(swindle: Incident) -> Script:
     Half of the scams start with a test payment.
     """
     if swindle.rng.random() < 0.5:
-        prime(swindle, Hand.DECEIVED)
+        prime(swindle, Actor.DECEIVED)
         yield swindle.minutes(5)
-    yield from swindle.take(swindle.of_balance(0.4, 1.0), Hand.DECEIVED)
+    yield from swindle.take(swindle.of_balance(0.4, 1.0), Actor.DECEIVED)
 
 
 def fake_reversal(swindle: Incident) -> Script:
@@ -38,38 +38,38 @@ def fake_reversal(swindle: Incident) -> Script:
     All of a mule's victims get the same claim.
     """
     claimed_minor = CLAIMS_MINOR[swindle.mule % len(CLAIMS_MINOR)]
-    yield from swindle.take(min(claimed_minor, swindle.of_usual(5, 7)), Hand.DECEIVED)
+    yield from swindle.take(min(claimed_minor, swindle.of_usual(5, 7)), Actor.DECEIVED)
 
 
 def real_reversal(swindle: Incident) -> Script:
     """Send the victim stolen money, and about half an hour later have nearly all of it forwarded to a third number."""
     scene, rng = swindle.scene, swindle.rng
-    robbed = resident(scene.town, rng, scene.now_ns - 2 * DAY_NS)
+    robbed = resident(scene.population, rng, scene.now_ns - 2 * DAY_NS)
     amount_minor = int(rounded(rng, swindle.of_usual(2, 12)))
     scene.fund(robbed, int(amount_minor * 1.1))
     yield swindle.minutes(90)
-    if scene.pay(swindle, Hand.THIEF, robbed, swindle.victim, SEND, amount_minor) is Result.PAID:
+    if scene.pay(swindle, Actor.THIEF, robbed, swindle.victim, SEND, amount_minor) is Result.PAID:
         yield swindle.minutes(25)
-        yield from swindle.take(int(amount_minor * rng.uniform(0.95, 1.0)), Hand.DECEIVED)
+        yield from swindle.take(int(amount_minor * rng.uniform(0.95, 1.0)), Actor.DECEIVED)
 
 
 def fake_till(swindle: Incident) -> Script:
     """Have the victim pay a recently opened till that sells nothing and soon passes the money on."""
-    scene, town = swindle.scene, swindle.scene.town
+    scene, population = swindle.scene, swindle.scene.population
     whole_days = (scene.now_ns - START_NS) // DAY_NS  # so that one scammer's victims mostly pay the same till
-    tills = town.merchants[town.joined_ns[town.merchants] < START_NS + whole_days * DAY_NS]
-    youngest = tills[town.joined_ns[tills].argsort(kind="stable")][-max(1, len(tills) // 8) :]
+    tills = population.merchants[population.joined_ns[population.merchants] < START_NS + whole_days * DAY_NS]
+    youngest = tills[population.joined_ns[tills].argsort(kind="stable")][-max(1, len(tills) // 8) :]
     till, amount_minor = (
         int(youngest[swindle.mule % len(youngest)]),
         int(rounded(swindle.rng, swindle.of_usual(0.8, 4))),
     )
     yield swindle.minutes(1)
-    if scene.pay(swindle, Hand.DECEIVED, swindle.victim, till, TILL, amount_minor) is Result.PAID:
+    if scene.pay(swindle, Actor.DECEIVED, swindle.victim, till, TILL, amount_minor) is Result.PAID:
         swindle.note_taken(amount_minor, till)
 
 
 def _greedy_agent(swindle: Incident) -> int:
-    return int(swindle.rng.choice(swindle.scene.town.agents[::GREEDY_AGENTS_ONE_IN]))
+    return int(swindle.rng.choice(swindle.scene.population.agents[::GREEDY_AGENTS_ONE_IN]))
 
 
 def split_deposits(swindle: Incident) -> Script:
@@ -78,7 +78,7 @@ def split_deposits(swindle: Incident) -> Script:
     floor_minor = int(rng.choice(BAND_FLOORS))
     for _ in range(int(rng.integers(2, 7))):
         amount_minor = floor_minor + int(rng.choice([0, 900, 4_900, 9_900, int(rng.integers(0, 50)) * 100]))
-        swindle.scene.pay(swindle, Hand.OWNER, agent, swindle.victim, SEND, amount_minor)
+        swindle.scene.pay(swindle, Actor.OWNER, agent, swindle.victim, SEND, amount_minor)
         yield swindle.minutes(2.5)
 
 
@@ -88,14 +88,14 @@ def direct_deposit(swindle: Incident) -> Script:
     """
     yield swindle.minutes(1)
     amount_minor = int(rounded(swindle.rng, swindle.of_usual(0.5, 4)))
-    swindle.scene.pay(swindle, Hand.OWNER, _greedy_agent(swindle), swindle.victim, SEND, amount_minor)
+    swindle.scene.pay(swindle, Actor.OWNER, _greedy_agent(swindle), swindle.victim, SEND, amount_minor)
 
 
 def float_drain(swindle: Incident) -> Script:
     """Trick an agent with fake confirmations into sending float to mules, up to three times."""
     rng = swindle.rng
-    swindle.victim = int(rng.choice(swindle.scene.town.agents))
+    swindle.victim = int(rng.choice(swindle.scene.population.agents))
     for _ in range(int(rng.integers(1, 4))):
-        yield from swindle.take(int(rng.uniform(1_000_000, 7_500_000)), Hand.DECEIVED)
+        yield from swindle.take(int(rng.uniform(1_000_000, 7_500_000)), Actor.DECEIVED)
         swindle.change_mule()
         yield swindle.minutes(8)

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.compiled import njit
-from fraud.simulate.town import (
+from fraud.simulate.population import (
     AIRTIME,
     AMOUNT,
     COOL_DOWN_FROM_MINOR,
@@ -28,9 +28,9 @@ from fraud.simulate.town import (
     SHARE,
     TIME,
     Ints,
-    Town,
+    Population,
 )
-from fraud.simulate.town import KIND as EVENT_KIND
+from fraud.simulate.population import KIND as EVENT_KIND
 from node.ledger import doubts
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
@@ -45,7 +45,7 @@ CUSTOMER, AGENT, OPEN = int(AccountKind.CUSTOMER), int(AccountKind.AGENT), int(d
 D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
 
 
-class Sieve(NamedTuple):
+class PreFilter(NamedTuple):
     """A pre-filter that selects the few honest payments that a fraud check might stop.
 
     The other payments never leave compiled code. It holds a model's calibrated trees and makes no decisions. By default
@@ -63,21 +63,21 @@ class Sieve(NamedTuple):
     leaves: npt.NDArray[np.float64] = np.zeros(0)
 
 
-def accounts_of(town: Town) -> Ints:
-    columns = np.zeros((town.issuer + 1, COLUMN_COUNT), dtype=np.int64)
+def accounts_of(population: Population) -> Ints:
+    columns = np.zeros((population.issuer + 1, COLUMN_COUNT), dtype=np.int64)
     columns[:, f.LEDGER] = CURRENCY.number
-    columns[:, CREATED] = town.joined_ns
-    columns[1 : town.customers + 1, KIND] = CUSTOMER
-    columns[1 : town.customers + 1, PIN_SET] = town.joined_ns[1 : town.customers + 1]
+    columns[:, CREATED] = population.joined_ns
+    columns[1 : population.customers + 1, KIND] = CUSTOMER
+    columns[1 : population.customers + 1, PIN_SET] = population.joined_ns[1 : population.customers + 1]
     for accounts, kind in (
-        (town.agents, AccountKind.AGENT),
-        (town.merchants, AccountKind.TILL),
-        (town.billers, AccountKind.PAYBILL),
-        (town.airtime, AccountKind.AIRTIME),
-        (town.issuer, AccountKind.ISSUANCE),
+        (population.agents, AccountKind.AGENT),
+        (population.merchants, AccountKind.TILL),
+        (population.billers, AccountKind.PAYBILL),
+        (population.airtime, AccountKind.AIRTIME),
+        (population.issuer, AccountKind.ISSUANCE),
     ):
         columns[accounts, KIND] = kind
-    columns[1 : town.airtime, FLAGS] = AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
+    columns[1 : population.airtime, FLAGS] = AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
     return columns
 
 
@@ -166,23 +166,30 @@ def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, 
 
 
 @njit
-def _needs_a_decision(sieve: Any, columns: Any, payment: Any, row: Any) -> bool:
+def _needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> bool:
     payer, now_ns = payment[PAYER], payment[TIME]
-    if now_ns < sieve.from_ns or columns[payer, KIND] == AGENT:
+    if now_ns < pre_filter.from_ns or columns[payer, KIND] == AGENT:
         return False
     if doubts.stops(columns[payer], now_ns) or doubts.standing(columns[payer], now_ns) >= OPEN:
         return True
     if now_ns < columns[payer, PIN_SET] + COOL_DOWN_NS and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR:
         return True
     odds = np.exp(
-        sieve.bias
-        + _sum_of_leaves(sieve.depths, sieve.split_features, sieve.borders, sieve.leaf_offsets, sieve.leaves, row)
+        pre_filter.bias
+        + _sum_of_leaves(
+            pre_filter.depths,
+            pre_filter.split_features,
+            pre_filter.borders,
+            pre_filter.leaf_offsets,
+            pre_filter.leaves,
+            row,
+        )
     )
-    return bool(odds >= sieve.odds_min and odds * payment[AMOUNT] >= sieve.stake_min_minor)
+    return bool(odds >= pre_filter.odds_min and odds * payment[AMOUNT] >= pre_filter.stake_min_minor)
 
 
 @njit
-def advance(columns: Any, bands: Any, events: Any, sieve: Any, payments: Any, rows: Any) -> tuple[int, int, bool]:
+def advance(columns: Any, bands: Any, events: Any, pre_filter: Any, payments: Any, rows: Any) -> tuple[int, int, bool]:
     """Apply honest events until one needs a fraud decision.
 
     Returns the number of events processed, the number of payments written, and whether the last payment is still
@@ -196,7 +203,7 @@ def advance(columns: Any, bands: Any, events: Any, sieve: Any, payments: Any, ro
         elif event[EVENT_KIND] == FUNDING:
             post(columns, bands, event)
         elif prepare(columns, bands, event, payments[made], rows[made]):
-            if _needs_a_decision(sieve, columns, payments[made], rows[made]):
+            if _needs_a_decision(pre_filter, columns, payments[made], rows[made]):
                 return i + 1, made + 1, True
             post(columns, bands, payments[made])
             made += 1

@@ -10,8 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from fraud import burden
-from fraud.burden import Mask
+from fraud import friction
 from fraud.evaluate import (
     Floats,
     at_alert_rate,
@@ -21,6 +20,7 @@ from fraud.evaluate import (
     prior_shift,
     victims_saved,
 )
+from fraud.friction import Mask
 from fraud.simulate import DAY_NS, SimulatedHistory, Typology
 from node.ledger.columns import AccountKind
 from node.ledger.fraud_costs import Costs, challenges, decisions
@@ -46,7 +46,7 @@ def report(
     stolen, money = once & ~honest, weights * later.amounts_minor
     ranked = later.fraud[once], scores[once]
     kinds = {kind.name.lower(): rows for kind in Typology if kind and (rows := later.typology == kind).any()}
-    days = min(burden.MONTH_DAYS, float(later.times_ns[-1] - later.times_ns[0] + 1) / DAY_NS)
+    days = min(friction.MONTH_DAYS, float(later.times_ns[-1] - later.times_ns[0] + 1) / DAY_NS)
     return {
         "payments": round(weights[once].sum()),
         "frauds": int(stolen.sum()),
@@ -68,7 +68,7 @@ def report(
         "value_met_by_typology": {name: _share(met, rows, money) for name, rows in kinds.items()},
         "days": days,
         # A sample of payments cannot show how many customers were affected.
-        "honest_by_group": burden.by_group(later, honest, held, challenged, days)
+        "honest_by_group": friction.by_group(later, honest, held, challenged, days)
         if (weights[honest] == 1).all()
         else {},
         "at_fraud_shares": [_at_share(later, log_odds, own_share, share, costs) for share in PREVALENCES],
@@ -84,7 +84,7 @@ def _stops(later: SimulatedHistory, scores: Floats, costs: Costs) -> tuple[Mask,
 
     Only customers are challenged, and payments by agents are never stopped.
     """
-    kinds = burden.feature(later, "payer_kind")
+    kinds = friction.feature(later, "payer_kind")
     challenged = challenges(scores, later.amounts_minor, costs) & (kinds == AccountKind.CUSTOMER)
     held = decisions(scores, later.amounts_minor, costs) != FraudDecision.ALLOW
     return held & ~challenged & (kinds != AccountKind.AGENT), challenged

@@ -20,14 +20,14 @@ SELDOM_A_WEEK_MAX = 2
 EVERYBODY, AFTER_RESET = "all customers", "in the day after a PIN reset"
 
 Mask = npt.NDArray[np.bool_]
-Burden = dict[str, dict[str, float]]  # the figures of each customer group
+FrictionByGroup = dict[str, dict[str, float]]  # the figures of each customer group
 
 
 def feature(history: SimulatedHistory, name: str) -> npt.NDArray[np.float32]:
     return history.features[:, FEATURE_NAMES.index(name)]
 
 
-def by_group(history: SimulatedHistory, honest: Mask, held: Mask, challenged: Mask, days: float) -> Burden:
+def by_group(history: SimulatedHistory, honest: Mask, held: Mask, challenged: Mask, days: float) -> FrictionByGroup:
     """Return each group's shares of challenged and held payers and payments in the history's last `days`.
 
     `held` includes refusals. A payment may be both challenged and held.
@@ -62,7 +62,7 @@ def _of(payers: npt.NDArray[Any], held: Mask, challenged: Mask) -> dict[str, flo
     }
 
 
-def rows_of(burden: Burden, days: float) -> list[list[str]]:
+def rows_of(burden: FrictionByGroup, days: float) -> list[list[str]]:
     """Format the groups' figures as a table, header first."""
     shares = ("payers_met_share", "payers_held_share", "payments_challenged_share", "payments_held_share")
     return [

@@ -1,4 +1,4 @@
-"""Defines the baseline models for comparison: hand-written rules, logistic regression and LightGBM."""
+"""Defines the baseline models for comparison: fixed rules, logistic regression and LightGBM."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def light_gbm(rows: Rows, labels: Labels, seed: int) -> Scorer:
     return lambda more: np.asarray(model.booster_.predict(more), dtype=np.float64)
 
 
-RIVALS: dict[str, Callable[[Rows, Labels, int], Scorer]] = {
+BASELINES: dict[str, Callable[[Rows, Labels, int], Scorer]] = {
     "rules alone": rules,
     "logistic regression": logistic_regression,
     "LightGBM": light_gbm,

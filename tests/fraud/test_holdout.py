@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from fraud.burden import EVERYBODY
 from fraud.evaluate import fit_platt
-from fraud.later_days import report
+from fraud.friction import EVERYBODY
+from fraud.holdout import report
 from fraud.simulate import SimulatedHistory, Typology
 from node.ledger.fraud_costs import Costs
 

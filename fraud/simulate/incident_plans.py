@@ -1,0 +1,88 @@
+"""Plans the simulated fraud incidents: their kinds, frequencies, times, victims and mules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import numpy as np
+
+from fraud.simulate import scams, takeovers
+from fraud.simulate.incident import Incident, Scene, Script, recruit, resident
+from fraud.simulate.population import DAY_NS, Population, Typology
+
+INCIDENTS_PER_CUSTOMER_MONTH = 0.04  # far above real rates, so that there is enough fraud to learn from
+INCIDENTS_MIN = 3  # for each kind of fraud
+REUSED_SHARE, REUSED_WITHIN_NS = 0.4, 10 * DAY_NS  # how often, and how soon, a mule is used again
+
+
+@dataclass(frozen=True, slots=True)
+class FraudKind:
+    script: Callable[[Incident], Script]
+    share: float  # this kind's share of all incidents
+    victims: int = 1  # the mean number of victims; a scammer calls many numbers with one mule
+
+
+FRAUD_KINDS = {
+    Typology.TAKE_OVER: FraudKind(takeovers.at_once, 0.13),
+    Typology.PRIMED: FraudKind(takeovers.primed, 0.11),
+    Typology.DAY_BY_DAY: FraudKind(takeovers.day_by_day, 0.11),
+    Typology.AFTER_RESET: FraudKind(takeovers.after_reset, 0.09),
+    Typology.USUAL_AGENT: FraudKind(takeovers.usual_agent, 0.11),
+    Typology.CUT_UP: FraudKind(takeovers.cut_up, 0.04),
+    Typology.AIRTIME_DRAIN: FraudKind(takeovers.airtime_drain, 0.04),
+    Typology.CUSTOMER_CARE: FraudKind(scams.customer_care, 0.06, 2),
+    Typology.SOCIAL: FraudKind(scams.social, 0.09, 5),
+    Typology.FAKE_REVERSAL: FraudKind(scams.fake_reversal, 0.06, 5),
+    Typology.REAL_REVERSAL: FraudKind(scams.real_reversal, 0.03),
+    Typology.FAKE_TILL: FraudKind(scams.fake_till, 0.06, 4),
+    Typology.FLOAT_DRAIN: FraudKind(scams.float_drain, 0.02),
+    Typology.SPLIT_DEPOSITS: FraudKind(scams.split_deposits, 0.03),
+    Typology.DIRECT_DEPOSIT: FraudKind(scams.direct_deposit, 0.02),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class IncidentPlan:
+    """A planned fraud incident. The same plans can be replayed against different fraud checks."""
+
+    at_ns: int
+    strategy: Typology
+    victim: int
+    mule: int
+    seed: int
+
+    def begin(self, scene: Scene, case: int) -> Incident:
+        rng = np.random.default_rng(self.seed)
+        incident = Incident(scene, rng, case, self.strategy, self.victim, self.mule, luck=rng.random())
+        scene.start(FRAUD_KINDS[self.strategy].script(incident), self.at_ns)
+        return incident
+
+
+def usual_incidents(population: Population) -> int:
+    return int(population.customers * population.days / 30 * INCIDENTS_PER_CUSTOMER_MONTH)
+
+
+def plan_incidents(
+    population: Population, incidents: int, first_day: int = 3, spare_days: int = 0
+) -> list[IncidentPlan]:
+    """Plan about `incidents` incidents. Victims are chosen among accounts that are at least two days old."""
+    rng = population.rng
+    beginnings = sorted(
+        (population.moment(first_day, spare_days), strategy)
+        for strategy, crime in FRAUD_KINDS.items()
+        for _ in range(max(INCIDENTS_MIN, int(incidents * crime.share / crime.victims)))
+    )
+    made: list[IncidentPlan] = []
+    mules: list[int] = []
+    oldest = 0
+    for at_ns, strategy in beginnings:
+        while beginnings[oldest][0] < at_ns - REUSED_WITHIN_NS:
+            oldest += 1
+        is_reused = oldest < len(mules) and rng.random() < REUSED_SHARE
+        mules.append(mules[rng.integers(oldest, len(mules))] if is_reused else recruit(population, rng, at_ns))
+        for _ in range(1 + rng.poisson(FRAUD_KINDS[strategy].victims - 1)):
+            victim = resident(population, rng, at_ns - 2 * DAY_NS)
+            made.append(IncidentPlan(at_ns, strategy, victim, mules[-1], int(rng.integers(1 << 62))))
+            at_ns += population.minutes(90)
+    return made
