@@ -12,7 +12,7 @@ import node.service.installed  # noqa: F401 (tests of the lower layers use the p
 _ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
     "tests/kibubu_tables/", "tests/fraud/simulate/", "tests/kibubu_process/test_kernel_cache.py",
-    *(f"tests/fraud/test_{name}.py" for name in ("comparison", "journeys", "later_days", "model", "trees", "tuning")),
+    *(f"tests/fraud/test_{name}.py" for name in ("comparison", "journeys", "holdout", "model", "trees", "tuning")),
     *(f"tests/storage/books/test_{name}.py" for name in ("closings", "id_runs", "row_chunks", "row_shelf", "verify")),
     *(f"tests/cluster/chaos/test_{name}.py" for name in ("checker", "saved_run")),
     *(f"tests/cluster/bench/test_{name}.py" for name in ("compare", "report")),

@@ -64,7 +64,7 @@ class Sandbox:
     async def simulate(self, payment: Payment, phone_field: str) -> None:
         """Start a payment from a sandbox phone and return without its outcome.
 
-        Waiting could deadlock, because the caller's own server may have to validate the payment.
+        The outcome is not awaited, because the caller's own server may first have to validate the payment.
         """
         phone = self._phones.get(payment.payer_msisdn)
         if phone is None or phone.behaviour != "pays":
