@@ -1,5 +1,5 @@
-# Kibubu's few commands. `make up` and `make test` set up all they need; the second time is quick.
-# The system's Python first: distributions build it with profile-guided optimisation, pyenv by default does not.
+# `make up` and `make test` install everything that they need, so only their first run is slow.
+# Prefer the system's Python: distributions build it with profile-guided optimisation, and pyenv does not.
 PYTHON ?= $(shell for p in /usr/bin/python3 /usr/bin/python3.11 python3 python3.14 python3.13 python3.12 python3.11; do \
 	"$$p" -c 'import ensurepip, sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' 2>/dev/null && { echo "$$p"; break; }; done)
 VENV := .venv
@@ -11,18 +11,18 @@ STAMP := $(VENV)/.kibubu-setup
 BENCH ?= --quick
 CHAOS ?= --kills 5 --seconds 30
 PYTEST ?=
-# Tests start hundreds of processes, and each would compile all sources anew.
+# Tests start hundreds of processes, and each would otherwise compile all sources again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup up down test test-long lint check bench chaos docs pictures proto lock wheels packages kernels clean
 
-help:  ## show the commands
+help:  ## list these targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
 
-setup: $(STAMP)  ## the virtual environment with every dependency, pinned and hashed
+setup: $(STAMP)  ## create the virtual environment, with every dependency pinned and hashed
 
-# uv is several times as fast as pip. Where it fails, as with a login that only pip knows, pip does the work.
+# uv is several times as fast as pip. If it fails, for example because only pip has the index's login, pip is used.
 $(STAMP): requirements.lock pyproject.toml
 	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11 to 3.14 with venv; name it: make PYTHON=/path/to/python3"; exit 1; }
 	test -x $(PY) || $(PYTHON) -m venv $(VENV)
@@ -36,49 +36,49 @@ $(STAMP): requirements.lock pyproject.toml
 up: setup  ## start three nodes, the fraud sidecar, the edges and Prometheus; print what to try
 	$(KIBUBU) up
 
-down: setup  ## stop what `up` started
+down: setup  ## stop the local cluster
 	$(KIBUBU) down
 
 packages:
 	@$(PYTHON) -m cluster.packages
 
-# Once, so that no test spends its time limit in the compiler. The collector would be a seventh of that time.
+# Compile the kernels first, so that no test spends its time limit on that. Garbage collection would add a seventh.
 kernels: setup
 	@$(PY) -c 'import gc; gc.set_threshold(50_000); from node.warm_up import warm_up; warm_up()'
 
-# `make test test-long` is one pass, in which the long tests fill the pauses of the others.
+# `make test test-long` runs both in one pass, so that the long tests run while the others wait.
 WANTED := $(if $(filter test-long,$(MAKECMDGOALS)),long or not long,not long)
-test: setup packages kernels  ## all tests but the long ones (PYTEST="tests/payments" for some, long or not)
+test: setup packages kernels  ## run all tests except the long ones (PYTEST="tests/payments" runs a selection, including long ones)
 ifeq ($(strip $(PYTEST)),)
 	tests/run $(PY) "$(WANTED)"
 else
 	$(PY) -m pytest $(PYTEST)
 endif
 
-test-long: setup packages kernels  ## the rest: many seeds, chaos, browsers, training
+test-long: setup packages kernels  ## run the long tests: many seeds, chaos, browsers, training
 ifneq ($(filter test,$(MAKECMDGOALS))$(strip $(PYTEST)),test)
 	tests/run $(PY) long
 endif
 
-lint: setup  ## format, lint, types, import directions
+lint: setup  ## check formatting, lint, types and import directions
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables kibubu_admin ussd_edge api_edge fraud cluster console
 	$(VENV)/bin/lint-imports
 
-check: lint  ## the same, and the tests of the structure: stubs and pages fresh, links, import rules
+check: lint  ## run lint and the structure tests: generated files, links and import rules
 	$(PY) -m pytest -q tests/architecture
 
-bench: setup  ## transfers and payments a second (BENCH="" for every setting)
+bench: setup  ## measure transfers and payments per second (BENCH="" runs every workload)
 	$(KIBUBU) bench $(BENCH)
 
-chaos: setup  ## kill -9 the leader under load, then prove that nothing was lost (CHAOS="" for every fault)
+chaos: setup  ## kill -9 the leader under load, then check that nothing was lost (CHAOS="" for every fault)
 	$(KIBUBU) chaos $(CHAOS)
 
-docs: setup  ## the manual as a searchable site, in build/manual
+docs: setup  ## build the manual as a searchable site, in build/manual
 	NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build
 
-pictures: setup packages kernels  ## every page of the console at two widths, in build/pictures
+pictures: setup packages kernels  ## take screenshots of every page of the console at two widths, in build/pictures
 	KIBUBU_PICTURES=$(CURDIR)/build/pictures $(PY) -m pytest -q tests/console/days
 
 PROTOS = $(shell find proto/kibubu -name '*.proto' | sort)
@@ -86,12 +86,12 @@ proto: setup  ## regenerate the stubs under proto/gen
 	rm -rf proto/gen/kibubu
 	PATH="$(VENV)/bin:$$PATH" $(PY) -m grpc_tools.protoc -I proto --python_out=proto/gen --grpc_python_out=proto/gen --mypy_out=proto/gen --mypy_grpc_out=proto/gen $(PROTOS)
 
-lock:  ## write requirements.lock anew, for every Python from 3.11 on
+lock:  ## regenerate requirements.lock, for every Python from 3.11 on
 	@test -x $(VENV)/bin/uv || $(MAKE) setup
 	$(VENV)/bin/uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --extra dev --no-header \
 		--no-emit-index-url pyproject.toml -o requirements.lock
 
-wheels: setup  ## kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/
+wheels: setup  ## build kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/
 	for project in . packaging/host packaging/client; do $(UV) build --python $(PY) --out-dir dist $$project || exit; done
 
 clean:  ## remove the virtual environment and caches; the cluster's state in .kibubu stays

@@ -117,15 +117,22 @@ def _options_beside(taken: frozenset[str], *, is_root: bool) -> list[click.Optio
     option = functools.partial(click.Option, expose_value=False, is_eager=True)
     place = functools.partial(option, callback=_set_place, hidden=not is_root)
     options = [
-        place(["--home"], type=click.Path(file_okay=False), help="The local cluster's folder; or KIBUBU_HOME."),
-        place(["--cluster"], type=click.Path(dir_okay=False), help="The file of any cluster; or KIBUBU_CLUSTER."),
+        place(
+            ["--home"], type=click.Path(file_okay=False),
+            help="Use the local cluster in this folder (or set KIBUBU_HOME).",
+        ),
+        place(
+            ["--cluster"], type=click.Path(dir_okay=False),
+            help="Use the cluster that this cluster.toml describes (or set KIBUBU_CLUSTER).",
+        ),
         option(
             [name for name in ("-o", "--output", _FORMAT) if name not in taken],
-            type=click.Choice(["text", "json"]), callback=_set_format, help="For people (the default) or programs.",
+            type=click.Choice(["text", "json"]), callback=_set_format,
+            help="Print text for people (the default) or JSON for programs.",
         ),
         option(
             ["--reason"], callback=_set_reason, hidden=not is_root,
-            help="Why you make this change. Every command takes it, and the audit log records it.",
+            help="The reason for this change, for the audit log. Every command accepts this option.",
         ),
     ]  # fmt: skip
     return [one for one in options if taken.isdisjoint(one.opts)]
@@ -152,7 +159,7 @@ def _set_place(ctx: click.Context, param: click.Parameter, value: str | None) ->
     if not value:  # Probably an unset shell variable. Falling back to the default cluster would be dangerous.
         raise click.BadParameter("must not be empty")
     if ctx.meta.setdefault("kibubu.place", param.name) != param.name:
-        raise click.UsageError("--home or --cluster, not both")
+        raise click.UsageError("use either --home or --cluster, not both")
     os.environ.pop(_VARIABLES["cluster"], None)  # An option overrides the environment.
     os.environ[_VARIABLES[str(param.name)]] = value
 

@@ -10,7 +10,7 @@ import click
 from cluster.errors import CommandError, ExitCode
 from kibubu_admin import progress
 
-YES = click.option("--yes", is_flag=True, help="Do not ask.")
+YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 def somebody_is_there() -> bool:
@@ -30,11 +30,11 @@ def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
     if yes or (scripts_go_on and not somebody_is_there()):
         return
     if not somebody_is_there():
-        raise CommandError(f"{plan}\nNothing was done: there is no terminal to ask at, so say --yes.", ExitCode.USAGE)
+        raise CommandError(f"{plan}\nNothing was done: there is no terminal to ask at, so pass --yes.", ExitCode.USAGE)
     with progress.paused():
         # Names in the plan are untrusted text and must not control the terminal.
         click.echo("".join(one for one in plan if one.isprintable() or one == "\n"), err=True)
-        click.confirm("Go on?", abort=True, err=True)
+        click.confirm("Continue?", abort=True, err=True)
 
 
 def confirm_at_terminal(plan: str | Callable[[], str], *, yes: bool) -> None:

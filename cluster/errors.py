@@ -11,7 +11,10 @@ import click
 
 from cluster import output
 from cluster.home import HomeError
+from kibubu_admin.status_texts import StatusKind, refusal_text
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
+
+_OUTCOME_UNKNOWN = "\n  the outcome is unknown: the request may have been applied"
 
 
 class ExitCode(IntEnum):
@@ -30,8 +33,9 @@ class CommandError(click.ClickException):
         self.code, self.fields = code, fields
 
 
-def refused(status: str, advice: str = "") -> CommandError:
-    return CommandError(f"refused: {status}" + (f". {advice}" if advice else ""), status=status)
+def refused(status: str, kind: StatusKind = "CommandStatus", *, moves_money: bool = False) -> CommandError:
+    """Return the error for a request that the ledger refused, with the status's meaning and remedy."""
+    return CommandError(refusal_text(status, kind, moves_money=moves_money), status=status)
 
 
 @contextlib.contextmanager
@@ -49,16 +53,17 @@ def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") 
 
     Set `has_begun` if an earlier step has changed something. The command then never exits as "not done".
     """
-    advice = "\n  " + (how or f"to ask again: the same command with --id {request_id}")
+    advice = "\n  " + (how or f"to retry safely, run the same command with --id {request_id}")
     try:
         yield
     except KibubuError as error:
         code = ExitCode.OUTCOME_UNKNOWN if has_begun and isinstance(error, NotAppliedError) else None
-        raise CommandError(f"{error}{advice}", code, id=request_id) from error
+        doubt = _OUTCOME_UNKNOWN if isinstance(error, UnknownOutcomeError) else ""
+        raise CommandError(f"{error}{doubt}{advice}", code, id=request_id) from error
     except click.Abort as error:
         raise CommandError(f"the question was not answered{advice}", id=request_id) from error
     except KeyboardInterrupt as error:
-        raise CommandError(f"interrupted{advice}", ExitCode.OUTCOME_UNKNOWN, id=request_id) from error
+        raise CommandError(f"interrupted{_OUTCOME_UNKNOWN}{advice}", ExitCode.OUTCOME_UNKNOWN, id=request_id) from error
 
 
 @contextlib.contextmanager

@@ -46,7 +46,9 @@ def settle(old: Path, new: Path, say: Callable[[str], None]) -> Path:
             say(f"The ledger is in {old}, where a new environment would lose it. It cannot move to {new}: {reason}.")
             return old
         except OSError as error:
-            raise HomeError(f"the move of {old} to {new} broke off: {error}. The next command goes on") from error
+            raise HomeError(
+                f"the move of {old} to {new} was interrupted: {error}. The next command continues it"
+            ) from error
     return new
 
 
@@ -77,7 +79,7 @@ def _demand_movable(old: Path, new: Path) -> None:
     if not os.access(old.parent, os.W_OK):
         raise _StaysError("the installation is read-only")
     if new.exists() and any(new.iterdir()):
-        raise _StaysError("other files are there")
+        raise _StaysError("that folder contains other files")
     for path in (old, *old.rglob("*")):
         if path.is_dir() and os.path.ismount(path):
             raise _StaysError(f"a disk is mounted at {path}; mount it outside the installation and set KIBUBU_HOME")
@@ -86,7 +88,7 @@ def _demand_movable(old: Path, new: Path) -> None:
 def _demand_stopped(old: Path, locks: ExitStack) -> None:
     """Raise unless the cluster is stopped. Hold the nodes' folder locks, so that no node starts during the move."""
     if any(processes.find_process(path) for path in old.glob("**/run/*.json")):
-        raise _StaysError(f"its cluster runs; `{command_name()} down && {command_name()} up` moves it")
+        raise _StaysError(f"its cluster is running; `{command_name()} down && {command_name()} up` moves it")
     for owner in old.glob("data/*/*/owner"):
         try:
             _lock(owner, locks, fcntl.LOCK_NB)

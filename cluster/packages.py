@@ -48,10 +48,12 @@ def ensure_packages(wanted: Mapping[str, str] = DEBIAN_PACKAGES) -> list[str]:
         return []
     packages = sorted({wanted[program] for program in missing})
     if os.geteuid() != 0 or shutil.which("apt-get") is None:
-        return [f"{name} is not installed and this is not root with apt: going on without it" for name in missing]
+        return [
+            f"{name} is not installed, and installing it needs root and apt: continuing without it" for name in missing
+        ]
     problem = _install(packages)
     if problem:
-        return [f"apt could not install {', '.join(packages)} ({problem}): going on without"]
+        return [f"apt could not install {', '.join(packages)} ({problem}): continuing without"]
     return [f"installed {', '.join(packages)} with apt"]
 
 

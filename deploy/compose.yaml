@@ -8,7 +8,7 @@ x-confined: &confined
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   ulimits: {nofile: 65536, core: 0}
-  pull_policy: never  # under these names a registry may have a stranger's images
+  pull_policy: never  # a registry may have unrelated images with these names
   restart: unless-stopped
   stop_grace_period: 60s
 
@@ -72,7 +72,7 @@ services:
   grafana:
     image: grafana/grafana:12.1.0
     restart: unless-stopped
-    environment:  # anybody on this machine may look; nobody can log in with the well-known password
+    environment:  # allows anonymous viewing from this machine, and disables the default login
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_DISABLE_LOGIN_FORM: "true"
       GF_AUTH_BASIC_ENABLED: "false"

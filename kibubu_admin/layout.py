@@ -224,8 +224,9 @@ class Layout:
 
 def needs_local_processes() -> LayoutError:
     return LayoutError(
-        f"this command works on the processes and folders of a local cluster, but --cluster or {CLUSTER_VARIABLE} "
-        "names one on other machines; there systemctl starts and stops (docs/operate/hosts/install.md)"
+        "this command works on the processes and folders of a local cluster, but --cluster or "
+        f"{CLUSTER_VARIABLE} names one on other machines; use systemctl on those machines "
+        "(docs/operate/hosts/install.md)"
     )
 
 

@@ -17,20 +17,22 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import Address, FilePath, one_of
 
-Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,19}\Z", title="1 to 20 small letters, digits and -")]
+Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,19}\Z", title="1 to 20 lowercase letters, digits and -")]
 _RoleAndName = Annotated[str, Meta(pattern=r"\A[a-z]+/[a-z0-9-]+\Z", title="ROLE/NAME")]
 
 
 class ClusterFile(Table, frozen=True, forbid_unknown_fields=True):
-    currency: Annotated[str, one_of(CURRENCIES), "of amounts and phone numbers, where a command is given no other"]
-    person: Annotated[Name, "who calls, unless `--as` names another"]
-    certificates: Annotated[FilePath, "the folder of ca.crt, operator-PERSON.crt and operator-PERSON.key"]
+    currency: Annotated[str, one_of(CURRENCIES), "The default currency for amounts and phone numbers."]
+    person: Annotated[Name, "The person who calls, unless `--as` names another."]
+    certificates: Annotated[FilePath, "The folder of ca.crt, operator-PERSON.crt and operator-PERSON.key."]
     nodes: Annotated[
-        dict[str, Address], Meta(min_length=1, title="a table of host:port"), "each node's `listen.api`, by its id"
+        dict[str, Address], Meta(min_length=1, title="a table of host:port"), "Each node's `listen.api`, by node ID."
     ]
-    sidecars: Annotated[tuple[Address, ...], Meta(title="a list of host:port"), "each sidecar's `listen.grpc`"] = ()
+    sidecars: Annotated[tuple[Address, ...], Meta(title="a list of host:port"), "Each sidecar's `listen.grpc`."] = ()
     certified: Annotated[
-        tuple[_RoleAndName, ...], Meta(title="a list of ROLE/NAME"), "whose certificates are renewed here"
+        tuple[_RoleAndName, ...],
+        Meta(title="a list of ROLE/NAME"),
+        "The certificates that are renewed from this folder.",
     ] = ()
 
 

@@ -79,7 +79,7 @@ def grow(layout: Layout, people: BenchAccounts, accounts: int, say: Say) -> None
         started_s, missing = time.monotonic(), many - len(people.accounts)
         if missing > 0:
             make_accounts(layout, people, many, say)
-            say(f"{missing:,} accounts made and opened in {time.monotonic() - started_s:,.0f} s")
+            say(f"{missing:,} accounts created and funded in {time.monotonic() - started_s:,.0f} s")
         if accounts >= ACCOUNTS_MIN:
             fill_buffers(layout, people, say)
             people.memory.append(footprint(settled_memory(layout), len(people.accounts), people.stored))

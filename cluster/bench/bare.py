@@ -55,10 +55,10 @@ async def only_answering(layout: Layout) -> AsyncIterator[str]:
     )  # fmt: skip
     try:
         if process.stdout is None:
-            raise RuntimeError("the server that only answers has no pipe")
+            raise RuntimeError("the baseline server has no pipe")
         port = await asyncio.wait_for(process.stdout.readline(), _START_S_MAX)
         if not port:
-            raise RuntimeError("the server that only answers has ended; its reason is above")
+            raise RuntimeError("the baseline server has exited; the reason is printed above")
         yield f"{_HOST}:{int(port)}"
     finally:
         if process.returncode is None:

@@ -36,45 +36,63 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
 
 
 @click.command()
-@click.option("--table", is_flag=True, help="Every row that has a target (the default).")
-@click.option("--quick", is_flag=True, help="A few of them, in about a minute.")
-@click.option("--grid", is_flag=True, help="Each batch size with each number of clients, and payments, instead.")
+@click.option("--table", is_flag=True, help="Run every workload that has a target (the default).")
+@click.option("--quick", is_flag=True, help="Run a selection of them, in about a minute.")
+@click.option("--grid", is_flag=True, help="Run each batch size with each number of clients, and payments.")
 @click.option(
-    "--only", multiple=True, help="Only settings whose name contains this, such as 'payments'; may be given again."
+    "--only", multiple=True, help="Run only workloads whose name contains this text, such as 'payments'. Repeatable."
 )
-@click.option("--seconds", type=click.FloatRange(0.2, 600), default=3.0, show_default=True, help="Of one repeat.")
-@click.option("--repeats", type=click.IntRange(1, 50), default=3, show_default=True)
-@click.option("--accounts", type=click.IntRange(2, ACCOUNTS_MAX), default=10_000, show_default=True)
+@click.option(
+    "--seconds", type=click.FloatRange(0.2, 600), default=3.0, show_default=True, help="The length of one repeat."
+)
+@click.option(
+    "--repeats", type=click.IntRange(1, 50), default=3, show_default=True, help="The repeats of each workload."
+)
+@click.option(
+    "--accounts",
+    type=click.IntRange(2, ACCOUNTS_MAX),
+    default=10_000,
+    show_default=True,
+    help="The number of accounts in the ledger.",
+)
 @click.option(
     "--stored",
     type=click.IntRange(0, STORED_MAX),
     multiple=True,
-    help="Transfers that the ledger holds before; given again, everything is measured at each size.",
+    help="Preload this many transfers. Repeat the option to measure at several sizes.",
 )
 @click.option(
     "--salaries", type=click.IntRange(1, BATCH_ROWS_MAX), default=BATCH_ROWS_MAX, show_default=True,
-    help="In the batch of the row bulk.",
+    help="The number of rows in the bulk workload's batch.",
 )  # fmt: skip
-@click.option("--restart", is_flag=True, help="Also the time from kill -9 of all nodes to the first transfer.")
-@click.option("--overload", is_flag=True, help="Each setting again with 10 and 100 times the callers.")
-@click.option("--fraud-cost", is_flag=True, help="Payments with the fraud check and without it, and its call alone.")
+@click.option("--restart", is_flag=True, help="Also measure the time from kill -9 of all nodes to the first transfer.")
+@click.option("--overload", is_flag=True, help="Repeat each workload with 10 and 100 times the callers.")
+@click.option(
+    "--fraud-cost", is_flag=True, help="Compare payments with and without the fraud check, and time its call."
+)
 @click.option(
     "--growth", is_flag=True,
-    help=f"Whether ten times the accounts (up to {GROWTH_ACCOUNTS:,}, or --accounts), the batch or the callers take at "
-    "most ten times as long.",
+    help=f"Check that ten times the accounts (up to {GROWTH_ACCOUNTS:,}, or --accounts), batch size or callers "
+    "take at most ten times as long.",
 )  # fmt: skip
 @click.option(
     "--peer",
     type=_Peer(),
     metavar="postgresql|tigerbeetle=PATH",
-    help="The same work on another database, side by side.",
+    help="Run the same transfers on another database, side by side.",
 )
 @click.option(
     "--peer-acks", type=click.IntRange(1, 2), default=1, show_default=True,
-    help="PostgreSQL's standbys that must have it; Kibubu waits for one follower.",
+    help="The number of PostgreSQL standbys that must acknowledge. Kibubu waits for one follower.",
 )  # fmt: skip
-@click.option("--compare", nargs=2, help="No run: two JSON files, or 'previous' and 'last'.", metavar="BEFORE AFTER")
-@click.option("--output", type=click.Path(path_type=Path), default=Path("bench-results"), show_default=True)
+@click.option("--compare", nargs=2, help="Compare two result files, or 'previous' and 'last'.", metavar="BEFORE AFTER")
+@click.option(
+    "--output",
+    type=click.Path(path_type=Path),
+    default=Path("bench-results"),
+    show_default=True,
+    help="The folder for the results.",
+)
 def bench(
     *,
     table: bool,

@@ -110,7 +110,7 @@ async def _measure_following(layout: Layout) -> None:
     with index.reading() as db:
         (count,) = db.execute("SELECT count(*) FROM payments").fetchone()
     index.close()
-    print(f"a new index took in {count:,} payments: {count / took_s:,.0f} a second")
+    print(f"a new index imported {count:,} payments: {count / took_s:,.0f} a second")
 
 
 async def _measure(layout: Layout, folder: Path) -> None:
@@ -137,11 +137,13 @@ async def _measure(layout: Layout, folder: Path) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m console.bench", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m cluster.bench.console", description=__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--accounts", type=int, default=10_000_000)
     parser.add_argument("--payments", type=int, default=50_000_000)
-    parser.add_argument("--whole-ledger", action="store_true", help="takes 15 GB of memory at the default size")
+    parser.add_argument(
+        "--whole-ledger", action="store_true", help="fill the ledger too; needs 15 GB of memory by default"
+    )
     given = parser.parse_args()
     folder = given.folder.absolute() / f"{given.accounts}-{given.payments}"
     folder.mkdir(parents=True, exist_ok=True)

@@ -110,7 +110,7 @@ def measure(
         for setting in wanted:
             pair = _Pair(layout, find_leader(caller, layout), peer, setting, people.accounts)
             with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-                ours, theirs = runner.run(pair.repeats(pace, lambda way: say(f"{name} is quicker here with {way}")))
+                ours, theirs = runner.run(pair.repeats(pace, lambda way: say(f"{name} is faster here with {way}")))
             for what, runs in ((setting, ours), (replace(setting, what=name), theirs)):
                 reference = synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
                 rows.append(summary(what, runs, reference, os.getloadavg()[0]))

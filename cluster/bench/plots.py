@@ -31,8 +31,8 @@ def curves(rows: list[Measurement], axis: str) -> dict[str, Curve]:
         setting = row.setting
         held = {"batch": setting.batch, "clients": setting.clients, "stored": setting.stored}
         at = held.pop(axis)
-        what = f"{setting.what} by timetable" if setting.rate_share else setting.what
-        what += " of the town" if setting.of_town else ""
+        what = f"{setting.what}, open-loop" if setting.rate_share else setting.what
+        what += " (simulated population)" if setting.of_town else ""
         what += f", accounts {setting.accounts:,}" if setting.accounts else ""
         name = ", ".join([what, *(f"{part} {value:,}" for part, value in held.items() if part != "stored" or value)])
         found[name].append((at, row))
@@ -52,7 +52,7 @@ def _bars(rows: list[Measurement], path: Path) -> Path:
     axes.set_xscale("log")
     axes.margins(x=0.15)
     axes.invert_yaxis()
-    axes.set_xlabel("a second, three synced replicas (black: target)")
+    axes.set_xlabel("per second, three synced replicas (black: target)")
     figure.savefig(path, dpi=120)
     pyplot.close(figure)
     return path
@@ -69,7 +69,7 @@ def _axis(found: dict[str, Curve], axis: str, path: Path) -> Path:
         above = [row.per_second.high - row.per_second.median for _, row in curve]
         rate.errorbar(at, medians, yerr=[below, above], marker="o", capsize=3, label=name)
         delay.plot(at, [row.silence_ms for _, row in curve], marker="o", label=name)
-    for axes, title in ((rate, "a second"), (delay, "longest silence ms")):
+    for axes, title in ((rate, "per second"), (delay, "longest stall (ms)")):
         axes.set(xscale="symlog" if axis == "stored" else "log", yscale="log", xlabel=axis, ylabel=title)
         axes.grid(visible=True, alpha=0.3)
     rate.legend(fontsize="small")

@@ -223,7 +223,7 @@ class _Servers:
             names = ", ".join(STANDBYS)
             connection.execute(f"ALTER SYSTEM SET synchronous_standby_names = 'ANY {int(acks)} ({names})'")
             connection.execute("SELECT pg_reload_conf()")
-            _wait(lambda: _synced(connection) == len(STANDBYS), "both standbys follow in step")
+            _wait(lambda: _synced(connection) == len(STANDBYS), "both standbys are in sync")
             connection.execute(_SCHEMA)
             connection.execute(
                 "INSERT INTO accounts (id, credits_minor) SELECT n, %s FROM generate_series(1, %s) n",
@@ -307,7 +307,7 @@ def _wait(is_so: Callable[[], bool], what: str) -> None:
     end_s = time.monotonic() + _READY_TIMEOUT_S
     while not is_so():
         if time.monotonic() > end_s:
-            raise PeerError(f"PostgreSQL: waited {_READY_TIMEOUT_S:g} s in vain until {what}")
+            raise PeerError(f"PostgreSQL: timed out after {_READY_TIMEOUT_S:g} s waiting until {what}")
         time.sleep(_POLL_S)
 
 
@@ -323,7 +323,7 @@ def check(peer: Peer, accounts: int, done: int) -> str:
     debited, credited, count, moved = (int(value) for value in row)
     if debited != moved or credited != moved + accounts * OPENING_MINOR or count < done:
         raise PeerError(
-            f"PostgreSQL's books are wrong: debits {debited}, credits {credited}, {count} transfers of {moved}, "
-            f"{done} were told to be done"
+            f"PostgreSQL's books are wrong: debits {debited}, credits {credited}, {count} transfers of "
+            f"{moved}, {done} were acknowledged"
         )
     return f"postgresql {peer.version}: {count:,} transfers, {accounts:,} accounts, debits and credits agree with them"

@@ -32,13 +32,12 @@ from kibubu_admin.layout import PROJECT_ROOT
 FORMAT = 2  # The version of the JSON file. --compare reads no other.
 SYNC = f"synced to disk on {SYNCED_REPLICAS} of {REPLICAS} replicas before the acknowledgement"
 CONDITIONS = (
-    f"{SYNC}; load generator on the same machine; median (range) of the repeats; "
-    "CPU of all processes including the generator; "
-    f"p99 needs {P99_CALLS_MIN:,} calls a repeat, and shows stalls only by a timetable; "
-    "silence: the longest time without any answer; "
-    "scored amounts are small but for the town's, so few alarm the model; "
-    f"bulk: latencies are those of {BESIDE_PER_SECOND:,} payments a second beside it, whose CPU is in its own; "
-    "ratio to target: 1 is reached, more is better"
+    f"{SYNC}; load generator on the same machine; median (range) of the repeats; CPU of all processes "
+    f"including the generator; p99 needs {P99_CALLS_MIN:,} calls a repeat, and shows stalls only under "
+    "open-loop load; silence: the longest time without any answer; scored amounts are small except for "
+    "the simulated population's, so few alarm the model; bulk: latencies are those of "
+    f"{BESIDE_PER_SECOND:,} concurrent payments a second, whose CPU is included; ratio to target: 1 is "
+    "reached, more is better"
 )
 _COLUMNS = (
     "what", "batch", "clients", "fraud", "per second", "CPU us each", "bytes each", "calls", "p50 ms", "p99 ms",
@@ -77,12 +76,12 @@ def _town_texts(rows: list[Measurement]) -> Iterator[str]:
         decided = {name.removeprefix(DECIDED): count for name, count in row.others.items() if name.startswith(DECIDED)}
         if row.setting.of_town and decided:
             counts = ", ".join(f"{name} {count:,}" for name, count in sorted(decided.items()))
-            yield f"the model on the town's {row.setting.what}, a month of them in seconds: {counts}"
+            yield (f"the model on the simulated population's {row.setting.what}, a month of them in seconds: {counts}")
 
 
 def _clients_text(setting: Workload) -> str:
     if setting.rate_share:
-        return f"timetable, {setting.rate_share:.0%}"
+        return f"open-loop, {setting.rate_share:.0%}"
     return f"{setting.clients:,}, {setting.think_s:g} s apart" if setting.think_s else f"{setting.clients:,}"
 
 

@@ -67,7 +67,7 @@ def _transfer_until_taken(caller: Caller, accounts: list[int], end_s: float) -> 
             answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request)
         except KibubuError as error:
             if time.monotonic() > end_s:
-                raise RuntimeError(f"no transfer is taken: {error}") from error
+                raise RuntimeError(f"no transfer is accepted: {error}") from error
             continue
         if answer.results[0].status != STATUS_OK:
             raise RuntimeError(f"the first transfer is refused: {answer.results[0].status_name}")

@@ -134,7 +134,7 @@ def measure_one(
             runs = runner.run(_repeats(layout, leader_id, setting, people, pace))
             bare = runner.run(_bare(layout, setting, people, pace)) if _is_a_call_each(setting) else None
     if find_leader(caller, layout) != leader_id:
-        say(f"{setting.name}: the leader changed meanwhile; the parts of leader and followers are mixed")
+        say(f"{setting.name}: the leader changed during the run, so the CPU times of leader and followers are mixed")
     if setting.fraud_in_path:
         runs[-1].tally.others.update(decisions(layout, leader_id) - before)  # Includes the warm-up.
     measured = replace(summary(setting, runs, reference, load_average_before, bare), beside=beside)
@@ -207,7 +207,7 @@ async def _best_per_second(load: Load, pace: Timing) -> float:
     finally:
         await load.close()
     if not tally.done:
-        raise RuntimeError(f"no rate was found for the timetable; answers: {dict(tally.others)}")
+        raise RuntimeError(f"no rate was found for the open-loop load; answers: {dict(tally.others)}")
     return tally.done / pace.seconds
 
 

@@ -160,20 +160,28 @@ def measure(layout: Layout, owed: Owed, work: Work, kind: str, answers: str) -> 
 
 
 @click.command()
-@click.option("--gateway", "kinds", type=click.Choice([SMPP, HTTP]), multiple=True, help="Default: both.")
+@click.option(
+    "--gateway",
+    "kinds",
+    type=click.Choice([SMPP, HTTP]),
+    multiple=True,
+    help="The gateway's protocol. The default is both.",
+)
 @click.option(
     "--answers", type=click.Choice([STEADY, SLOW]), multiple=True,
-    help="slow: one answer in a hundred takes 3 s. Default: both.",
+    help="With slow, one answer in a hundred takes 3 s. The default is both.",
 )  # fmt: skip
-@click.option("--payments", type=click.IntRange(10), default=50_000, show_default=True, help="For each row.")
+@click.option("--payments", type=click.IntRange(10), default=50_000, show_default=True, help="Payments in each run.")
 @click.option("--customers", type=click.IntRange(8, 1_000_000), default=20_000, show_default=True)
 @click.option("--outboxes", type=click.IntRange(1, SHARDS_MAX), default=2, show_default=True, help="Processes.")
 @click.option("--shards", type=click.IntRange(1, SHARDS_MAX), help="Default: one for each outbox.")
-@click.option("--senders", type=click.IntRange(1, SENDERS_MAX), default=4_000, show_default=True, help="Of a shard.")
+@click.option(
+    "--senders", type=click.IntRange(1, SENDERS_MAX), default=4_000, show_default=True, help="Senders per shard."
+)
 @click.option("--grammar", type=click.Choice(GRAMMARS), default=SHORT, show_default=True)
 @click.option(
     "--fault", type=click.Choice([KILL, RESHARD]),
-    help="After a third of the texts: kill -9 of one outbox, or of all, which come back with one more shard.",
+    help="After a third of the messages, kill one outbox (kill), or restart all with one more shard (reshard).",
 )  # fmt: skip
 def main(
     *, kinds: tuple[str, ...], answers: tuple[str, ...], payments: int, customers: int, outboxes: int,

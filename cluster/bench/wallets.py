@@ -50,8 +50,8 @@ async def make_wallets(client: Client, count: int, ids: IdSource, say: Say, *, f
         debit = np.full(len(credit), issuance, dtype=np.uint64)
         await _all_ok(client, fresh_batch(form, ids, debit, credit).tobytes())
 
-    await _spread(create, range(0, count, ACCOUNTS_IN_CALL), say, ACCOUNTS_IN_CALL, "accounts made")
-    await _spread(open_with_money, range(0, count, TRANSFERS_IN_CALL), say, TRANSFERS_IN_CALL, "accounts opened")
+    await _spread(create, range(0, count, ACCOUNTS_IN_CALL), say, ACCOUNTS_IN_CALL, "accounts created")
+    await _spread(open_with_money, range(0, count, TRANSFERS_IN_CALL), say, TRANSFERS_IN_CALL, "accounts funded")
     return [int(number) for number in numbers]
 
 

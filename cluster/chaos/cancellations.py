@@ -26,7 +26,7 @@ _END_S_MAX = 60.0
 _HOW = ("not", "at once", "twice at once", "by a stranger", "at the last moment", "too late")
 _ASK_ALL = ("challenge_from=0", "challenge_friction_minor=0")
 _TARIFF = f"""
-name = "Uganda, for an ordeal"
+name = "Uganda, for a chaos run"
 currency = "UGX"
 ledger = 800
 effective_date = 2020-01-01

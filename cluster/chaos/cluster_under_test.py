@@ -121,7 +121,7 @@ class ClusterUnderTest:
         try:
             # The call may fail, and the process end, before its last thread is traced.
             if not wait_for(lambda: _is_traced(process.pid, tracer.pid) or not self.runs(name), TRACED_WAIT_S):
-                raise NotRecoveredError(f"strace has not got hold of every thread of {name} in {TRACED_WAIT_S:g} s")
+                raise NotRecoveredError(f"strace has not attached to every thread of {name} in {TRACED_WAIT_S:g} s")
             yield
         finally:
             tracer.terminate()
@@ -159,7 +159,7 @@ class ClusterUnderTest:
     def hold(self, seconds: float) -> None:
         """Wait for this long. Raises RunStoppedError if the run is stopped, so faults must heal in a `finally`."""
         if self._stopping.wait(seconds):
-            raise RunStoppedError("broken off")
+            raise RunStoppedError("the run was stopped")
 
     def stop(self) -> None:
         self._stopping.set()

@@ -18,20 +18,37 @@ _TERMINATED = 128 + signal.SIGTERM
 
 
 @click.command(short_help="Inject faults into a temporary cluster and check its books.")
-@click.option("--scenario", "names", multiple=True, help="What to do, by name (--list); may be given again.")
-@click.option("--list", "list_only", is_flag=True, help="List the scenarios and what this machine forbids.")
-@click.option("--kills", type=click.IntRange(0, 1_000), help="So many strikes, evenly; alone: kill -9 of the leader.")
-@click.option("--seconds", type=click.FloatRange(1, 86_400), default=30.0, show_default=True)
-@click.option("--stored", type=click.IntRange(0), default=0, help="Transfers in the ledger before it begins.")
-@click.option("--think-ms", type=click.FloatRange(0, 10_000), help="A client's pause; 0 = full load.  [20]")
-@click.option("--seed", type=int, default=1, show_default=True, help="Of the traffic, the order and the targets.")
+@click.option("--scenario", "names", multiple=True, help="The scenario to run (see --list). Repeatable.")
+@click.option("--list", "list_only", is_flag=True, help="List the scenarios, and those that cannot run here.")
+@click.option(
+    "--kills",
+    type=click.IntRange(0, 1_000),
+    help="Inject this many faults, evenly spaced. Without --scenario, kill -9 the leader.",
+)
+@click.option(
+    "--seconds", type=click.FloatRange(1, 86_400), default=30.0, show_default=True, help="How long to inject faults."
+)
+@click.option("--stored", type=click.IntRange(0), default=0, help="Preload the ledger with this many transfers.")
+@click.option(
+    "--think-ms",
+    type=click.FloatRange(0, 10_000),
+    help="Each client's pause between calls; 0 is full load.  [default: 20]",
+)
+@click.option("--seed", type=int, default=1, show_default=True, help="Seeds the traffic and the faults.")
 @click.option("--keep", is_flag=True, help="Leave the cluster's files for inspection.")
-@click.option("--output", "results", type=click.Path(path_type=Path), default=Path("chaos-results"), show_default=True)
+@click.option(
+    "--output",
+    "results",
+    type=click.Path(path_type=Path),
+    default=Path("chaos-results"),
+    show_default=True,
+    help="The folder for the report.",
+)
 @click.option(
     "--check",
     "saved",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Judge a saved history again.",
+    help="Check a saved history again instead of running.",
 )
 def chaos(
     *, names: tuple[str, ...], list_only: bool, kills: int | None, seconds: float, stored: int, think_ms: float | None,
@@ -62,7 +79,7 @@ def chaos(
     for fault, reason in choice.skipped.items():
         click.secho(f"SKIPPED {fault}: {reason}", fg="yellow")
     if not choice.faults:
-        raise click.ClickException("nothing is left to do on this machine")
+        raise click.ClickException("none of the chosen faults can run on this machine")
     plan = FaultPlan(choice.faults, seconds, kills or 0)
     with open_testbed(layout_from_environment(), choice.needs, click.echo, keep=keep) as arena:
         report, saved_evidence = ordeal(
@@ -106,7 +123,7 @@ def _check(saved: Path) -> None:
     judge(evidence, report)
     click.echo(report.checked_line)
     if not report.payments_checked:
-        click.secho("the file holds no payments: transfers alone were judged", fg="yellow")
+        click.secho("the file holds no payments, so only transfers were checked", fg="yellow")
     output.result(report=report)
     _conclude(report.problems)
 

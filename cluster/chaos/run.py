@@ -140,7 +140,7 @@ def _finish(salaries: BulkTraffic, report: ChaosReport) -> list[Row]:
     try:
         return salaries.finish()
     except (KibubuError, batches.BatchStoppedError) as error:
-        report.problems.append(f"a batch could not be paid to its end: {error}")
+        report.problems.append(f"a batch could not be paid completely: {error}")
         return []
 
 

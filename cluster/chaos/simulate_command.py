@@ -13,9 +13,9 @@ from cluster import output
 
 
 @click.command()
-@click.option("--seeds", type=click.IntRange(1, 10_000_000), default=200, show_default=True, help="How many.")
+@click.option("--seeds", type=click.IntRange(1, 10_000_000), default=200, show_default=True, help="Seeds to run.")
 @click.option("--start", type=click.IntRange(0), default=1, show_default=True, help="The first seed.")
-@click.option("--jobs", type=click.IntRange(1, 256), default=2, show_default=True, help="Processes.")
+@click.option("--jobs", type=click.IntRange(1, 256), default=2, show_default=True, help="The number of processes.")
 def simulate(*, seeds: int, start: int, jobs: int) -> None:
     """Run simulated clusters with faults in virtual time.
 

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
+from cluster.commands.aliases import alias
 from cluster.commands.imports import import_accounts
 from cluster.commands.outlets import open_outlet
 from cluster.commands.secret import HOW, SECRET
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm, confirm_at_terminal, will_ask
-from cluster.errors import refused
+from cluster.errors import CommandError, refused
 from cluster.json_fields import fields_of, name_in
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.money import money
@@ -38,7 +39,7 @@ def account() -> None:
 @account.command()
 @click.argument("msisdn")
 @click.argument("name")
-@click.option("--tier", type=click.IntRange(0, 63), default=0, show_default=True, help="0 = without limits.")
+@click.option("--tier", type=click.IntRange(0, 63), default=0, show_default=True, help="The KYC tier; 0 has no limits.")
 @IN_CURRENCY
 def register(msisdn: str, name: str, tier: int, currency: str) -> None:
     """Register an account for a phone number.
@@ -53,7 +54,7 @@ def register(msisdn: str, name: str, tier: int, currency: str) -> None:
     if result.status not in COMMAND_DONE:
         raise refused(result.status_name)
     output.result(
-        f"{name} (#{result.account_number}) at position {result.position}",
+        f"Registered {name} (#{result.account_number}) at position {result.position}",
         status="ok",
         name=name,
         currency=currency,
@@ -78,9 +79,16 @@ def registration(account: str, currency: str) -> None:
 
 @account.command("record-id")
 @_ACCOUNT
-@click.option("--number", type=SECRET, prompt="ID number", help=f"Asked for when left out; {HOW}")
-@click.option("--born", required=True, help="The date of birth, as 1990-12-31.")
-@click.option("--kind", default="", help="national_id, passport, ...; the usual one when left out.")
+@click.option(
+    "--number",
+    type=SECRET,
+    prompt="ID number",
+    help=f"The document's number. The command prompts for it if it is omitted. {HOW}",
+)
+@click.option("--born", required=True, help="The date of birth, such as 1990-12-31.")
+@click.option(
+    "--kind", default="", help="The kind of document, such as national_id or passport. The default is the usual kind."
+)
 @AS
 def record_id(account: str, number: str, born: str, kind: str, person: str) -> None:
     """Record or correct a customer's identity document.
@@ -102,7 +110,7 @@ def record_id(account: str, number: str, born: str, kind: str, person: str) -> N
             customers_pb2.RecordIdRequest(request_id=new_id(), account_number=found.account_number, identity=identity),
         )
     if answer.status and not answer.proposal_id:
-        raise refused(answer.status_name)
+        raise refused(answer.status_name, "CustomerStatus")
     who = f"{found.name or account} (#{found.account_number})"
     output.result(status="ok", **party_fields(found))
     output.result(proposals.waits(who, answer.proposal_id) if answer.proposal_id else f"{who}: the ID is recorded")
@@ -159,13 +167,13 @@ def freeze(account: str, *, yes: bool) -> None:
     """Freeze an account, so that no money goes in or out."""
     from node.ledger.columns import AccountFlag
 
-    account = _confirmed(account, "This freezes {}: nothing goes in or out until it is thawed.", yes=yes)
+    account = _confirmed(account, "This freezes {}: no money goes in or out until it is unfrozen.", yes=yes)
     _update_flags(account, "is frozen", add=AccountFlag.FROZEN)
 
 
 @account.command()
 @_ACCOUNT
-def thaw(account: str) -> None:
+def unfreeze(account: str) -> None:
     """Unfreeze an account."""
     from node.ledger.columns import AccountFlag
 
@@ -179,7 +187,7 @@ def close(account: str, *, yes: bool) -> None:
     """Close an empty account permanently."""
     from node.ledger.columns import AccountFlag
 
-    account = _confirmed(account, "This closes {} for ever.", yes=yes)
+    account = _confirmed(account, "This closes {} permanently.", yes=yes)
     _update_flags(account, "is closed", add=AccountFlag.CLOSED)
 
 
@@ -198,8 +206,8 @@ def free_number(account: str, *, yes: bool) -> None:
         named = "" if account.startswith("#") else handle_of(account, currency_of_ledger(found.ledger).letters).value
         numbers = [handle for handle in found.handles if handle.key == "msisdn" and named in ("", handle.value)]
         if len(numbers) != 1:
-            raise AccountNameError(f"{account}: name it by the one phone number that is to be free")
-        confirm_at_terminal(lambda: f"This takes {numbers[0].value} away from {_described(found)}.", yes=yes)
+            raise AccountNameError(f"{account}: identify the account by the phone number that you want to detach")
+        confirm_at_terminal(lambda: f"This detaches {numbers[0].value} from {_described(found)}.", yes=yes)
         _send(caller, found, account, f"no longer has the number {numbers[0].value}", remove_handle=numbers[0])
 
 
@@ -211,7 +219,7 @@ def block(account: str, *, yes: bool) -> None:
 
     This is the same block that the account's owner can set from any phone.
     """
-    account = _confirmed(account, "This blocks {}: nothing goes out until its PIN is reset.", yes=yes)
+    account = _confirmed(account, "This blocks {}: no money goes out until its PIN is reset.", yes=yes)
     _update(account, "is blocked until its PIN is reset", block=True)
 
 
@@ -219,7 +227,7 @@ def block(account: str, *, yes: bool) -> None:
 @_ACCOUNT
 @click.password_option(
     "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt="Temporary PIN",
-    help=f"Asked for where neither it nor KIBUBU_PIN is given; {HOW}",
+    help=f"The temporary PIN. The command prompts for it unless KIBUBU_PIN is set. {HOW}",
 )  # fmt: skip
 @AS
 @YES
@@ -228,14 +236,14 @@ def reset_pin(account: str, pin: str, person: str, *, yes: bool) -> None:
 
     The customer can use it only to choose a new PIN. This also unlocks the account and reactivates it if it is dormant.
     """
-    account = _confirmed(account, "This gives {} to whoever has its phone and this PIN.", person, yes=yes)
+    account = _confirmed(account, "This gives control of {} to whoever has its phone and this PIN.", person, yes=yes)
     _update(account, "has a temporary PIN", person, reset_pin=pin)
 
 
 @account.command("sim-swap", short_help="Record a SIM swap.")
 @_ACCOUNT
-@click.option("--at", "at", type=_AT, help="When (UTC); now when left out.")
-@click.option("--never", is_flag=True, help="It was none.")
+@click.option("--at", "at", type=_AT, help="The time of the swap (UTC). The default is now.")
+@click.option("--never", is_flag=True, help="Clear the recorded SIM swap.")
 def sim_swap(account: str, at: datetime | None, *, never: bool) -> None:
     """Record that the number's SIM was replaced. Large payments are then refused for a while."""
     moment = at.replace(tzinfo=UTC) if at else datetime.now(UTC)
@@ -312,7 +320,7 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **cha
         output.result(proposals.waits(f"{found.name or name} (#{found.account_number})", result.proposal_id))
         return
     if result.status_name == "account_has_balance":
-        raise refused(result.status_name, _why_not_closed(found, name))
+        raise CommandError(f"refused: {result.status_name}. {_why_not_closed(found, name)}", status=result.status_name)
     if result.status not in COMMAND_DONE:
         raise refused(result.status_name)
     output.result(
@@ -340,3 +348,4 @@ def _why_not_closed(found: ledger_pb2.Account, name: str) -> str:
 
 account.add_command(open_outlet)
 account.add_command(import_accounts)
+account.add_command(alias(unfreeze, "thaw"))

@@ -40,7 +40,9 @@ def list_approvals(business: str) -> None:
     The list covers all businesses or one, newest first."""
     with caller_as(OPERATOR) as caller:
         found = list(_waiting(caller, business))
-    output.result("\n".join(map(_line, found)) or "nothing waits", operations=[_fields(one) for one in found])
+    output.result(
+        "\n".join(map(_line, found)) or "No approvals are pending.", operations=[_fields(one) for one in found]
+    )
 
 
 def _waiting(caller: Caller, business: str = "") -> Iterator[operations.Operation]:
@@ -101,7 +103,7 @@ def _decide(
 
 def _described(caller: Caller, operation_id: uuid.UUID) -> str:
     lines = (_line(one) for one in _waiting(caller) if one.operation_id == operation_id.bytes)
-    return next(lines, f"{operation_id}, if it still waits")
+    return next(lines, f"{operation_id}, if it is still pending")
 
 
 def _fields(operation: operations.Operation) -> dict[str, Any]:
@@ -124,7 +126,7 @@ def _line(operation: operations.Operation) -> str:
     else:
         amount = money(operation.spending.currency, operation.spending.amount_minor)
         what = f"{amount} ({operation.order.WhichOneof('kind')})"
-    return f"{uuid.UUID(bytes=operation.operation_id)}  {operation.business}: {what}, asked for by {operation.maker}"
+    return f"{uuid.UUID(bytes=operation.operation_id)}  {operation.business}: {what}, requested by {operation.maker}"
 
 
 def _party(party: Party) -> str:

@@ -22,8 +22,12 @@ if TYPE_CHECKING:
 
 _BUSINESS = click.argument("business")
 _NUMBER = click.IntRange(1, 2**63)
-_SINCE = click.option("--since", metavar="MOMENT", help="As '2027-01-31 09:30', by the clock of --currency.")
-_STATE = click.option("--state", type=click.Choice(DELIVERY_STATES), help="Only those.")
+_SINCE = click.option(
+    "--since",
+    metavar="MOMENT",
+    help="Only deliveries since this time, such as '2027-01-31 09:30', in the country of --currency.",
+)
+_STATE = click.option("--state", type=click.Choice(DELIVERY_STATES), help="Only deliveries in this state.")
 _Call = Callable[..., Any]
 
 
@@ -96,11 +100,11 @@ def resend(
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     if bool(number) == bool(since) or (number and state):
-        raise click.ClickException("name either a delivery's number, or --since with or without --state")
+        raise click.ClickException("give either a delivery's number, or --since (optionally with --state)")
     with _calls(person, business) as call:
         if since:
             confirm_at_terminal(
-                f"This sends {business} all its {state or 'earlier'} callbacks since {since} again.", yes=yes
+                f"This resends all {state or 'earlier'} callbacks of {business} since {since}.", yes=yes
             )
         pages = _pages(call, pb.ResendDeliveriesRequest(number=number, **_selection(since, state, currency)))
         queued = sum(page.count for page in pages)
@@ -118,14 +122,20 @@ def switch_on(business: str, url: str, person: str) -> None:
     with _calls(person, business) as call:
         call(pb.SwitchAddressOnRequest(url=url))
     output.result(
-        "it is on; `resend --since MOMENT --state switched_off` sends what it has missed", business=business, url=url
+        "The URL is enabled. To send the callbacks that it missed, run `resend --since MOMENT --state switched_off`.",
+        business=business,
+        url=url,
     )
 
 
 @callback.command()
 @_BUSINESS
-@click.option("--rotate", is_flag=True, help="Make a new one.")
-@click.option("--overlap-hours", type=click.IntRange(0, 168), help="So long the old one signs too; 24 without it.")
+@click.option("--rotate", is_flag=True, help="Create a new signing secret.")
+@click.option(
+    "--overlap-hours",
+    type=click.IntRange(0, 168),
+    help="Also sign with the old secret for this many hours. The default is 24.",
+)
 @IN_CURRENCY
 @AS
 @YES
@@ -142,7 +152,9 @@ def secret(business: str, overlap_hours: int | None, currency: str, person: str,
     with _calls(person, business) as call:
         if rotate:
             hours = 24 if overlap_hours is None else overlap_hours
-            confirm_at_terminal(f"This gives {business} a new signing secret; the old one ends in {hours} h.", yes=yes)
+            confirm_at_terminal(
+                f"This gives {business} a new signing secret; the old one expires in {hours} h.", yes=yes
+            )
         for one in call(change if rotate else pb.GetSigningSecretsRequest()).secrets:
             until = f"  until {_time(one.expire_time_ns, currency)}" if one.expire_time_ns else ""
             output.item("secrets", one.secret + until, one)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
+from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
@@ -28,20 +29,24 @@ _Command = Callable[..., None]
 
 def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
     options = (
-        click.option("--holder", required=are_required, help="The person of the business who answers for it."),
+        click.option("--holder", required=are_required, help="The person who is responsible for the key."),
         click.option(
             "--account", "accounts", multiple=True, required=are_required,
-            help="till:123456, paybill:888880 or agent:20001, abroad as till:123456/UGX; once for each.",
+            help="An account that the key may use, such as till:123456, paybill:888880, agent:20001 or "
+            "till:123456/UGX. Repeat the option for each account.",
         ),
         click.option(
             "--right", "rights", multiple=True, required=are_required, type=click.Choice(RIGHT_NAMES),
-            help="Once for each.",
+            help="A right that the key has. Repeat the option for each right.",
         ),
-        click.option("--daily-max", metavar="AMOUNT|none", help="What it may move in a day, in --currency."),
-        click.option("--rate", type=click.IntRange(1, 1_000_000), help="Requests a second at each edge; at first 100."),
+        click.option("--daily-max", metavar="AMOUNT|none", help="The key's daily limit, in --currency."),
+        click.option(
+            "--rate", type=click.IntRange(1, 1_000_000),
+            help="The rate limit, in requests per second at each edge; a new key has 100.",
+        ),
         click.option(
             "--repeats", type=click.Choice(("refuse", "pay", "retry")),
-            help="How an equal second payment without an idempotency key is treated; a new key has refuse.",
+            help="How a duplicate payment without an idempotency key is treated; a new key has refuse.",
         ),
         click.option(
             "--collect-from-own-accounts", type=click.Choice(("allow", "refuse")),
@@ -85,7 +90,7 @@ def create(business: str, person: str, **terms: Any) -> None:
 
 @keys.command("list")
 @click.argument("business", default="")
-@click.option("--withdrawn", is_flag=True, help="Also those that were withdrawn.")
+@click.option("--withdrawn", is_flag=True, help="Also list revoked keys.")
 def list_keys(business: str, *, withdrawn: bool) -> None:
     """List the API keys of all businesses, or of one."""
     from cluster.operations import api_keys
@@ -117,7 +122,7 @@ def change(key_id: str, person: str, **terms: Any) -> None:
 @_KEY_ID
 @click.option(
     "--overlap-hours", type=click.IntRange(0, 720), default=24, show_default=True,
-    help="For so long the old secret still works; 0 if it has leaked.",
+    help="Keep the old secret valid for this many hours. Use 0 if it has leaked.",
 )  # fmt: skip
 @AS
 @YES
@@ -127,31 +132,42 @@ def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
 
     with caller_as(person) as caller:
         key = _key_in_use(caller, key_id)
-        confirm_at_terminal(f"This ends, in {overlap_hours} h, the secret of {api_keys.key_text(key)}", yes=yes)
+        confirm_at_terminal(
+            f"In {overlap_hours} h, this invalidates the current secret of {api_keys.key_text(key)}", yes=yes
+        )
         _put_with_new_secret(caller, key, overlap_hours * 3_600)
     when = f"{overlap_hours} h after" if overlap_hours else "when"
-    output.result(f"the old secret and its tokens end {when} the new one is in force", overlap_s=overlap_hours * 3_600)
+    output.result(
+        f"the old secret and its tokens expire {when} the new one takes effect", overlap_s=overlap_hours * 3_600
+    )
 
 
 @keys.command(short_help="Revoke an API key.")
 @_KEY_ID
 @AS
 @YES
-def withdraw(key_id: str, person: str, *, yes: bool) -> None:
+def revoke(key_id: str, person: str, *, yes: bool) -> None:
     """Revoke an API key and its tokens, immediately and permanently. This never needs a second approver."""
     from cluster.operations import api_keys
 
     with caller_as(person) as caller:
         key = api_keys.existing_key(caller, key_id)
-        confirm_at_terminal(f"This ends, at once and for ever, {api_keys.key_text(key)}", yes=yes)
+        confirm_at_terminal(f"This immediately and permanently revokes {api_keys.key_text(key)}", yes=yes)
         key.withdrawn = True
         _report(key_id, api_keys.put_key(caller, key))
 
 
 @click.command("account")
 @click.argument("name")
-@click.option("--approval-above", metavar="AMOUNT|none", required=True, help="Larger payments out of it wait; 0 = all.")
-@click.option("--business", default="", help="Gives it to this business; the keys of the former one lose it.")
+@click.option(
+    "--approval-above",
+    metavar="AMOUNT|none",
+    required=True,
+    help="Outgoing payments above this amount need an approval; 0 means all of them.",
+)
+@click.option(
+    "--business", default="", help="Assign the account to this business. The former business's keys lose access."
+)
 @IN_CURRENCY
 @AS
 @YES
@@ -166,7 +182,9 @@ def business_account(name: str, approval_above: str, business: str, currency: st
         if (minor := _limit_minor(approval_above, account.currency, "--approval-above")) is not None:
             account.approval_above_minor = minor
         if business:
-            confirm_at_terminal(f"This gives {name} to {business}; the keys of any other business lose it.", yes=yes)
+            confirm_at_terminal(
+                f"This assigns {name} to {business}; the keys of any other business lose access to it.", yes=yes
+            )
         response = api_keys.put_account(caller, account, business)
     output.result(status="ok", business=response.business, account=account)
     text = f"{response.business}: {api_keys.account_text(account)}"
@@ -217,7 +235,9 @@ def _set_terms(
     elif any(account.currency == currency for account in key.accounts):
         key.daily_max_minor[currency] = minor
     else:
-        raise click.BadParameter(f"the key has no account in {currency}; name --currency", param_hint="--daily-max")
+        raise click.BadParameter(
+            f"the key has no account in {currency}; choose the currency with --currency", param_hint="--daily-max"
+        )
 
 
 def key_account(name: str, currency: str) -> KeyAccount:
@@ -245,7 +265,9 @@ def _key_in_use(caller: Caller, key_id: str) -> Key:
 
     key = api_keys.existing_key(caller, key_id)
     if key.withdrawn:
-        raise click.ClickException(f"key {key_id} is withdrawn for ever; `kibubu api key create` makes another")
+        raise click.ClickException(
+            f"key {key_id} is revoked and cannot be used again; create another with `kibubu api key create`"
+        )
     return key
 
 
@@ -274,3 +296,6 @@ def _report(key_id: str, response: PutKeyResponse) -> None:
         output.result(proposals.waits(f"key {key_id}", response.proposal_id), key_id=key_id)
     else:
         output.result(api_keys.key_text(response.key), status="ok", **fields_of(response.key))
+
+
+keys.add_command(alias(revoke, "withdraw"))

@@ -36,9 +36,13 @@ def line_to_paste(layout: Layout) -> str:
 
 
 @click.command(short_help="Receive callbacks here and check their signatures.")
-@click.option("--port", type=click.IntRange(1, 65_535), help="Of 127.0.0.1; 7185 with the usual ports.")
-@click.option("--business", default=SANDBOX_BUSINESS, show_default=True, help="Whose secrets sign them.")
-@click.option("--once", is_flag=True, help="End after the first callback whose signature is right.")
+@click.option(
+    "--port", type=click.IntRange(1, 65_535), help="The port on 127.0.0.1 to listen on; 7185 with the default ports."
+)
+@click.option(
+    "--business", default=SANDBOX_BUSINESS, show_default=True, help="The business whose secrets sign the callbacks."
+)
+@click.option("--once", is_flag=True, help="Exit after the first callback with a valid signature.")
 @AS
 def listen(port: int | None, business: str, person: str, *, once: bool) -> None:
     """Receive callbacks on this machine, check their signatures and show them."""

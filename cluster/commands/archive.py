@@ -46,8 +46,8 @@ def check(person: str) -> None:
 
 
 @archive.command(short_help="Move old history into the archive.")
-@click.option("--before", type=DAY, help="The first day (UTC) that stays in the ledger's own file.")
-@click.option("--all", "everything", is_flag=True, help="All history up to now.")
+@click.option("--before", type=DAY, help="Archive the history before this day (UTC).")
+@click.option("--all", "everything", is_flag=True, help="Archive all history up to now.")
 @confirmation.YES
 @AS
 def move(before: datetime | None, everything: bool, yes: bool, person: str) -> None:

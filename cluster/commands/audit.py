@@ -13,11 +13,17 @@ from kibubu_client.country_clock import clock_of
 
 
 @click.command(short_help="List the changes that staff have made.")
-@click.option("--person", "of_person", default="", help="Only this person: the name in the certificate.")
-@click.option("--method", default="", help="Only this gRPC method, such as CreateTransfers or UpdateAccounts.")
-@click.option("--from", "from_day", type=DAY, help="First day, as 2026-11-24, in the country of --currency.")
-@click.option("--to", "to_day", type=DAY, help="Last day.")
-@click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True, help="Records on a page.")
+@click.option(
+    "--person", "of_person", default="", help="Show only changes by this person (the name in the certificate)."
+)
+@click.option(
+    "--method", default="", help="Show only calls of this gRPC method, such as CreateTransfers or UpdateAccounts."
+)
+@click.option("--from", "from_day", type=DAY, help="The first day, such as 2026-11-24, in the country of --currency.")
+@click.option("--to", "to_day", type=DAY, help="The last day.")
+@click.option(
+    "--limit", type=click.IntRange(min=1), default=50, show_default=True, help="The number of records per page."
+)
 @click.option("--page", "page_token", default="", metavar="TOKEN", help="Continue where the previous page ended.")
 @IN_CURRENCY
 @AS

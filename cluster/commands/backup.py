@@ -23,8 +23,14 @@ _GENERATION = re.compile(r"--generation \S+")
 
 @click.command(short_help="Copy a node's ledger into a folder.")
 @_FOLDER
-@click.option("--node", type=click.Choice(NODE_IDS), default=NODE_IDS[0], show_default=True, help="Whose ledger.")
-@click.option("--check", is_flag=True, help="Take none: read through the one that is in FOLDER.")
+@click.option(
+    "--node",
+    type=click.Choice(NODE_IDS),
+    default=NODE_IDS[0],
+    show_default=True,
+    help="The node whose ledger is copied.",
+)
+@click.option("--check", is_flag=True, help="Verify the backup in FOLDER instead of taking one.")
 def backup(folder: Path, node: str, *, check: bool) -> None:
     """Copy a node's ledger into FOLDER, which must be new.
 
@@ -73,7 +79,7 @@ def restore(folder: Path, *, yes: bool) -> None:
     layout = _layout()
     running = [name for name in (*NODE_IDS, SMS) if processes.find_process(layout.pid_file(name)) is not None]
     if running:
-        raise click.ClickException(f"{', '.join(running)} still run; `kibubu down` comes first")
+        raise click.ClickException(f"{', '.join(running)} still running; stop the cluster with `kibubu down` first")
     with_ledger = next((node for node in NODE_IDS if (layout.data_dir(node) / "ledger").exists()), NODE_IDS[0])
     loss = _of_node(layout, with_ledger, "loss", folder)
     click.echo(loss)
@@ -94,7 +100,7 @@ def restore(folder: Path, *, yes: bool) -> None:
             shutil.rmtree(made, ignore_errors=True)
     output.result(loss=loss, generation=generation[-1], kept=kept, **_end_of(folder))
     if kept:
-        click.echo(f"The data of before is kept in {', '.join(map(str, kept))}")
+        click.echo(f"The previous data is kept in {', '.join(map(str, kept))}")
 
 
 def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:
@@ -118,7 +124,9 @@ def _layout() -> Layout:
     except LayoutError as error:
         raise click.ClickException(str(error)) from error
     if not layout.is_local:
-        raise click.ClickException("hosts take their backups by timer, and restore with `kibubu backups`")
+        raise click.ClickException(
+            "this command is for the local cluster; hosts take scheduled backups, and restore with `kibubu backups`"
+        )
     return layout
 
 

@@ -22,7 +22,9 @@ def init() -> None:
     from cluster.operations.backups import call_as_node
 
     call_as_node("init")
-    output.result("The store is made. Keep its password elsewhere: without it no copy can be read.", is_made=True)
+    output.result(
+        "The backup repository is created. Keep its password elsewhere: without it no copy can be read.", is_made=True
+    )
 
 
 @backups.command("list")
@@ -41,9 +43,9 @@ def list_copies() -> None:
     table = Table("copy", "of", "ledger ends (UTC)", "age", "transfers", "", box=None, pad_edge=False)
     for copy in copies:
         end = f"{datetime.fromtimestamp(copy['end_time_ns'] // 1_000_000_000, UTC):%Y-%m-%d %H:%M:%S}"
-        remark = "given up by a restore" if copy["is_given_up"] else ""
+        remark = "abandoned by a restore" if copy["is_given_up"] else ""
         table.add_row(copy["id"], copy["node"], end, copy["age"], f"{copy['transfers_total']:,}", remark)
-    shown = table if copies else "The store has no checked copy of this cluster."
+    shown = table if copies else "The store has no verified copy of this cluster."
     output.result(Group(shown, _describe_damage(damaged)) if damaged else shown, **listed)
 
 
@@ -88,20 +90,23 @@ def repair(*, yes: bool) -> None:
 
 @backups.command(short_help="Restore this host's node from a copy.")
 @click.argument("copy", required=False)
-@click.option("--join", is_flag=True, help="At the other hosts: take the copy that the first one has restored.")
+@click.option("--join", is_flag=True, help="On the other hosts: restore the same copy as the first host.")
 @confirmation.YES
 def restore(copy: str | None, *, join: bool, yes: bool) -> None:
     """Restore this host's node from COPY, an ID or `latest`. Its present data is moved aside. Stop all nodes first."""
     from cluster.operations.backups import call_as_node
 
     if join == (copy is not None):
-        raise click.UsageError("Name a COPY at the first host, and say --join at the others.")
+        raise click.UsageError("Name a COPY on the first host, and pass --join on the others.")
     if not yes:
         plan = call_as_node("plan", "--join" if join else f"--copy={copy}")
         copy = plan["copy"]
         confirmation.confirm(f"This replaces the ledger of {plan['node']} by copy {copy}.\n{plan['loss']}", yes=yes)
     done = call_as_node("restore", "--join" if join else f"--copy={copy}")
-    lines = [done["loss"], f"{done['node']} begins with copy {done['copy']}. Its data of before is in {done['kept']}."]
+    lines = [
+        done["loss"],
+        f"{done['node']} is restored from copy {done['copy']}. Its previous data is in {done['kept']}.",
+    ]
     if not join:
         lines.append("Restore with --join at each other host, before any node starts.")
     output.result("\n".join(lines), **done)

@@ -26,12 +26,22 @@ _FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 @click.command()
 @click.argument("account")
-@click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True, help="Lines, without a span.")
-@click.option("--from", "from_day", type=DAY, help="First day, as 2026-11-24.")
-@click.option("--to", "to_day", type=DAY, help="Last day.")
-@click.option("--csv", "csv_file", type=_FILE, help="Write it there, for programs.")
-@click.option("--pdf", "pdf_file", type=_FILE, help="Write it there, for people.")
-@click.option("--for-customer", is_flag=True, help="For its owner: one line a payment, and nothing internal.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1000),
+    default=20,
+    show_default=True,
+    help="The number of lines, when no dates or output file are given.",
+)
+@click.option("--from", "from_day", type=DAY, help="The first day, such as 2026-11-24.")
+@click.option("--to", "to_day", type=DAY, help="The last day.")
+@click.option("--csv", "csv_file", type=_FILE, help="Write the statement to this CSV file.")
+@click.option("--pdf", "pdf_file", type=_FILE, help="Write the statement to this PDF file.")
+@click.option(
+    "--for-customer",
+    is_flag=True,
+    help="Make the customer's statement: one line per payment, without internal details.",
+)
 def statement(
     account: str, limit: int, from_day: datetime | None, to_day: datetime | None, csv_file: Path | None,
     pdf_file: Path | None, *, for_customer: bool,
@@ -61,7 +71,9 @@ def statement(
 
 @click.command()
 @click.argument("account")
-@click.option("--at", "moment", help="At the beginning of this moment, as 2026-11-24 or '2026-11-24 17:30'.")
+@click.option(
+    "--at", "moment", help="Show the balance just before this time, such as 2026-11-24 or '2026-11-24 17:30'."
+)
 def balance(account: str, moment: str | None) -> None:
     """Show an account's balance and available balance.
 
@@ -92,7 +104,7 @@ def balance(account: str, moment: str | None) -> None:
 
 
 @click.command("trial-balance")
-@click.option("--day", type=DAY, help="At the end of this day, as 2026-11-24; without it, now.")
+@click.option("--day", type=DAY, help="Show it at the end of this day, such as 2026-11-24. The default is now.")
 def trial_balance(day: datetime | None) -> None:
     """Show the trial balance of every ledger.
 

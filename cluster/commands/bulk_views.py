@@ -65,10 +65,11 @@ def print_tally(batch: bulk_pb2.Batch, tally: batches.BatchProgress) -> None:
             output.result(f"  {count:,} {status}")
     unpaid = batch.rows - tally.paid - tally.statuses[batches.PAID_ELSEWHERE]
     if unpaid and batch.state == bulk_pb2.BATCH_STATE_APPROVED:
-        output.result(f"  once nothing is in the way of these any more: {command_name()} bulk resume {batch.batch_id}")
+        output.result(f"  to retry these rows once the cause is fixed: {command_name()} bulk resume {batch.batch_id}")
     if unpaid > tally.statuses[batches.NOT_PAID_YET]:
         output.result(
-            f"  what is wrong itself, as a new file: {command_name()} bulk show {batch.batch_id} --errors FILE.csv"
+            f"  to export the refused rows for correction: {command_name()} bulk show {batch.batch_id} "
+            "--errors FILE.csv"
         )
 
 
@@ -110,7 +111,7 @@ def _outlook(one: bulk_pb2.RowOutcome) -> str:
 def print_review(review: BatchPreview, available_minor: int, shown: int) -> None:
     batch, due = review.batch, review.due
     if not review.rows[0].HasField("prospect"):
-        click.echo("! the leader is of an older release: it tells no names or fees, and does not look for repeats")
+        click.echo("! the leader runs an older release, which reports no names or fees and does not look for repeats")
     sum_minor, fees_minor = sum(one.row.amount_minor for one in due), sum(one.prospect.fee_minor for one in due)
     click.echo(
         f"to pay: {money(batch.currency, sum_minor)} and fees of {money(batch.currency, fees_minor)}; the account has"
@@ -118,8 +119,8 @@ def print_review(review: BatchPreview, available_minor: int, shown: int) -> None
     )
     for what, rows in (
         ("rows, the largest first", sorted(review.rows, key=lambda one: -one.row.amount_minor)),
-        ("rows cannot be paid as things are", review.hindered()),
-        ("rows are for somebody who has several", review.doubles()),
+        ("rows cannot be paid at present", review.hindered()),
+        ("rows are for payees who appear more than once", review.doubles()),
     ):
         if rows:
             click.echo(f"{len(rows):,} {what}{_cut(len(rows), shown)}")

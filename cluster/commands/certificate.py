@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from cluster import confirmation, output
+from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_admin.layout import OPERATOR
@@ -19,31 +20,37 @@ def certificate() -> None:
 
 @certificate.command(short_help="Revoke a certificate.")
 @click.argument("name", metavar="ROLE/NAME")
-@click.option("--replace", is_flag=True, help="Put a new one in its place first; its process takes it up by itself.")
+@click.option("--replace", is_flag=True, help="Issue a replacement first. A running process loads it automatically.")
 @confirmation.YES
 @AS
-def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
+def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
     """Revoke a certificate, such as edge/edge or analyst/amina. Every node refuses it from now on."""
     from cluster.operations import revoked_certificates
     from kibubu_admin.access.certificates import SERVER_ROLES, tls_paths
 
     with caller_as(person) as caller:
         if not revoked_certificates.NAME_FORM.fullmatch(name):
-            raise click.ClickException(f"ROLE/NAME: must be as edge/edge, is {name[:80]!r}")
+            raise click.ClickException(f"ROLE/NAME: must look like edge/edge, is {name[:80]!r}")
         layout, (role, _, own) = existing_layout(), name.partition("/")
         author = layout.person if person == OPERATOR else person
         has_left_plan = not layout.is_local and layout.certified and (role, own) not in layout.certified
         if not replace and ((role in SERVER_ROLES and not has_left_plan) or name == f"{OPERATOR}/{author}"):
-            raise click.ClickException(f"{name}: is needed, so another one comes first: say --replace")
-        gap = f"\nIt is cut off until it has the new one: {_TO_THE_HOSTS}." if replace and not layout.is_local else ""
-        confirmation.confirm_at_terminal(f"This has every node refuse the certificate of {name}.{gap}", yes=yes)
+            raise click.ClickException(
+                f"{name}: the cluster needs this certificate; pass --replace to issue a new one first"
+            )
+        gap = (
+            (f"\nIts holder cannot connect until it has the new certificate: {_TO_THE_HOSTS}.")
+            if replace and not layout.is_local
+            else ""
+        )
+        confirmation.confirm_at_terminal(f"This revokes the certificate of {name} on every node.{gap}", yes=yes)
         paths = tls_paths(layout.certificates, role, own)
         since = revoked_certificates.replace(paths, role, own) if replace else revoked_certificates.good_from(paths)
         text = revoked_certificates.withdraw(caller, name, since, author)
     output.result(text + gap, name=name, replaced=replace, good_from_time=since)
 
 
-@certificate.command(short_help="Renew the authority's and all processes' certificates.")
+@certificate.command(short_help="Renew the CA's and all processes' certificates.")
 def renew() -> None:
     """Extend the validity of the certificate authority (CA) and of all processes' certificates, without downtime."""
     from cluster.setup import api_edge
@@ -57,11 +64,13 @@ def renew() -> None:
         wanted = [*CERTIFIED, *api_edge.certified(layout)] if layout.is_local else list(layout.certified)
         made = ensure_certificates(folder, wanted)
     lines = [
-        f"the authority ends on {ends:%Y-%m-%d}; made anew: {', '.join(made) or 'nothing, all last for long'}",
-        "processes take up what is new by themselves, those of release 0.1.0 when they are restarted;",
-        f"on other machines, put {folder / 'ca.crt'} in the place of theirs" if layout.is_local else _TO_THE_HOSTS,
+        f"the certificate authority expires on {ends:%Y-%m-%d}; renewed: "
+        f"{', '.join(made) or 'nothing, as no certificate expires soon'}",
+        "processes load new certificates automatically (those of release 0.1.0 need a restart);",
+        f"on other machines, replace ca.crt with {folder / 'ca.crt'}" if layout.is_local else _TO_THE_HOSTS,
     ]
     output.result("\n".join(lines), authority_expire_time=ends, renewed=made)
 
 
-certificates = click.Group("certificates", certificate.commands, help=certificate.help, hidden=True)
+certificate.add_command(alias(revoke, "withdraw"))
+certificates = alias(certificate, "certificates")

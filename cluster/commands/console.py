@@ -24,10 +24,18 @@ def console() -> None:
 
 @console.command(short_help="Invite a user, or reset a user's login.")
 @click.argument("name")
-@click.option("--role", type=click.Choice(CONSOLE_ROLES), required=True)
-@click.option("--business", default="", help="With the role business: its short name, as mama-mboga.")
-@click.option("--account", "accounts", multiple=True, help="... its till:123456 or paybill:888880; once for each.")
-@click.option("--right", "rights", multiple=True, type=click.Choice(RIGHT_NAMES), help="... all where none is named.")
+@click.option("--role", type=click.Choice(CONSOLE_ROLES), required=True, help="The user's role.")
+@click.option("--business", default="", help="With --role business: the business's short name, such as mama-mboga.")
+@click.option(
+    "--account", "accounts", multiple=True, help="With --role business: an account, such as till:123456. Repeatable."
+)
+@click.option(
+    "--right",
+    "rights",
+    multiple=True,
+    type=click.Choice(RIGHT_NAMES),
+    help="With --role business: a right. The default is all.",
+)
 @IN_CURRENCY
 @AS
 def invite(
@@ -71,7 +79,7 @@ def remove(name: str, person: str, *, yes: bool) -> None:
 
     with caller_as(person, ConsoleUserError) as caller:
         layout = _layout()
-        confirm_at_terminal(f"This ends the logins of {name}, and withdraws the certificate.", yes=yes)
+        confirm_at_terminal(f"This ends the logins of {name} and revokes their certificate.", yes=yes)
         console_users.remove(layout, caller, name)
     output.result(f"{name} may no longer log in", name=name, removed=True)
 
@@ -94,5 +102,5 @@ def _layout() -> Layout:
     layout = existing_layout()
     require_plan_folder(layout)
     if not layout.is_local:
-        click.echo(f"for the console to learn of it, {CARRY}", err=True)
+        click.echo(f"to apply this change to the console, {CARRY}", err=True)
     return layout

@@ -20,7 +20,9 @@ def moment_of(option: str, text: str) -> datetime:
             return _countable(option, datetime.strptime(text, form))  # noqa: DTZ007
         except ValueError:
             continue
-    raise click.ClickException(f"{option}: must be a date, with a time or without, as '2026-11-24 17:30', is {text!r}")
+    raise click.ClickException(
+        f"{option}: must be a date with an optional time, such as '2026-11-24 17:30', is {text!r}"
+    )
 
 
 def _countable(option: str, moment: datetime) -> datetime:

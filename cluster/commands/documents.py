@@ -27,11 +27,12 @@ if TYPE_CHECKING:
 
 _DAY = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-_AT = click.option("--at", "at", type=_DAY, help="Another moment than now (UTC), as 2027-01-01.")
-YES = click.option("--yes", is_flag=True, help="Show what changes, and do not ask.")
+_AT = click.option("--at", "at", type=_DAY, help="Use the tariff in force at this time (UTC), such as 2027-01-01.")
+YES = click.option("--yes", is_flag=True, help="Show the changes without asking for confirmation.")
 ACCEPT_UNUSUAL = click.option(
     "--accept-unusual", is_flag=True,
-    help="It is meant, though it looks like a slip: a price that is gone, a rate more than 10 % from the last one ...",
+    help="Accept a change that looks like a mistake, such as a removed price or a rate that moves by more "
+    "than 10 %.",
 )  # fmt: skip
 
 
@@ -65,7 +66,9 @@ def _put(
         except KibubuError as error:
             raise click.ClickException(brought.with_lines(str(error))) from error
     if author and answer.author not in ("", author):
-        click.echo(f"the ledger names {answer.author}, whose certificate called, and not {author}: see --as", err=True)
+        click.echo(
+            f"the ledger records {answer.author}, the name in the certificate, and not {author}: see --as", err=True
+        )
     if answer.status == COMMAND_WAITS:
         output.result(proposals.waits(f"{kind} {answer.key}", answer.proposal_id))
         return
@@ -108,7 +111,7 @@ def show_tariff(currency: str, at: datetime | None) -> None:
     with caller_as(OPERATOR) as caller:
         found = _ask(caller, config_pb2.GetTariffRequest(currency=currency, time_ns=_time_ns(at)))
     if not found.found:
-        raise click.ClickException(f"no tariff in {currency} is in force then")
+        raise click.ClickException(f"no tariff in {currency} is in force at that time")
     output.result(
         f"{found.name}, {found.tariff_version}, excise {found.excise_percent} %: {found.source}",
         **fields_of(found, "found") | {"currency": currency},
@@ -157,7 +160,9 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
     with caller_as(OPERATOR) as caller:
         found = _ask(caller, request)
     if not found.found:
-        raise click.ClickException(f"{kind} of {currency} {amount}: the tariff has no price for it then")
+        raise click.ClickException(
+            f"{kind} of {currency} {amount}: the tariff has no price for this payment at that time"
+        )
     payer, payee = money.plain(found.payer_fee_minor), money.plain(found.payee_fee_minor)
     output.result(
         f"{kind} of {currency} {money.plain(amount_minor)} by tariff {found.tariff_version}:",
@@ -182,7 +187,7 @@ def document() -> None:
 @document.command()
 @click.argument("kind")
 @click.argument("file", type=_FILE)
-@click.option("--key", default="", help="Where the body does not say it.")
+@click.option("--key", default="", help="The document's key, if the file does not determine it.")
 @AUTHOR
 @AS
 @YES
@@ -200,7 +205,7 @@ def put(
 @document.command("show")
 @click.argument("kind")
 @click.argument("key")
-@click.option("--version", type=click.IntRange(1), default=None, help="Another than the one in force.")
+@click.option("--version", type=click.IntRange(1), default=None, help="Print this version instead of the current one.")
 def show_document(kind: str, key: str, version: int | None) -> None:
     """Print a document."""
     from kibubu.config.v1 import config_pb2

@@ -26,11 +26,24 @@ _NameOf = Callable[[int], str] | None
 
 
 @click.command()
-@click.option("--from", "position", type=click.IntRange(min=1), default=1, show_default=True, help="First position.")
-@click.option("--follow", is_flag=True, help="Go on with what comes, until Ctrl-C.")
-@click.option("--payments/--transfers", "payments", default=True, show_default=True)
 @click.option(
-    "--names/--no-names", default=None, help="Add each transfer's kind and people; the default on a terminal."
+    "--from",
+    "position",
+    type=click.IntRange(min=1),
+    default=1,
+    show_default=True,
+    help="The first log position to print.",
+)
+@click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
+@click.option(
+    "--payments/--transfers",
+    "payments",
+    default=True,
+    show_default=True,
+    help="Print payments, or the ledger's transfers.",
+)
+@click.option(
+    "--names/--no-names", default=None, help="Add each transfer's kind and parties. This is the default on a terminal."
 )
 def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
     """Print the change feed as JSON lines.

@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from cluster import output
+from cluster.commands.aliases import alias
 from cluster.commands.fraud_models import change_mode, change_model, show_impact
 from cluster.commands.fraud_training import choose_band, evaluate_model, simulate_town, train_model, try_model
 from cluster.commands.imports import import_labels
@@ -31,7 +32,9 @@ def fraud() -> None:
 
 
 @fraud.command()
-@click.option("--size", type=click.IntRange(1, 500), default=50, show_default=True)
+@click.option(
+    "--size", type=click.IntRange(1, 500), default=50, show_default=True, help="The number of payments to list."
+)
 def queue(*, size: int) -> None:
     """List held payments, oldest first."""
     from cluster.fraud import review
@@ -59,19 +62,19 @@ def show(*, payment: bytes) -> None:
 @fraud.command(short_help="Release a held payment to its payee.")
 @click.argument("payment", type=ID)
 @AS
-@click.option("--comment", default="", help="Why, in a few words; kept in the ledger.")
+@click.option("--comment", default="", help="A short reason, stored in the ledger.")
 @YES
 def release(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
     """Release a held payment, so that the payee receives the money."""
     _decide(payment, person, comment, release=True, yes=yes)
 
 
-@fraud.command(short_help="Refuse a held payment.")
+@fraud.command(short_help="Reject a held payment.")
 @click.argument("payment", type=ID)
 @AS
-@click.option("--comment", default="", help="Why, in a few words; kept in the ledger.")
+@click.option("--comment", default="", help="A short reason, stored in the ledger.")
 @YES
-def refuse(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
+def reject(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
     """Reject a held payment, so that the money stays with the payer."""
     _decide(payment, person, comment, release=False, yes=yes)
 
@@ -89,7 +92,7 @@ def _decide(payment: bytes, person: str, comment: str, *, release: bool, yes: bo
 
 @fraud.command()
 @click.argument("name")
-@click.option("--remove", is_flag=True, help="This analyst may no longer log in; open logins end.")
+@click.option("--remove", is_flag=True, help="Remove this analyst's login and end their sessions.")
 @YES
 def analyst(*, name: str, remove: bool, yes: bool) -> None:
     """Create a token login for a fraud analyst.
@@ -108,10 +111,10 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
         layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()
         require_plan_folder(layout)
         if not layout.is_local:
-            click.echo(f"for the console to learn of it, {CARRY}", err=True)
+            click.echo(f"to apply this change to the console, {CARRY}", err=True)
         path = layout.analysts_file
         if remove:
-            confirm_at_terminal(f"This ends the logins of {name}, and withdraws the certificate.", yes=yes)
+            confirm_at_terminal(f"This ends the logins of {name} and revokes their certificate.", yes=yes)
             own = folder_of(path)
             since = revoked_certificates.good_from(TlsPaths(path, own / f"{name}.crt", path))
             remove_analyst(path, name)
@@ -120,8 +123,8 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
                 with caller_as(OPERATOR) as caller:
                     output.result(revoked_certificates.withdraw(caller, f"analyst/{name}", since, OPERATOR))
             except click.ClickException as error:
-                again = f"{command_name()} certificate withdraw analyst/{name}"
-                raise click.ClickException(f"{error.message}\n  nodes still take the certificate: {again}") from error
+                again = f"{command_name()} certificate revoke analyst/{name}"
+                raise click.ClickException(f"{error.message}\n  nodes still accept it; run: {again}") from error
             return
         token = new_token(path, name)
         make_sealed(layout.certificates, folder_of(path), ANALYST, name, token)
@@ -133,8 +136,13 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
 @fraud.command("label", short_help="Label a payment as fraudulent or honest.")
 @click.argument("payment", type=ID)
 @click.argument("verdict", type=click.Choice(["fraud", "honest"]))
-@click.option("--source", type=click.Choice(["customer_report", "confirmed", "reversal"]), default="customer_report")
-@click.option("--comment", default="", help="Kept in the ledger.")
+@click.option(
+    "--source",
+    type=click.Choice(["customer_report", "confirmed", "reversal"]),
+    default="customer_report",
+    help="Where the label comes from.",
+)
+@click.option("--comment", default="", help="A comment, stored in the ledger.")
 @AUTHOR
 @AS
 def label_payment(*, payment: bytes, verdict: str, source: str, comment: str, author: str, person: str) -> None:
@@ -146,13 +154,15 @@ def label_payment(*, payment: bytes, verdict: str, source: str, comment: str, au
 
 
 @fraud.command("labels")
-@click.option("--mature-days", type=click.IntRange(0, 3_650), default=0, show_default=True, help="Only labels so old.")
+@click.option(
+    "--mature-days", type=click.IntRange(0, 3_650), default=0, show_default=True, help="Only labels at least this old."
+)
 @click.option(
     "--output",
     "file",
     type=click.Path(dir_okay=False, allow_dash=True),
     default="-",
-    help="A CSV file; without it the screen.",
+    help="Write to this CSV file instead of the screen.",
 )
 def list_labels(*, mature_days: int, file: str) -> None:
     """List the labels of payments.
@@ -197,7 +207,7 @@ def show_thresholds() -> None:
         output.result(settings.show(caller, _sidecars()))
 
 
-@thresholds.command("set", short_help="Change some, as NAME=VALUE.")
+@thresholds.command("set", short_help="Change thresholds, given as NAME=VALUE.")
 @click.argument("changes", nargs=-1, required=True, metavar="NAME=VALUE...")
 @AUTHOR
 @AS
@@ -223,3 +233,4 @@ fraud.add_command(change_model)
 fraud.add_command(change_mode)
 fraud.add_command(show_impact)
 fraud.add_command(import_labels)
+fraud.add_command(alias(reject, "refuse"))

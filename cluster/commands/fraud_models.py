@@ -16,15 +16,19 @@ from kibubu_admin.layout import OPERATOR
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 _HISTORY = click.option(
     "--history", type=click.Path(path_type=Path), default=Path("fraud-history"), show_default=True,
-    help="The folder of what was read of the ledger, as for `train`.",
+    help="The folder that caches the ledger's history, as for `train`.",
 )  # fmt: skip
 
 
 @click.command("model")
-@click.option("--use", type=_FOLDER, help="Take this folder's model, if it is better on the newest labelled payments.")
-@click.option("--force", is_flag=True, help="With --use: without that comparison.")
-@click.option("--challenge", type=_FOLDER, help="Into the shadow.")
-@click.option("--roll-back", is_flag=True, help="Back to the model that was in use before.")
+@click.option(
+    "--use", type=_FOLDER, help="Use the model in this folder if it is better on the newest labelled payments."
+)
+@click.option("--force", is_flag=True, help="With --use: skip the comparison.")
+@click.option(
+    "--challenge", type=_FOLDER, help="Run the model in this folder in shadow mode: it scores but does not decide."
+)
+@click.option("--roll-back", is_flag=True, help="Return to the previous model.")
 @_HISTORY
 @YES
 def change_model(
@@ -39,7 +43,7 @@ def change_model(
     from cluster.host.plan_state import CARRY
 
     if (use is not None) + (challenge is not None) + roll_back > 1:
-        raise click.UsageError("one of --use, --challenge and --roll-back")
+        raise click.UsageError("give only one of --use, --challenge and --roll-back")
     if force and use is None:
         raise click.UsageError("--force goes with --use")
     with caller_as(OPERATOR) as caller:
@@ -58,7 +62,7 @@ def change_model(
         if use is not None or roll_back:
             models.start_with_champion(caller, layout)
             if not layout.is_local:
-                click.echo(f"a sidecar starts with the model that its bundle names: {CARRY}", err=True)
+                click.echo(f"a sidecar restarts with the model named in its bundle, so {CARRY}", err=True)
         for address in layout.fraud_addresses:
             report = models.describe(caller, address)
             output.item("sidecars", ("" if layout.is_local else f"{address}: ") + str(report.text), report.fields)
@@ -87,8 +91,12 @@ def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> Non
 
 
 @click.command("impact")
-@click.option("--days", type=click.IntRange(1, 3_650), default=30, show_default=True, help="The ledger's last.")
-@click.option("--size", type=click.IntRange(0, 10_000), default=20, show_default=True, help="Payments to list.")
+@click.option(
+    "--days", type=click.IntRange(1, 3_650), default=30, show_default=True, help="Cover the ledger's last N days."
+)
+@click.option(
+    "--size", type=click.IntRange(0, 10_000), default=20, show_default=True, help="The number of payments to list."
+)
 @_HISTORY
 def show_impact(*, days: int, size: int, history: Path) -> None:
     """Report how the fraud check affects honest customers.

@@ -21,12 +21,31 @@ if TYPE_CHECKING:
 
 
 @click.command("evaluate")
-@click.option("--data", type=click.Path(path_type=Path), help="A history (Parquet); without it one is simulated.")
-@click.option("--customers", type=click.IntRange(200, 1_000_000), default=10_000, show_default=True, help="Simulated.")
-@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="Simulated.")
-@click.option("--seed", type=int, default=11, show_default=True)
-@click.option("--leave-one-out/--no-leave-one-out", default=True, help="Train once more without each kind of fraud.")
-@click.option("--output", "target", type=click.Path(path_type=Path), default=Path("fraud-report"), show_default=True)
+@click.option(
+    "--data", type=click.Path(path_type=Path), help="A payment history in Parquet. By default one is simulated."
+)
+@click.option(
+    "--customers",
+    type=click.IntRange(200, 1_000_000),
+    default=10_000,
+    show_default=True,
+    help="The number of simulated customers.",
+)
+@click.option(
+    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
+)
+@click.option("--seed", type=int, default=11, show_default=True, help="The random seed.")
+@click.option(
+    "--leave-one-out/--no-leave-one-out", default=True, help="Also retrain with each kind of fraud left out in turn."
+)
+@click.option(
+    "--output",
+    "target",
+    type=click.Path(path_type=Path),
+    default=Path("fraud-report"),
+    show_default=True,
+    help="The folder to write.",
+)
 def evaluate_model(
     *, data: Path | None, customers: int, days: int, seed: int, leave_one_out: bool, target: Path
 ) -> None:
@@ -44,11 +63,21 @@ def evaluate_model(
 
 
 @click.command("bands")
-@click.option("--data", type=click.Path(path_type=Path), help="A history (Parquet); without it one is simulated.")
-@click.option("--customers", type=click.IntRange(200, 1_000_000), default=10_000, show_default=True, help="Simulated.")
-@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="Simulated.")
-@click.option("--seed", type=int, default=11, show_default=True)
-@click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
+@click.option(
+    "--data", type=click.Path(path_type=Path), help="A payment history in Parquet. By default one is simulated."
+)
+@click.option(
+    "--customers",
+    type=click.IntRange(200, 1_000_000),
+    default=10_000,
+    show_default=True,
+    help="The number of simulated customers.",
+)
+@click.option(
+    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
+)
+@click.option("--seed", type=int, default=11, show_default=True, help="The random seed.")
+@click.option("--model", type=click.Path(path_type=Path), help="The model's folder. The default is the shipped model.")
 def choose_band(*, data: Path | None, customers: int, days: int, seed: int, model: Path | None) -> None:
     """Estimate the reach and savings of step-up challenges.
 
@@ -64,11 +93,19 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
 
 
 @click.command("trial")
-@click.option("--customers", type=click.IntRange(200, 200_000), default=30_000, show_default=True, help="Simulated.")
-@click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True)
-@click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
-@click.option("--beside", type=click.Path(path_type=Path), help="Another one; without it that of release 0.1.0.")
-@click.option("--curve", is_flag=True, help="Also at other shares of fraud, and if people answered otherwise.")
+@click.option(
+    "--customers",
+    type=click.IntRange(200, 200_000),
+    default=30_000,
+    show_default=True,
+    help="The number of simulated customers.",
+)
+@click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True, help="The random seed.")
+@click.option("--model", type=click.Path(path_type=Path), help="The model's folder. The default is the shipped model.")
+@click.option(
+    "--beside", type=click.Path(path_type=Path), help="A model to compare with. The default is that of 0.1.0."
+)
+@click.option("--curve", is_flag=True, help="Also vary the share of fraud and how people answer challenges.")
 def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
     """Test the fraud check against simulated thieves.
 
@@ -86,10 +123,25 @@ def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | N
 
 
 @click.command("simulate")
-@click.option("--customers", type=click.IntRange(200, 5_000_000), default=20_000, show_default=True)
-@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True)
-@click.option("--seed", type=int, default=7, show_default=True)
-@click.option("--output", "target", type=click.Path(path_type=Path), default=Path("history.parquet"), show_default=True)
+@click.option(
+    "--customers",
+    type=click.IntRange(200, 5_000_000),
+    default=20_000,
+    show_default=True,
+    help="The number of simulated customers.",
+)
+@click.option(
+    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
+)
+@click.option("--seed", type=int, default=7, show_default=True, help="The random seed.")
+@click.option(
+    "--output",
+    "target",
+    type=click.Path(path_type=Path),
+    default=Path("history.parquet"),
+    show_default=True,
+    help="The file to write.",
+)
 def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None:
     """Generate simulated payments for training.
 
@@ -106,23 +158,49 @@ def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None
 @click.command("train", short_help="Train a fraud model.")
 @click.option(
     "--data", type=click.Path(path_type=Path),
-    help="A history to learn from, or `ledger`: the running cluster's own; without it one is simulated.",
+    help="A payment history to learn from, or `ledger` for the running cluster's own. By default one is "
+    "simulated.",
 )  # fmt: skip
-@click.option("--format", "form", type=click.Choice(["kibubu", "paysim"]), default="kibubu", show_default=True)
-@click.option("--output", "target", type=click.Path(path_type=Path), default=Path("fraud-model"), show_default=True)
-@click.option("--seed", type=int, default=7, show_default=True)
-@click.option("--customers", type=click.IntRange(200, 1_000_000), default=40_000, show_default=True, help="Simulated.")
-@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="Simulated.")
-@click.option("--trials", type=click.IntRange(0, 1_000), default=0, help="So many settings more, drawn by the seed.")
-@click.option("--tune-minutes", type=click.FloatRange(0, 10_000), default=0.0, help="Try settings for so long.")
-@click.option("--allow-leaky", is_flag=True, help="Train although one feature alone gives fraud away.")
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["kibubu", "paysim"]),
+    default="kibubu",
+    show_default=True,
+    help="The format of --data.",
+)
+@click.option(
+    "--output",
+    "target",
+    type=click.Path(path_type=Path),
+    default=Path("fraud-model"),
+    show_default=True,
+    help="The folder to write.",
+)
+@click.option("--seed", type=int, default=7, show_default=True, help="The random seed.")
+@click.option(
+    "--customers",
+    type=click.IntRange(200, 1_000_000),
+    default=40_000,
+    show_default=True,
+    help="The number of simulated customers.",
+)
+@click.option(
+    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
+)
+@click.option("--trials", type=click.IntRange(0, 1_000), default=0, help="Try this many more random settings.")
+@click.option(
+    "--tune-minutes", type=click.FloatRange(0, 10_000), default=0.0, help="Try settings for this many minutes."
+)
+@click.option("--allow-leaky", is_flag=True, help="Train even if one feature alone reveals the label.")
 @click.option(
     "--label-maturity-days", type=click.FloatRange(0, 3_650), default=30.0, show_default=True,
-    help="With --data ledger: younger payments count neither as fraud nor as honest.",
+    help="With --data ledger: treat payments younger than this as unlabelled.",
 )  # fmt: skip
 @click.option(
     "--history", type=click.Path(path_type=Path), default=Path("fraud-history"), show_default=True,
-    help="With --data ledger: the folder of what was read; the next training goes on behind it.",
+    help="With --data ledger: the folder that caches the history, so that the next training reads only newer "
+    "payments.",
 )  # fmt: skip
 def train_model(
     *,

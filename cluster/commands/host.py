@@ -10,6 +10,7 @@ import click
 
 from cluster import confirmation, errors, output
 from cluster.commands import host_keys
+from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_admin.layout import CLUSTER_VARIABLE
@@ -21,28 +22,31 @@ _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 PLAN = click.argument("plan_file", metavar="PLAN", type=_FILE)
 _ROOT = click.option(
     "--root", type=click.Path(path_type=Path, file_okay=False, resolve_path=True), default="/",
-    help="A folder that stands for the host's /, as for an image; it has no users.",
+    help="Treat this folder as the host's /, for example to build an image. No users are created.",
 )  # fmt: skip
 
 
-@click.group(commands=[host_keys.keys, host_keys.authority, host_keys.pin_key])
+@click.group(commands=[host_keys.keys, host_keys.ca, alias(host_keys.ca, "authority"), host_keys.pin_key])
 def host() -> None:
     """Install and run a cluster on your own machines."""
 
 
 def _report(made: GeneratedFiles) -> None:
     lines = [f"wrote {path}" for path in made.written]
-    lines += [f"{name} has left the plan: `kibubu certificate withdraw {name}`" for name in made.unplanned]
+    lines += [f"{name} is no longer in the plan; run `kibubu certificate revoke {name}`" for name in made.unplanned]
     if made.requests:
         folder = made.requests[0].parent
-        lines.append(f"have your authority sign the {len(made.requests)} in {folder}, then `kibubu host accept`")
+        lines.append(
+            f"have your certificate authority sign the {len(made.requests)} requests in {folder}, then run "
+            "`kibubu host accept`"
+        )
     text = "\n".join(lines) or "nothing has changed"
     output.result(text, written=made.written, requests=made.requests, unplanned=made.unplanned)
 
 
 @host.command(short_help="Make certificates and host bundles from a plan.")
 @PLAN
-@click.option("--new", "is_new", is_flag=True, help="The cluster does not exist yet: make its authority and PIN key.")
+@click.option("--new", "is_new", is_flag=True, help="Create the certificate authority and PIN key of a new cluster.")
 def make(plan_file: Path, *, is_new: bool) -> None:
     """Create certificates, a bundle for each host and a folder for each staff member, in the folder of PLAN."""
     from cluster.host import generation
@@ -52,10 +56,10 @@ def make(plan_file: Path, *, is_new: bool) -> None:
         _report(generation.make(read_plan(plan_file), is_new=is_new))
 
 
-@host.command(short_help="Import certificates signed by your own authority.")
+@host.command(short_help="Import certificates signed by your own CA.")
 @PLAN
 @click.argument("answers", metavar="CERTIFICATE...", type=_FILE, nargs=-1, required=True)
-@click.option("--authority", type=_FILE, help="The certificates to trust, up to their root; needed the first time.")
+@click.option("--authority", type=_FILE, help="The CA certificates to trust, up to the root. Required the first time.")
 def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -> None:
     """Check and import the certificates that your own certificate authority (CA) has signed, and create the bundles."""
     from cluster.host import generation, signing_requests
@@ -70,7 +74,9 @@ def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -
 
 @host.command()
 @click.argument("file", metavar="BUNDLE", type=click.File("rb"))
-@click.option("--overwrite", is_flag=True, help="Also over files that were written by hand, or by a newer bundle.")
+@click.option(
+    "--overwrite", is_flag=True, help="Also overwrite files that were edited by hand or installed by a newer bundle."
+)
 @_ROOT
 def install(file: BinaryIO, root: Path, *, overwrite: bool) -> None:
     """Install a bundle on this host.
@@ -111,7 +117,7 @@ def check(root: Path) -> None:
 @host.command(short_help="Initialise a new cluster.")
 @click.option(
     "--wait", "wait_s", type=click.IntRange(0), default=300, show_default=True, metavar="SECONDS",
-    help="For all nodes to answer; their first start compiles.",
+    help="Wait this long for all nodes to answer. Their first start is slow, because it compiles code.",
 )  # fmt: skip
 @AS
 def begin(wait_s: int, person: str) -> None:
@@ -127,7 +133,7 @@ def begin(wait_s: int, person: str) -> None:
     with caller_as(person, SeedError) as caller:
         layout = existing_layout()
         bootstrap.begin(layout, caller, wait_s, click.echo)
-    text = f"the cluster has begun on {', '.join(layout.node_ids)}, with the system accounts of {layout.currency}"
+    text = f"the cluster is initialised on {', '.join(layout.node_ids)}, with the system accounts of {layout.currency}"
     output.result(text, nodes=layout.node_ids, currency=layout.currency)
 
 
@@ -147,7 +153,7 @@ def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
         plan = read_plan(plan_file)
         with operator_caller(read_cluster_file(plan.cluster_file), person) as caller:
             replacing.refuse_unless_lost(plan, caller, name)
-            confirmation.confirm(f"This has the nodes refuse every certificate that {name} has, for ever.", yes=yes)
+            confirmation.confirm(f"This permanently revokes every certificate of {name}.", yes=yes)
             replacing.withdraw_all(plan, caller, name, person, click.echo)
         _report(generation.make(plan))
 

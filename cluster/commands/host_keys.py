@@ -20,15 +20,19 @@ _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 _PLAN = click.argument("plan_file", metavar="PLAN", type=_FILE)
 _WAIT = click.option(
     "--wait", "wait_s", type=click.IntRange(0), default=10, show_default=True, metavar="SECONDS",
-    help="For the processes to take up what was just installed.",
+    help="Wait this long for the processes to load newly installed files.",
 )  # fmt: skip
-_WITHOUT = click.option("--without", multiple=True, metavar="NAME", help="A host, or a ROLE/NAME, that may be cut off.")
-_INSTALL = "install the bundles, host by host"
+_WITHOUT = click.option(
+    "--without", multiple=True, metavar="NAME", help="Continue without this host or ROLE/NAME, which may lose access."
+)
+_INSTALL = "install the bundles, one host at a time"
 
 
-@click.command(short_help="Show the authorities and PIN keys in use.")
+@click.command(short_help="Show the CAs and PIN keys in use.")
 @_PLAN
-@click.option("--check", is_flag=True, help="Fail unless all use the authorities and the PIN key of PLAN's folder.")
+@click.option(
+    "--check", is_flag=True, help="Fail unless every process uses the CAs and the PIN key in the folder of PLAN."
+)
 @_WAIT
 def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
     """Show the certificate authorities (CAs) and PIN keys that each running process uses."""
@@ -39,7 +43,7 @@ def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
     with cluster_errors():
         plan = read_plan(plan_file)
         if check:
-            require(lambda: differences(plan), wait_s, "not all processes use what this folder has:")
+            require(lambda: differences(plan), wait_s, "some processes do not use the keys in this folder:")
         found = look(plan)
     output.result("\n".join(map(described, found)), processes=found)
 
@@ -52,20 +56,23 @@ def pin_key(plan_file: Path, wait_s: int, *, yes: bool) -> None:
     """Add a new PIN key, which takes effect once every node has it. All existing PINs remain valid."""
     from cluster.host.keys import add_pin_key
 
-    with _bundling(plan_file, f"keep a new copy of this folder; {_INSTALL}") as plan:
-        confirmation.confirm(f"This adds a key to {plan.pin_key_file}; older copies open no later backup.", yes=yes)
+    with _bundling(plan_file, f"back up this folder again; {_INSTALL}") as plan:
+        confirmation.confirm(
+            f"This adds a key to {plan.pin_key_file}. Older copies of that file cannot be used with later backups.",
+            yes=yes,
+        )
         fingerprint = add_pin_key(plan, wait_s)
-        output.result(f"the successor is {fingerprint}", pin_key=fingerprint)
+        output.result(f"the new PIN key is {fingerprint}", pin_key=fingerprint)
 
 
 @click.group(short_help="Replace the certificate authority without downtime.")
-def authority() -> None:
+def ca() -> None:
     """Replace the certificate authority (CA) while payments continue. The steps are begin, staff, hosts and drop."""
 
 
-@authority.command()
+@ca.command()
 @_PLAN
-@click.option("--authority", "outside", type=_FILE, help="The certificates of an outside one, up to their root.")
+@click.option("--authority", "outside", type=_FILE, help="The certificates of an external CA, up to its root.")
 def begin(plan_file: Path, outside: Path | None) -> None:
     """Create the new CA (step 1).
 
@@ -73,13 +80,13 @@ def begin(plan_file: Path, outside: Path | None) -> None:
     """
     from cluster.host import ca_rotation
 
-    with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority staff`") as plan:
+    with _bundling(plan_file, f"{_INSTALL}; `kibubu host ca staff`") as plan:
         new = ca_rotation.begin(plan, outside)
-        output.result(f"the new authority is {', '.join(new)}", authorities=new)
+        output.result(f"the new certificate authority is {', '.join(new)}", authorities=new)
 
 
 def _later_step(function: Callable[..., None]) -> click.Command:
-    return authority.command()(_PLAN(_WITHOUT(_WAIT(AS(function)))))
+    return ca.command()(_PLAN(_WITHOUT(_WAIT(AS(function)))))
 
 
 @_later_step
@@ -88,7 +95,7 @@ def staff(plan_file: Path, **options: Any) -> None:
 
     Every process must already trust both CAs.
     """
-    next_step = "each person takes their folder of staff/ and says `kibubu status`; `kibubu host authority hosts`"
+    next_step = "each person takes their folder from staff/ and runs `kibubu status`; `kibubu host ca hosts`"
     with _bundling(plan_file, next_step) as plan:
         _report(_change(plan, **options).certify_staff())
 
@@ -99,7 +106,7 @@ def hosts(plan_file: Path, **options: Any) -> None:
 
     All other callers must already have used their new certificates.
     """
-    with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority drop`") as plan:
+    with _bundling(plan_file, f"{_INSTALL}; `kibubu host ca drop`") as plan:
         _report(_change(plan, **options).certify_hosts())
 
 
@@ -110,8 +117,8 @@ def drop(plan_file: Path, *, yes: bool, **options: Any) -> None:
 
     The new bundles trust only the new CA. Nobody may still depend on the old one.
     """
-    warning = "With these bundles, every certificate of the old authority is refused."
-    with _bundling(plan_file, f"{_INSTALL}; hand out the staff's folders again; keep a new copy of this one") as plan:
+    warning = "With these bundles, every certificate of the old certificate authority is refused."
+    with _bundling(plan_file, f"{_INSTALL}; hand out the staff's folders again; back up this folder again") as plan:
         _change(plan, **options).drop(lambda: confirmation.confirm(warning, yes=yes))
 
 
@@ -141,7 +148,10 @@ def _bundling(plan_file: Path, next_step: str) -> Iterator[Plan]:
         yield plan
         made = make(plan)
     if made.requests:
-        next_step = f"have your authority sign {made.requests[0].parent}; `kibubu host accept`; {next_step}"
+        next_step = (
+            f"have your certificate authority sign the requests in {made.requests[0].parent}; `kibubu host "
+            f"accept`; {next_step}"
+        )
     for name in made.unplanned:
-        click.echo(f"{name} has left the plan: `kibubu certificate withdraw {name}`")
+        click.echo(f"{name} is no longer in the plan; run `kibubu certificate revoke {name}`")
     output.result(f"next: {next_step}", written=made.written, requests=made.requests)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 @click.command("import", short_help="Open an account for each row of a table.")
 @FILE
-@click.option("--tier", type=click.IntRange(0, TIER_MAX), help="For lines that name none; 0 = without limits.")
+@click.option("--tier", type=click.IntRange(0, TIER_MAX), help="The KYC tier for lines without one; 0 has no limits.")
 @IN_CURRENCY
 @ERRORS
 @as_saved
@@ -40,7 +40,7 @@ def import_accounts(
         if new:
             confirm_at_terminal(f"This opens {len(new):,} accounts, the first for {new[0][1].name}.", yes=yes)
         opened = imports.open_accounts(caller, table, new)
-        output.result(f"{opened:,} accounts opened, {there:,} were there already", opened=opened, existing=there)
+        output.result(f"{opened:,} accounts opened, {there:,} already existed", opened=opened, existing=there)
         hand_back(table, errors, {})
 
 

@@ -33,8 +33,10 @@ def _layout() -> Layout:
 
 
 @click.command(short_help="Start the local cluster.")
-@click.option("--prometheus/--no-prometheus", default=True, help="Start Prometheus too, and Grafana if there is one.")
-@click.option("--empty", is_flag=True, help="A new ledger gets system accounts alone: no customers, no money.")
+@click.option(
+    "--prometheus/--no-prometheus", default=True, help="Also start Prometheus, and Grafana if it is installed."
+)
+@click.option("--empty", is_flag=True, help="Give a new ledger only its system accounts, with no demo data.")
 def up(*, prometheus: bool, empty: bool) -> None:
     """Start all processes, wait until they are healthy, and create the demo customers. This is safe to repeat."""
     from cluster.operations import fraud_mode, grafana, lifecycle
@@ -49,7 +51,9 @@ def up(*, prometheus: bool, empty: bool) -> None:
             has_demo, mode = demo.is_there(caller), fraud_mode.read(caller)
     dashboard = grafana.up(layout, click.echo)
     if empty and has_demo:
-        click.echo(f"the demo's people were here before; a new {HOME_VARIABLE} begins without them")
+        click.echo(
+            f"this ledger already has the demo customers; set {HOME_VARIABLE} to a new folder to start without them"
+        )
     running = {name: services.addresses(layout, name)[0] for name in lifecycle.running(layout)}
     output.result(home=layout.home, addresses=running, fraud_mode=mode, has_demo=has_demo, grafana=dashboard)
     if not output.is_json():
@@ -154,7 +158,7 @@ def _confirm_outage(node: str, *, yes: bool) -> None:
     files = {name: _layout().pid_file(name) for name in NODE_IDS}
     away = [name for name, file in files.items() if processes.find_process(file) is None or processes.is_paused(file)]
     if len(away) == 1 and node not in away:
-        confirm_at_terminal(f"{away[0]} is away already: without {node}, all payments stop.", yes=yes)
+        confirm_at_terminal(f"{away[0]} is already down: without {node}, all payments stop.", yes=yes)
 
 
 def _act(action: Callable[[Path], bool], node: str, done: str) -> None:
@@ -172,13 +176,16 @@ def start(node: str) -> None:
     layout = _layout()
     with _clear_errors(), usual_caller() as caller:
         started = lifecycle.start_node(layout, caller, node)
-    output.result(f"started {node}" if started else f"{node} runs already", node=node, started=started)
+    output.result(f"started {node}" if started else f"{node} is already running", node=node, started=started)
 
 
 @click.command(short_help="Restart nodes without failing a request.")
-@click.option("--rolling", is_flag=True, help="All nodes, one after the other, the leader last; payments go on.")
+@click.option("--rolling", is_flag=True, help="Restart all nodes in turn, the leader last, while payments continue.")
 @click.option(
-    "--with", "command", default="", help="Restarts {node} on {host}, as 'ssh {host} systemctl restart kibubu-node'."
+    "--with",
+    "command",
+    default="",
+    help="The command that restarts {node} on {host}, such as 'ssh {host} systemctl restart kibubu-node'.",
 )
 @click.argument("nodes", nargs=-1)
 def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
@@ -186,7 +193,7 @@ def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
     from kibubu_admin.nodes import rolling_restart
 
     if rolling == bool(nodes):
-        raise click.ClickException("name the nodes, or say --rolling for all of them")
+        raise click.ClickException("name the nodes, or pass --rolling for all of them")
     with _clear_errors(), usual_caller() as caller:
         layout = existing_layout()
         if unknown := [node for node in nodes if node not in layout.node_ids]:

@@ -15,10 +15,10 @@ from kibubu_admin.vocabulary import COMMAND_DONE
 @click.argument("kind", type=click.Choice(["agent", "till", "paybill"]))
 @click.argument("number")
 @click.argument("name")
-@click.option("--phone", default="", help="From which its owner dials the menu.")
+@click.option("--phone", default="", help="The phone number from which the owner dials the menu.")
 @click.option(
     "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
-    help=f"Chosen by its owner; asked for where neither it nor KIBUBU_PIN is given; {HOW}",
+    help=f"The owner's PIN. The command prompts for it unless KIBUBU_PIN is set. {HOW}",
 )  # fmt: skip
 @IN_CURRENCY
 @AS
@@ -36,6 +36,6 @@ def open_outlet(kind: str, number: str, name: str, phone: str, pin: str, currenc
     if result.status not in COMMAND_DONE:
         raise refused(result.status_name)
     output.result(
-        f"{name} ({kind}:{number}) at position {result.position}",
+        f"Opened {name} ({kind}:{number}) at position {result.position}",
         status="ok", name=name, currency=currency, account_number=result.account_number, position=result.position,
     )  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from cluster import output
+from cluster.commands.aliases import alias
 from cluster.commands.secret import HOW, SECRET
 from cluster.commands.shared_options import AMOUNT, AS, ID, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, ask_to, confirm, will_ask
@@ -20,16 +21,20 @@ from kibubu_admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 @click.argument("amount_minor", metavar="[AMOUNT]", type=AMOUNT, default=None, required=False)
 @click.option(
     "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
-    help=f"Asked for where neither it nor KIBUBU_PIN is given; {HOW}",
+    help=f"The payer's PIN. The command prompts for it unless KIBUBU_PIN is set. {HOW}",
 )  # fmt: skip
-@click.option("--reference", default="", help="Bill account.")
-@click.option("--original", default="", help="Receipt or id: what is reversed, refunded, redeemed; the request to pay.")
-@click.option("--secret", type=SECRET, envvar="KIBUBU_SECRET", default="", help=f"Of the voucher; {HOW}")
-@click.option("--to", "to", default="", help="Remittance: the receiver's currency.")
-@click.option("--id", "payment_id", type=ID, help="32 hex digits: ask again for what is unknown under the same id.")
-@click.option("--answer", default="", help="To the fraud check's question, with --id; else it is asked here.")
-@click.option("--yes", is_flag=True, help="Do not ask after the quote.")
-@click.option("--again", is_flag=True, help="Pay it although the payer's `repeat-rule` would refuse it as a repeat.")
+@click.option("--reference", default="", help="The account number for a bill payment.")
+@click.option(
+    "--original",
+    default="",
+    help="The receipt or ID of the payment to reverse, refund or redeem, or of the request to pay.",
+)
+@click.option("--secret", type=SECRET, envvar="KIBUBU_SECRET", default="", help=f"The voucher's secret. {HOW}")
+@click.option("--to", "to", default="", help="For a remittance: the receiver's currency.")
+@click.option("--id", "payment_id", type=ID, help="The idempotency key (32 hex digits). Reuse it to retry safely.")
+@click.option("--answer", default="", help="The answer to a step-up challenge, with --id. Otherwise you are prompted.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation after the quote.")
+@click.option("--again", is_flag=True, help="Pay even if the payer's `repeat-rule` would refuse this as a duplicate.")
 @IN_CURRENCY
 def pay(
     kind: str, payer: str, payee: str, amount_minor: int | None, pin: str, reference: str, original: str, secret: str,
@@ -50,7 +55,11 @@ def pay(
         payment = payments.payment_of(kind, raw_id, payer, payee, currency, amount_minor or 0, reference, original, to)
         quote = payments.quote_for_retry(caller, payment) if payment_id else payments.quote(caller, payment)
         has_earlier = quote is not None and quote.HasField("earlier")
-        click.echo(payments.quote_line(quote, payment) if quote else "this id was used before, and is not paid twice")
+        click.echo(
+            payments.quote_line(quote, payment)
+            if quote
+            else "this id was used before, so the payment will not be made twice"
+        )
         if not yes:
             ask_to("pay again" if has_earlier else "pay")
         payment.again = again or (has_earlier and not yes)
@@ -122,8 +131,8 @@ def list_(person: str) -> None:
 @reversal.command()
 @click.argument("original")
 @click.argument("amount_minor", metavar="[AMOUNT]", default="")  # Parsed later, in the payment's currency.
-@click.option("--return-fee", is_flag=True, help="The payer's fee as well, where all of it goes back.")
-@click.option("--id", "payment_id", type=ID, help="32 hex digits: ask again for what is unknown under the same id.")
+@click.option("--return-fee", is_flag=True, help="Also refund the payer's fee, if the whole payment is reversed.")
+@click.option("--id", "payment_id", type=ID, help="The idempotency key (32 hex digits). Reuse it to retry safely.")
 @AS
 def propose(original: str, amount_minor: str, payment_id: bytes | None, person: str, *, return_fee: bool) -> None:
     """Propose a reversal.
@@ -156,7 +165,7 @@ def approve(payment: str, person: str, *, yes: bool) -> None:
 @click.argument("payment")
 @AS
 @YES
-def refuse(payment: str, person: str, *, yes: bool) -> None:
+def reject(payment: str, person: str, *, yes: bool) -> None:
     """Reject a reversal.
 
     The money stays with the receiver. PAYMENT is the receipt of the reversal or of the original payment.
@@ -174,3 +183,6 @@ def _decide(payment: str, person: str, *, release: bool, yes: bool) -> None:
         else:
             payment_id = payments.id_named(caller, payment)
         output.result(payments.decide(caller, payment_id, release=release))
+
+
+reversal.add_command(alias(reject, "refuse"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from cluster import output
+from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.json_fields import fields_of
@@ -21,7 +22,7 @@ def proposal() -> None:
 
 
 @proposal.command("list")
-@click.option("--decided", is_flag=True, help="Also what was decided in the last week.")
+@click.option("--decided", is_flag=True, help="Also list the proposals decided in the last week.")
 def list_proposals(*, decided: bool) -> None:
     """List pending proposals, oldest day first."""
     from cluster.operations import proposals
@@ -44,7 +45,7 @@ def show(proposal_id: str) -> None:
 @proposal.command()
 @_ID
 @AS
-@click.option("--yes", is_flag=True, help="Do not ask after showing it.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def approve(proposal_id: str, person: str, *, yes: bool) -> None:
     """Approve a proposal.
 
@@ -65,7 +66,7 @@ def approve(proposal_id: str, person: str, *, yes: bool) -> None:
 @_ID
 @AS
 @YES
-def refuse(proposal_id: str, person: str, *, yes: bool) -> None:
+def reject(proposal_id: str, person: str, *, yes: bool) -> None:
     """Reject a proposal.
 
     The change is not applied. Whoever still wants it must propose it again."""
@@ -73,5 +74,8 @@ def refuse(proposal_id: str, person: str, *, yes: bool) -> None:
 
     with caller_as(person) as caller:
         found = proposals.found(caller, proposal_id)
-        confirm_at_terminal(f"This refuses what {found.maker} has proposed: {found.what}.", yes=yes)
+        confirm_at_terminal(f"This rejects what {found.maker} has proposed: {found.what}.", yes=yes)
         output.result(proposals.decide(caller, found, approve=False))
+
+
+proposal.add_command(alias(reject, "refuse"))

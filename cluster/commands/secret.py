@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 FROM_INPUT = "-"
-HOW = "- reads a line of standard input. As an argument, others on this machine may see it for a moment."
+HOW = "Pass - to read it from standard input; other users of this machine may briefly see an argument."
 # The index of arg_start in /proc/self/stat, counted from the third field, which follows the process name.
 _ARGUMENTS_AT = 48 - 3
 

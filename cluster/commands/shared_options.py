@@ -24,9 +24,9 @@ AS = click.option(
     "person",
     default=OPERATOR,
     show_default=True,
-    help="Whose operator certificate calls; a local cluster makes it.",
+    help="Act as this person, with their operator certificate. A local cluster creates it if needed.",
 )
-AUTHOR = click.option("--author", default="", help="Older nodes write it down; newer ones the name of --as.")
+AUTHOR = click.option("--author", default="", help="The author that older nodes record. Newer nodes record --as.")
 
 
 class _Amount(click.ParamType[int]):
@@ -68,6 +68,7 @@ IN_CURRENCY = click.option(
     "--currency", type=click.Choice(list(CURRENCIES)), default=_home_currency,
     show_default=f"the cluster's; {CURRENCY} in a local one",
     is_eager=True,  # Needed first, to parse amounts.
+    help="The currency, which also sets the country for phone numbers and local times.",
 )  # fmt: skip
 
 
@@ -83,7 +84,7 @@ def cluster_errors(*more: type[Exception]) -> contextlib.AbstractContextManager[
 def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
     """Yield a connection as this person. Expected errors, and those in `more`, become one-line messages."""
     if not _NAME.fullmatch(person):
-        raise click.ClickException(f"--as: 1 to 20 small letters, digits and -, is {person!r}")
+        raise click.ClickException(f"--as: must be 1 to 20 lowercase letters, digits and -, is {person!r}")
     with cluster_errors(*more), _connect(person) as caller:
         yield caller
 

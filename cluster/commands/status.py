@@ -14,7 +14,7 @@ _PASSES_S = 1.0  # `status` does not report trouble that ends within this time
 
 
 @click.command()
-@click.option("--check", is_flag=True, help="Exit with 1 unless all nodes are well and have the same settings.")
+@click.option("--check", is_flag=True, help="Exit with 1 unless all nodes are healthy and have the same settings.")
 def status(*, check: bool) -> None:
     """Show the health of the nodes and the other processes.
 

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 FILE = click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 ERRORS = click.option(
     "--errors", type=click.Path(dir_okay=False, path_type=Path),
-    help="Go on with the good lines, and write the others to this new CSV, to be mended and sent by themselves.",
+    help="Continue with the valid lines, and write the invalid ones to this CSV to correct and submit "
+    "separately.",
 )  # fmt: skip
 _MARKS = {"point": ".", "comma": ","}
 
@@ -26,9 +27,11 @@ _MARKS = {"point": ".", "comma": ","}
 def as_saved(command: Callable[..., None]) -> Callable[..., None]:
     """Add --sheet, --decimal-mark and --encoding to a command, which receives them together as `saved`."""
 
-    @click.option("--sheet", default="", help="Of a workbook in which several have the columns.")
-    @click.option("--decimal-mark", type=click.Choice(list(_MARKS)), help="Where the file does not show it.")
-    @click.option("--encoding", default="", help="Of a file that is neither Unicode nor Windows-1252.")
+    @click.option("--sheet", default="", help="The sheet to read, if several sheets have the required columns.")
+    @click.option(
+        "--decimal-mark", type=click.Choice(list(_MARKS)), help="The decimal mark, if the file leaves it ambiguous."
+    )
+    @click.option("--encoding", default="", help="The file's encoding, if it is neither Unicode nor Windows-1252.")
     @functools.wraps(command)
     def with_saved(*, sheet: str, decimal_mark: str | None, encoding: str, **others: Any) -> None:
         from kibubu_tables.table import Saved
@@ -43,13 +46,13 @@ def check_lines(table: Table, file: Path, errors: Path | None) -> None:
     from kibubu_tables.problems import TableError, quoted
 
     if errors is not None and errors.exists() and errors.samefile(file):
-        raise TableError("--errors: must be another file than the one that is read")
+        raise TableError("--errors: must be another file than the input")
     if unread := [quoted(title) for title in table.unread().values() if title]:
         click.echo(f"columns that are not read: {', '.join(unread)}", err=True)
     output.result(wrong_lines=sorted(table.refused()))
     if table.problems and errors is None:
         raise TableError(
-            f"{table.error()}\nnothing was changed: mend these {len(table.refused()):,} lines, or go on without them"
+            f"{table.error()}\nnothing was changed: correct these {len(table.refused()):,} lines, or skip them"
             " and get a copy of them with --errors FILE.csv"
         )
 
@@ -67,5 +70,6 @@ def hand_back(table: Table, errors: Path | None, added: Mapping[Column, Callable
     with whole_file(errors) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
         table.write_errors(file, added)
     output.result(
-        f"{len(table.refused()):,} lines are left out: mend them in {errors}, and send that file", errors_file=errors
+        f"{len(table.refused()):,} lines are left out: correct them in {errors}, and submit that file",
+        errors_file=errors,
     )

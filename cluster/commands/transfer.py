@@ -18,7 +18,7 @@ from kibubu_client.currencies import currency_of_ledger
 @click.argument("debit")
 @click.argument("credit")
 @click.argument("amount_minor", metavar="AMOUNT")  # Parsed later, in the currency of DEBIT.
-@click.option("--id", "transfer_id", type=ID, help="32 hex digits: send again what is unknown under the same id.")
+@click.option("--id", "transfer_id", type=ID, help="The idempotency key (32 hex digits). Reuse it to retry safely.")
 @AS
 @YES
 def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | None, person: str, *, yes: bool) -> None:
@@ -59,7 +59,7 @@ def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | No
         output.result(proposals.waits(money(currency.letters, moved_minor), answer.proposal_id))
         return
     if result.status != STATUS_OK:
-        raise refused(result.status_name)
+        raise refused(result.status_name, "Status", moves_money=True)
     receipt = next(iter(answer.receipts), "")
     output.result(
         f"{currency.letters} {currency.plain(moved_minor)} moved at position {result.position}; {debit} has "

@@ -60,7 +60,7 @@ class ClusterLog:
                 if first == began:
                     failures += 1  # This node has not applied that position yet.
                     if failures >= ATTEMPTS_MAX:
-                        raise KibubuError(f"no node has position {first}, which one had applied")
+                        raise KibubuError(f"no node can provide position {first}, although one had applied it")
                     time.sleep(PAUSE_S)
             except grpc.RpcError as error:
                 failures += 1

@@ -41,12 +41,12 @@ def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -
                 raise
             raise KibubuError(
                 f"{address}: {error}\n  {done} of {len(layout.fraud_addresses)} sidecars took the model. If a host "
-                f"lacks its files, {CARRY}; then give this command again"
+                f"lacks its files, {CARRY}; then run this command again"
             ) from error
 
 
 def roll_back(caller: Caller, layout: Layout) -> None:
-    """Return every sidecar to its previous model. Raises KibubuError if there is none."""
+    """Return every sidecar to its previous model. Raises KibubuError if a sidecar has none."""
     require_plan_folder(layout)
     for address in layout.fraud_addresses:
         _ask(caller, address, fraud_pb2.RollBackModelRequest())

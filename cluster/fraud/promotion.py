@@ -51,7 +51,7 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
         models.load(caller, layout, folder, as_challenger=False)
         return
     if not is_better:
-        raise KibubuError("the new model is not better, and the one in use stays; --force uses it all the same")
+        raise KibubuError("the new model is not better, and the one in use stays; --force uses it anyway")
     models.load(caller, layout, folder, as_challenger=False)
     models.keep(layout, folder, model.sha256)
     models.start_with_champion(caller, layout)

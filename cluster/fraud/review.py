@@ -58,7 +58,7 @@ def _held(caller: Caller, payment_id: bytes) -> review_pb2.GetHeldPaymentRespons
 def decision_plan(caller: Caller, payment_id: bytes, *, release: bool) -> str:
     held = _held(caller, payment_id).payment
     payment = f"{money(held.currency, held.amount_minor)} from {held.payer.name} to {held.payee.name}"
-    return f"This {'releases' if release else 'refuses'} {payment}, held because: {_because(held)}."
+    return f"This {'releases' if release else 'rejects'} {payment}, held because: {_because(held)}."
 
 
 def show(caller: Caller, payment_id: bytes) -> Report:

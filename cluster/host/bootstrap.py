@@ -34,8 +34,8 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
     record = read_record(layout.home)
     if record.has_begun:
         raise HostError(
-            f"this cluster has begun before, as {layout.home / RECORD} says. A lost node joins by itself; where all "
-            "are lost, restore a backup (docs/operate/hosts/backups.md)"
+            f"this cluster is already initialised, according to {layout.home / RECORD}. A replaced node "
+            "joins by itself; if all nodes are lost, restore a backup (docs/operate/hosts/backups.md)"
         )
     _wait_for_all(layout, caller, wait_s)
     has_elected = any(status and status.term for status in node_statuses(layout, caller).values())
@@ -46,7 +46,7 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
         with suppress(KibubuError):  # A node restarted meanwhile joins the others. Other problems are reported below.
             _call(layout, caller, node_id, ticket)
     if left := wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S, say):
-        raise HostError(f"{'; '.join(map(str, left))}; the same command goes on from here")
+        raise HostError(f"{'; '.join(map(str, left))}; run the same command again to continue")
     if not system_accounts.are_there(caller, layout.currency):
         say(str(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text))
         say(_require_second_approver(caller, layout.person))
@@ -74,7 +74,7 @@ def _wait_for_all(layout: Layout, caller: Caller, wait_s: float) -> None:
 
     if silent := wait_healthy({one: partial(answers, one) for one in layout.node_ids}, wait_s, lambda name: False):
         raise HostError(
-            f"no answer from {', '.join(silent)}, which may have a ledger, so nothing was begun: "
+            f"no answer from {', '.join(silent)}, which may have a ledger, so nothing was initialised: "
             "see `kibubu host check` and `journalctl -u kibubu-node` there"
         )
 
@@ -82,7 +82,9 @@ def _wait_for_all(layout: Layout, caller: Caller, wait_s: float) -> None:
 def _ticket_of(layout: Layout, caller: Caller, node_id: str) -> bytes:
     if ticket := _call(layout, caller, node_id, b"").ticket:
         return ticket
-    raise HostError(f"{node_id} has a ledger, so this cluster has begun before; a node without one joins by itself")
+    raise HostError(
+        f"{node_id} has a ledger, so this cluster is already initialised; a node without one joins by itself"
+    )
 
 
 def _call(layout: Layout, caller: Caller, node_id: str, ticket: bytes) -> admin_pb2.BeginResponse:

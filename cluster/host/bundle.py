@@ -71,12 +71,12 @@ def unpack(packed: bytes) -> Bundle:
             files = {ROOT / one.name: packed[one.offset_data : one.offset_data + one.size] for one in archive}
         manifest = msgspec.json.decode(files.pop(MANIFEST, b""), type=Manifest)
     except (tarfile.TarError, msgspec.DecodeError) as error:
-        raise HostError(f"BUNDLE: is no whole bundle that this release can read ({error})") from error
+        raise HostError(f"BUNDLE: is not a complete bundle that this release can read ({error})") from error
     if digests_of(files) != manifest.digests:
         raise HostError("BUNDLE: is damaged or cut short; copy it again")
     for path in manifest.digests:
         if not _OURS.fullmatch(path):
-            raise HostError(f"BUNDLE: {path} is no file of this release")
+            raise HostError(f"BUNDLE: {path} is not a file that this release installs")
     return Bundle(manifest, files)
 
 

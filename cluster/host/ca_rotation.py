@@ -37,7 +37,7 @@ def is_under_way(plan: Plan) -> bool:
 def begin(plan: Plan, outside: Path | None) -> list[str]:
     """Add a new CA to the folder's trusted CAs, and return its IDs. Raises HostError."""
     if (outside is None) != (plan.file.authority == OWN):
-        raise HostError(f'--authority: must be given exactly where the plan says authority = "{EXTERNAL}"')
+        raise HostError(f'--authority: must be given if and only if the plan says authority = "{EXTERNAL}"')
     folder = plan.certificates
     with certificate_authority.alone(folder):
         trusted = certificate_authority.trusted(folder)
@@ -52,7 +52,7 @@ def begin(plan: Plan, outside: Path | None) -> list[str]:
             )
         new = read_certificates(folder / _SUCCESSOR)
         if outside is not None and read_certificates(outside) != new:
-            raise HostError(f"--authority: the change to the one in {folder / _SUCCESSOR} is not finished")
+            raise HostError(f"--authority: the rotation to the CA in {folder / _SUCCESSOR} is not finished")
         both = [*trusted, *(one for one in new if one not in trusted)]
         certificate_authority.write_trusted(folder, both, proved=certificate_authority.roles_are_proved(folder))
     return list(map(authority_id, new))
@@ -63,7 +63,9 @@ def _checked(outside: Path, trusted: list[x509.Certificate]) -> list[x509.Certif
     if not any(map(is_usable_root, new)):
         raise HostError(f"--authority: {outside} must hold a root authority that is valid now")
     if set(map(authority_id, new)) & set(map(authority_id, trusted)):
-        raise HostError(f"--authority: {outside} holds one that is trusted already, whose holders would stay in")
+        raise HostError(
+            f"--authority: {outside} holds a CA that is trusted already, so the old certificates would stay valid"
+        )
     return new
 
 
@@ -102,14 +104,14 @@ class CaRotation:
         if unknown := [name for name in without if "/" not in name and name not in plan.file.hosts]:
             raise HostError(f"--without: must be a host of the plan or ROLE/NAME, is {unknown[0]!r}")
         if not is_under_way(plan):
-            raise HostError("no change of authority is under way: `kibubu host authority begin` comes first")
+            raise HostError("no CA rotation is under way: run `kibubu host ca begin` first")
         self._new = read_certificates(self._folder / _SUCCESSOR)
         self._new_ids = set(map(authority_id, self._new))
         self._planned = [_Holder(*one, tls_paths(self._folder, *one).cert) for one in plan.certified]
         if revived := next(filter(self._is_withdrawn, self._planned), None):
             raise HostError(
-                f"{revived} is withdrawn, and a new certificate would let it in again: take it out of the plan, or say "
-                f"`kibubu certificate withdraw {revived} --replace`"
+                f"{revived} is revoked, and a new certificate would let it in again: take it out of the "
+                f"plan, or run `kibubu certificate revoke {revived} --replace`"
             )
         self._people = [one for one in _people_in(plan.pin_key_file.parent) if not self._is_withdrawn(one)]
 

@@ -112,4 +112,4 @@ def _program(services: list[Service], root: Path) -> Iterator[Finding]:
             text = f"{service.name} lacks {', '.join(lacking)}"
             yield Finding(PROBLEM, "program", text, f"install the wheel again, with the extra [{extra}]")
         elif service.name in refusals:
-            yield Finding(PROBLEM, "program", refusals[service.name], f"mend it in the plan, {_MAKE}")
+            yield Finding(PROBLEM, "program", refusals[service.name], f"correct it in the plan, {_MAKE}")

@@ -67,16 +67,17 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
     record, nodes = read_record(plan.folder), sorted(plan.hosts_of("node"))
     if record.has_begun and record.nodes and (record.cluster_id, record.nodes) != (plan.file.cluster_id, nodes):
         raise HostError(
-            f"cluster_id, hosts: the cluster began as {record.cluster_id} with the nodes {', '.join(record.nodes)}, "
-            "and neither can change; a node that moves keeps its name and gets another address"
+            f"cluster_id, hosts: the cluster was initialised as {record.cluster_id} with the nodes "
+            f"{', '.join(record.nodes)}, and neither can change; a node that moves keeps its name and "
+            "gets another address"
         )
     is_first = not record.origin and not plan.cluster_file.exists()
     needed = [plan.pin_key_file, *([plan.certificates / "ca.crt"] if plan.file.authority == OWN else [])]
     missing = [path for path in needed if not path.exists()]
     if missing and not (is_new and is_first):
         raise HostError(
-            f"{missing[0]} is missing, and a cluster cannot go on with another: bring it back from your copy of this "
-            f"folder{'. For a cluster that does not exist yet, say --new' * is_first}"
+            f"{missing[0]} is missing, and the cluster cannot work with a new one: restore it from your "
+            f"copy of this folder{'. For a cluster that does not exist yet, pass --new' * is_first}"
         )
     ensure_pin_key(plan.pin_key_file)
     ensure_session_key(plan.session_key_file)

@@ -91,8 +91,9 @@ def _refuse_foreign(bundle: Bundle, before: Manifest | None, root: Path) -> None
         here = under(root, path)
         if here.exists() and _is_another_key(path, here, content):
             raise HostError(
-                f"BUNDLE: was made with another {path.name} than {path}: make it in the folder that has this cluster's "
-                f"keys. Only a host that leaves its cluster for good has {ETC} and its data removed"
+                f"BUNDLE: was made with another {path.name} than {path}: make it in the folder that has "
+                f"this cluster's keys. Remove {ETC} and the data only if this host is permanently leaving "
+                "its cluster"
             )
 
 
@@ -107,12 +108,15 @@ def _refuse_losses(bundle: Bundle, before: Manifest | None, root: Path) -> None:
     new, known = bundle.manifest, before.digests if before else {}
     if before is not None and new.create_time_ns < before.create_time_ns:
         raise HostError(
-            "BUNDLE: is older than the one that is installed, and may lack newer keys; --overwrite takes it"
+            "BUNDLE: is older than the one that is installed, and may lack newer keys; --overwrite installs it anyway"
         )
     for name in new.digests | known:
         here = under(root, Path(name))
         if here.exists() and digest(here.read_bytes()) not in (known.get(name), new.digests.get(name)):
-            raise HostError(f"{name} was written by hand: take what is to stay into the plan, then say --overwrite")
+            raise HostError(
+                f"{name} was written by hand: copy the changes that you want to keep into the plan, then pass "
+                "--overwrite"
+            )
 
 
 def _put(root: Path, path: Path, content: bytes) -> bool:
@@ -136,4 +140,4 @@ def _put(root: Path, path: Path, content: bytes) -> bool:
 def _run(*command: str) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise HostError(f"{' '.join(command)}: {done.stderr.strip()}; mend that, and install the bundle again")
+        raise HostError(f"{' '.join(command)}: {done.stderr.strip()}; fix that, and install the bundle again")

@@ -43,7 +43,7 @@ def add_pin_key(plan: Plan, wait_s: float) -> str:
             nodes = (one for one in look(plan) if one.role == NODE)
             return [f"{one} {why}" for one in nodes if (why := one.trouble or _of_pin_key(one, keys[-1]))]
 
-        require(obstacles, wait_s, "no successor was made: first every node must use this folder's PIN key")
+        require(obstacles, wait_s, "no new PIN key was made: first every node must use this folder's PIN key")
         try:
             write_secret(plan.pin_key_file, content_of([*keys, successor]))
         except ValueError as error:
@@ -58,7 +58,7 @@ def _of_authority(plan: Plan, one: KeysInUse) -> str:
         set(map(authority_id, authorities)),
         set(map(authority_id, signers)),
     )
-    return "" if is_same else "has other authorities than this folder: install its bundle"
+    return "" if is_same else "trusts other CAs than this folder: install its bundle"
 
 
 def _of_pin_key(one: KeysInUse, key: bytes) -> str:

@@ -122,7 +122,7 @@ def port(service: Service, address: str) -> list[Finding]:
         socket.create_server(resolved, family=family).close()
     except (OSError, UnicodeError) as error:
         if getattr(error, "errno", 0) != errno.EADDRINUSE:
-            remedy = 'install the bundle of this host, or mend its `address`; behind NAT, say `listen = "0.0.0.0"`'
+            remedy = 'install the bundle of this host, or correct its `address`; behind NAT, set `listen = "0.0.0.0"`'
             return [Finding(PROBLEM, "ports", f"{service.name} cannot listen on {address}", remedy)]
         if not _is_held_by(service, number):
             remedy = f"stop it (`ss -ltnp` names it), or set another port in [settings.{service.name}.listen]"

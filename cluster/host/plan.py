@@ -44,7 +44,9 @@ class PlanFile(Table, frozen=True, forbid_unknown_fields=True):
     cluster_id: Text
     currency: Annotated[str, one_of(CURRENCIES)]
     staff: Annotated[tuple[Name, ...], Meta(min_length=1, title="a list of names, at least one")]
-    hosts: Annotated[dict[Name, Host], Meta(title="tables as [hosts.NAME], of 1 to 20 small letters, digits and -")]
+    hosts: Annotated[
+        dict[Name, Host], Meta(title="tables named [hosts.NAME], with 1 to 20 lowercase letters, digits and -")
+    ]
     service_code: str = ""
     customer_care: CustomerCare = ""
     authority: Annotated[str, one_of((OWN, EXTERNAL))] = OWN
@@ -150,13 +152,13 @@ def _check_settings(tables: dict[str, dict[str, Any]], place: str) -> None:
 def _broken_rule(service_name: str, key: str, value: Any) -> str:
     """Return the rule that a setting breaks, or "". Most values are validated later, by `kibubu host check`."""
     if any(is_within(key, table) for table in _FROM_THE_PLAN):
-        return "follows from the plan, and cannot be set"
+        return "is derived from the plan, and cannot be set"
     is_unsafe = (key.endswith(".open") and value) or (key, value) == ("airtime.provider", "simulated")
     if is_unsafe or any(is_within(key, table) for table in _FOR_DEVELOPMENT):
-        return "is for development, never where the money is real"
+        return "is for development only, and not allowed with real money"
     if (setting := setting_for(service_name, key)) is None:
         similar = difflib.get_close_matches(key, [one.key for one in settings_of(service_name)], 1)
-        return f"is no setting of {service_name}" + "".join(f"; there is {one}" for one in similar)
+        return f"is not a setting of {service_name}" + "".join(f"; there is {one}" for one in similar)
     if setting.rule == "a table" or (setting.rule == "a path" and not isinstance(value, str)):
         return f"must be {setting.rule}"
     if is_within(key, "listen"):

@@ -32,7 +32,7 @@ def read_record(folder: Path) -> PlanState:
     except FileNotFoundError:
         return PlanState()
     except msgspec.DecodeError as error:
-        raise HostError(f"{folder / RECORD}: {error}; bring it back from your copy of this folder") from error
+        raise HostError(f"{folder / RECORD}: {error}; restore it from your copy of this folder") from error
 
 
 def require_plan_folder(layout: Layout) -> None:

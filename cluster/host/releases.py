@@ -62,8 +62,8 @@ def use(version: str, root: Path = ROOT) -> str:
     in_force = _rules_in_force(root) if NODE in services else 0
     if in_force is not None and in_force > rules_known:
         raise HostError(
-            f"{version} knows the ledger's rules up to version {rules_known}, but version {in_force} is in force: the "
-            "only way back is a backup of before. Nothing was changed"
+            f"{version} knows the ledger's rules up to version {rules_known}, but version {in_force} is "
+            "in force: the only way back is to restore an earlier backup. Nothing was changed"
         )
     for name, reason in refusals.items():
         raise HostError(f"{version} cannot run {name}: {reason}. Nothing was changed")

@@ -21,7 +21,7 @@ def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:
     if host not in plan.file.hosts:
         raise HostError(f"HOST: must be one of {', '.join(plan.file.hosts)}, is {host!r}")
     if host in plan.hosts_of("node") and node_status(caller, plan.address(host, "node", "api")) is not None:
-        raise HostError(f"the node of {host} answers, so it is not lost; to replace it all the same, stop it first")
+        raise HostError(f"the node of {host} answers, so it is not lost; to replace it anyway, stop it first")
 
 
 def withdraw_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -> None:

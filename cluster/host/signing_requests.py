@@ -45,7 +45,7 @@ def request(plan: Plan, role: str, name: str) -> None:
         return
     key = load_pem_private_key(key_file.read_bytes(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise HostError(f"{key_file} is no key that Kibubu made: remove it")
+        raise HostError(f"{key_file} is not a key that Kibubu made: remove it")
     signed = (
         x509.CertificateSigningRequestBuilder()
         .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"{role}/{name}")]))
@@ -61,7 +61,7 @@ def request(plan: Plan, role: str, name: str) -> None:
 def accept(plan: Plan, answers: Sequence[Path], authority: Path | None) -> list[str]:
     """Import all the signed certificates or none, and return their ROLE/NAME. Raises HostError."""
     if plan.file.authority != EXTERNAL:
-        raise HostError(f'authority: must be "{EXTERNAL}" in a plan that takes answers')
+        raise HostError(f'authority: must be "{EXTERNAL}" in a plan that imports signed certificates')
     ca = plan.certificates / "ca.crt"
     if authority is None and not ca.exists():
         raise HostError("--authority: missing, must be the file of the authority's own certificate")
@@ -71,7 +71,7 @@ def accept(plan: Plan, answers: Sequence[Path], authority: Path | None) -> list[
             chain = read_certificates(path)
             owner, key = _owner_of(plan, chain[0], path)
             if rule := broken_rule(chain, trusted, *owner):
-                raise HostError(f"{path}: the certificate of {'/'.join(owner)} {rule}; nothing was taken")
+                raise HostError(f"{path}: the certificate of {'/'.join(owner)} {rule}; nothing was imported")
             taken[owner] = chain, key
         if authority is not None:
             _check_kept(plan, [one for one in plan.certified if one not in taken], trusted)
@@ -89,7 +89,7 @@ def _check_kept(plan: Plan, kept: list[tuple[str, str]], trusted: list[x509.Cert
     for owner in kept:
         cert = tls_paths(plan.certificates, *owner).cert
         if cert.exists() and (rule := broken_rule(read_certificates(cert), trusted, *owner)):
-            raise HostError(f"--authority: with it, {cert} {rule}; nothing was taken")
+            raise HostError(f"--authority: with it, {cert} {rule}; nothing was imported")
 
 
 def _owner_of(plan: Plan, certificate: x509.Certificate, path: Path) -> tuple[tuple[str, str], Path]:
@@ -98,7 +98,7 @@ def _owner_of(plan: Plan, certificate: x509.Certificate, path: Path) -> tuple[tu
         for key in (_waiting_key(plan, *owner), tls_paths(plan.certificates, *owner).key):
             if key.exists() and load_pem_private_key(key.read_bytes(), None).public_key() == certificate.public_key():
                 return owner, key
-    raise HostError(f"{path}: answers no request of this folder; nothing was taken")
+    raise HostError(f"{path}: matches no signing request in this folder; nothing was imported")
 
 
 def read_certificates(path: Path) -> list[x509.Certificate]:

@@ -28,7 +28,7 @@ def handle_of(name: str, currency: str = HOME_CURRENCY) -> ledger_pb2.Handle:
     key, colon, value = name.partition(":")
     key, value = (key.strip().lower(), value.strip()) if colon else ("msisdn", name)
     if key not in HANDLE_KEYS:
-        raise AccountNameError(f"{name}: {key!r} is no kind of handle; there are {', '.join(HANDLE_KEYS)}")
+        raise AccountNameError(f"{name}: {key!r} is not a kind of handle; use one of {', '.join(HANDLE_KEYS)}")
     return ledger_pb2.Handle(key=key, value=_in_full(value, currency) if key == "msisdn" else value)
 
 

@@ -65,7 +65,7 @@ def set_validation(caller: Caller, account: KeyAccount, *, is_on: bool) -> str:
 def account_text(account: KeyAccount) -> str:
     text = f"{account.kind}:{account.number} in {account.currency}"
     if account.HasField("approval_above_minor"):
-        text += f" (a second person above {money(account.currency, account.approval_above_minor)})"
+        text += f" (needs approval above {money(account.currency, account.approval_above_minor)})"
     return text
 
 
@@ -81,5 +81,5 @@ def key_text(key: Key) -> str:
         "collects": "from customers and its own accounts" if key.collects_from_own_accounts else "only from customers",
         "version": f"{key.version}, by {key.author}",
     }
-    head = f"key {key.key_id}{' is withdrawn' if key.withdrawn else ''}"
+    head = f"key {key.key_id}{' is revoked' if key.withdrawn else ''}"
     return "\n".join([head, *(f"  {name:9} {value}" for name, value in lines.items())])

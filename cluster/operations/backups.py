@@ -28,7 +28,7 @@ def call_as_node(action: str, *options: str) -> dict[str, Any]:
     except KeyError as error:
         raise CommandError(f"there is no user {USER}: this command is for a host that has a node") from error
     if os.geteuid() != 0:
-        raise CommandError(f"only root reads {VARIABLES}")
+        raise CommandError(f"only root can read {VARIABLES}")
     variables = {"PATH": os.environ.get("PATH", os.defpath), "KIBUBU_CACHE": str(CACHE)} | variables_in(VARIABLES)
     if not WORK.exists():  # systemd makes it with the first backup.
         WORK.mkdir(mode=0o700, parents=True)

@@ -36,7 +36,7 @@ def invite_to_business(
     """
     path, former = layout.people_file, console_users.read_people(layout.people_file).get(name)
     if former is not None and former.business != key.business:
-        raise ConsoleUserError(f"NAME: {name} is of {former.business or 'the staff'}; remove them first")
+        raise ConsoleUserError(f"NAME: {name} belongs to {former.business or 'the staff'}; remove them first")
     if former is not None:
         _withdraw_key(caller, former)
     key.key_id, key.holder = CONSOLE_KEY_PREFIX + secrets.token_hex(8), name

@@ -77,7 +77,7 @@ def registration_of(caller: Caller, name: str, currency: str) -> Report:
     if not found.found and found.account_number:
         raise AccountNameError(f"{name} has no ID on record: see `kibubu account record-id`")
     if not found.found:
-        raise AccountNameError(f"{name} has no account in {currency}, and no registration waits")
+        raise AccountNameError(f"{name} has no account in {currency}, and no pending registration")
     return Report("\n".join(_lines(caller, found, currency)), **fields_of(found, "found"))
 
 

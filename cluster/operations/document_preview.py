@@ -25,12 +25,12 @@ def confirm(caller: Caller, request: config_pb2.PutDocumentRequest, *, yes: bool
     except KibubuError as error:
         if not str(error).startswith("unimplemented"):
             raise
-        click.echo("the leader is of an older release, which cannot say what changes")
+        click.echo("the leader runs an older release, which cannot preview the changes")
     else:
         _show(found)
         if found.unusual and not request.accept_unusual:
             raise click.ClickException(
-                "this looks like a slip, so nothing was changed: --accept-unusual if it is meant"
+                "this looks like a mistake, so nothing was changed: pass --accept-unusual if it is intended"
             )
         request.replaces_version = found.version
     if not yes:

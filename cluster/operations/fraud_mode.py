@@ -17,7 +17,7 @@ KIND, KEY = "fraud_mode", "all"
 WATCH, DECIDE = "watch", "decide"
 MEANINGS = {
     WATCH: "the model watches, and only rules stop payments: `kibubu fraud impact` shows what it would stop",
-    DECIDE: "the model decides: it asks, holds and refuses",
+    DECIDE: "the model decides: it challenges, holds and refuses payments",
 }
 
 

@@ -18,7 +18,7 @@ OF_PACKAGES = "/usr/share/grafana/bin/grafana"
 
 
 def up(layout: Layout, say: Say) -> str:
-    """Start Grafana if needed, and return the dashboard's URL or the reason why there is none."""
+    """Start Grafana if needed, and return the dashboard's URL or the reason why it is unavailable."""
     if not _runs(layout, GRAFANA) and (problem := _start(layout, say)):
         return f"left out: {problem}"
     return f"http://{layout.grafana_address}/d/kibubu"

@@ -18,6 +18,7 @@ from cluster.output import Report
 from kibubu_admin import progress
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import ID_BYTES, new_id
+from kibubu_admin.status_texts import refusal_text
 from kibubu_admin.tables.accounts import TIER, Customer
 from kibubu_admin.tables.columns import PHONE, refuse_doubles
 from kibubu_admin.tables.labels import PAYMENT, Label
@@ -64,7 +65,7 @@ def open_accounts(caller: Caller, table: Table, customers: Customers) -> int:
             if result.status in COMMAND_DONE:
                 opened += 1
             else:
-                table.refuse(line, PHONE, f"refused: {result.status_name}")
+                table.refuse(line, PHONE, refusal_text(result.status_name, "CommandStatus"))
     return opened
 
 
@@ -104,7 +105,7 @@ def labels_by_payment(caller: Caller, table: Table, read: Sequence[tuple[Line, L
 
 
 def _payment_id(caller: Caller, named: str) -> bytes:
-    """Return the ID of the payment with this ID or receipt, or b"" if there is none."""
+    """Return the ID of the payment with this ID or receipt, or b"" if it does not exist."""
     is_id = len(named) == 2 * ID_BYTES
     request = payments_pb2.LookupPaymentRequest(
         payment_id=bytes.fromhex(named) if is_id else b"", receipt="" if is_id else named

@@ -15,6 +15,7 @@ from cluster.output import Report
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import id_of
 from kibubu_admin.money import money, parse_amount_minor
+from kibubu_admin.status_texts import StatusKind, refusal_text
 from kibubu_admin.vocabulary import PAYMENT_KINDS
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
@@ -31,8 +32,12 @@ QUESTIONS = {
 
 
 class RefusedError(KibubuError):
-    def __init__(self, status: str, why: str = "") -> None:
-        super().__init__(f"refused: {status}{why}")
+    """A node refused the request. The message gives the status, its meaning and its remedy."""
+
+    def __init__(
+        self, status: str, detail: str = "", kind: StatusKind = "PaymentStatus", *, moves_money: bool = False
+    ) -> None:
+        super().__init__(refusal_text(status, kind, detail, moves_money=moves_money))
         self.fields = {"status": status}
 
 
@@ -94,7 +99,7 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
         parts[0] += f" for {reference}"
     parts.append(f"fee {text(answer.fee_minor)}")
     if answer.payee_fee_minor:
-        parts.append(f"of the amount {text(answer.payee_fee_minor)} is the business's charge")
+        parts.append(f"the business pays a fee of {text(answer.payee_fee_minor)} out of the amount")
     if answer.stop_s:
         parts.append(f"may be stopped for {answer.stop_s} s")
     if answer.commission_minor:
@@ -126,10 +131,10 @@ def pay(
     if payment.kind == _P.PAYMENT_KIND_REMITTANCE and outcome.status_name == "payment_id_used_for_another_payment":
         outcome = _first_remittance(caller, payment) or outcome
     if outcome.gsma_code:
-        why = f" ({outcome.transfer_status_name})" if outcome.transfer_status_name else ""
+        why = outcome.transfer_status_name
         if outcome.HasField("earlier"):
-            why = f" ({_earlier_text(outcome.earlier, payment.currency)}; --again, without --id, pays once more)"
-        raise RefusedError(outcome.status_name, why)
+            why = f"{_earlier_text(outcome.earlier, payment.currency)}; --again, without --id, pays once more"
+        raise RefusedError(outcome.status_name, why, moves_money=True)
     text = currency_of(payment.currency).plain
     line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {text(outcome.fee_minor)}"
     line += f"; available {text(outcome.payer_available_minor)}; receipt {outcome.receipt or '-'}"
@@ -185,7 +190,7 @@ def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: 
     )
     answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).SetRepeatRule, request)
     if answer.status:
-        raise RefusedError(answer.status_name)
+        raise RefusedError(answer.status_name, kind="CommandStatus")
     return f"{business}: the same payment within {minutes} min is refused" if minutes else f"{business}: no rule"
 
 
@@ -251,7 +256,7 @@ def _looked_up(caller: Caller, **named: Any) -> payments_pb2.LookupPaymentRespon
 
 
 def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
-    """Return the payment with this receipt or ID. Raises KibubuError if there is none."""
+    """Return the payment with this receipt or ID. Raises KibubuError if it does not exist."""
     if len(payment) == 32:
         found = _looked_up(caller, payment_id=_id_of(payment, "the payment's id"))
     else:
@@ -273,7 +278,8 @@ def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, re
     if outcome.gsma_code:
         raise RefusedError(outcome.status_name)
     return Report(
-        f"{money(currency, outcome.amount_minor)} are reserved; another person decides {outcome.receipt}",
+        f"{money(currency, outcome.amount_minor)} are reserved; another person must approve or reject "
+        f"{outcome.receipt}",
         id=payment_id,
         currency=currency,
         **fields_of(outcome),
@@ -288,7 +294,9 @@ def decision_plan(caller: Caller, payment: str, *, release: bool) -> tuple[str, 
     payment_id = id_named(caller, payment)
     waiting = [one for one in _waiting_reversals(caller).reversals if payment_id in _ids_of([one])]
     if len(waiting) != 1:
-        return f"This {'approves' if release else 'refuses'} the reversal of {payment}, if just one waits.", payment_id
+        return (
+            f"This {'approves' if release else 'rejects'} the reversal of {payment}, if exactly one is pending."
+        ), payment_id
     (one,) = waiting
     amount, receiver, payer = money(one.currency, one.amount_minor), one.receiver.name, one.payer.name
     plan = (
@@ -308,7 +316,7 @@ def decide(caller: Caller, payment_id: bytes, *, release: bool) -> Report:
     request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
     answer = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).DecideReversal, request)
     if answer.status:
-        raise RefusedError(answer.status_name)
+        raise RefusedError(answer.status_name, kind="Status")
     return Report(
         f"{'given back' if release else 'left with the receiver'}, position {answer.position}",
         given_back=release,

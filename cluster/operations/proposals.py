@@ -25,8 +25,8 @@ def waits(what: str, proposal_id: str) -> Report:
     """Return a report that says that a change needs a second approver, and how to approve it."""
     return Report(
         f"{what} waits for another person: proposal {proposal_id}\n"
-        f"  any other operator looks at it with: {command_name()} proposal show {proposal_id}\n"
-        f"  and decides with: {command_name()} proposal approve {proposal_id} --as NAME (or refuse)",
+        f"  another operator can inspect it with: {command_name()} proposal show {proposal_id}\n"
+        f"  and approve it with: {command_name()} proposal approve {proposal_id} --as NAME (or reject)",
         status="waits",
         proposal_id=proposal_id,
     )
@@ -52,7 +52,7 @@ def _proposed_at(one: config_pb2.Proposal) -> datetime:
 
 
 def found(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
-    """Return the proposal with this ID. Raises KibubuError if there is none."""
+    """Return the proposal with this ID. Raises KibubuError if it does not exist."""
     request = config_pb2.GetProposalRequest(proposal_id=proposal_id)
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetProposal, request)
     if not answer.found:
@@ -84,5 +84,5 @@ def decide(caller: Caller, one: config_pb2.Proposal, *, approve: bool) -> Report
     if (one.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
         raise KibubuError(f"{line} already")
     if approve and one.outcome != "ok":
-        raise KibubuError(f"{line}, but nothing changed: {one.outcome}; it must be asked for anew")
+        raise KibubuError(f"{line}, but nothing changed: {one.outcome}; it must be proposed again")
     return Report(line, **fields_of(one))

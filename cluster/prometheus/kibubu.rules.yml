@@ -81,7 +81,7 @@ groups:
           summary: >-
             The certificate authority expires in {{ $value | printf "%.0f" }} days. After that, no process can connect
             to another.
-          runbook: "During working hours, run `kibubu certificates renew` or rotate the certificate authority. See docs/operate/hosts/keys.md"
+          runbook: "During working hours, run `kibubu certificate renew` or rotate the certificate authority. See docs/operate/hosts/keys.md"
       - alert: KibubuServerRolesUnchecked
         expr: kibubu_checks_server_role{job!="fraud"} == 0
         for: 5m
@@ -204,7 +204,7 @@ groups:
         annotations:
           summary: >-
             The nodes are refusing an edge, because it sent too many wrong PINs or looked up too many phone numbers.
-          runbook: "The leader's log names the edge. If its certificate was stolen, revoke it with `kibubu certificate withdraw`. If the load is genuine, raise edge_limits on the nodes."
+          runbook: "The leader's log names the edge. If its certificate was stolen, revoke it with `kibubu certificate revoke`. If the load is genuine, raise edge_limits on the nodes."
       - alert: KibubuSmsDown
         expr: up{job="sms"} == 0
         for: 30s

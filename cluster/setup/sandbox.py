@@ -116,9 +116,9 @@ def _check_room(caller: Caller) -> None:
     handles = [(key, value, one.name) for one in ACCOUNTS for key, value in handles_of(one)]
     for (key, value, name), found in zip(handles, look_up(caller, [one[:2] for one in handles]), strict=True):
         if found.account_number and found.name != name:
-            raise SeedError(f"{key} {value} is somebody else's")
+            raise SeedError(f"{key} {value} belongs to somebody else")
     if _document(caller, "two_persons").document.body.strip():
-        raise SeedError("its money and its keys would need a second person")
+        raise SeedError("its money and its keys would need a second approver")
 
 
 def _document(caller: Caller, kind: str) -> config_pb2.GetDocumentResponse:

@@ -1,4 +1,4 @@
-# The `kibubu` command within the cluster's network. It runs only while somebody needs it, and keeps keys in memory.
+# A pod for running `kibubu` inside the cluster's network. Start it only when needed. It keeps keys in memory.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: desk}

@@ -26,7 +26,7 @@ spec:
           ports: [{name: http, containerPort: 7151}, {name: metrics, containerPort: 7153}]
           livenessProbe: {httpGet: {port: http, path: /livez}, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {port: http, path: /healthz}, timeoutSeconds: 5}
-          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}  # until the service sends it no more calls
+          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}  # lets the service stop routing to it
           resources: {requests: {cpu: "1", memory: 256Mi}}
           securityContext: *confined
           volumeMounts:

@@ -1,11 +1,11 @@
-# No pod begins a cluster: one with an empty disk waits without a vote until it has the ledger from the others.
+# A pod never initialises a cluster. With an empty disk it does not vote until it has copied the ledger from the others.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: node}
 spec:
-  replicas: 3  # as many as the plan has nodes
+  replicas: 3  # must equal the number of nodes in the plan
   serviceName: nodes
-  podManagementPolicy: Parallel  # none is ready before a majority runs; updates still go one by one
+  podManagementPolicy: Parallel  # no pod is ready until a majority runs; updates are still rolling
   minReadySeconds: 10
   selector: {matchLabels: {app: node}}
   template:
@@ -31,7 +31,7 @@ spec:
           image: kibubu-node
           command: [python, -m, node, --config, /etc/kibubu/node/config.toml]
           ports: [{name: api, containerPort: 7111}, {name: peer, containerPort: 7112}, {name: metrics, containerPort: 7113}]
-          startupProbe: {tcpSocket: {port: metrics}, failureThreshold: 180}  # it compiles, and opens the ledger
+          startupProbe: {tcpSocket: {port: metrics}, failureThreshold: 180}  # allows time to compile and open the ledger
           livenessProbe: {httpGet: {port: metrics, path: /metrics}, timeoutSeconds: 10, failureThreshold: 6}
           readinessProbe: {exec: {command: [python, -m, cluster.host.ready]}, timeoutSeconds: 10}
           resources: {requests: {cpu: "2", memory: 2Gi}}

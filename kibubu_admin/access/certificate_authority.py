@@ -65,8 +65,8 @@ def signing(folder: Path, now: datetime.datetime) -> CertificateAuthority:
     authority = _found(folder)
     ends = authority.certificate.not_valid_after_utc
     if ends <= now:
-        mended = "`kibubu certificates renew` mends it while the cluster runs"
-        raise CertificateError(f"{folder / 'ca.crt'}: the authority ended on {ends:%Y-%m-%d}; {mended}")
+        remedy = "`kibubu certificate renew` renews it without downtime"
+        raise CertificateError(f"{folder / 'ca.crt'}: the certificate authority expired on {ends:%Y-%m-%d}; {remedy}")
     return authority
 
 
@@ -97,7 +97,7 @@ def renew(folder: Path, now: datetime.datetime, lasting: datetime.timedelta) -> 
     authority = _found(folder)
     name = authority.certificate.subject
     if name != authority.certificate.issuer or not _OWN_NAME.fullmatch(name.rfc4514_string()):
-        raise CertificateError(f"{folder / 'ca.crt'} is of an authority of your own, which renews it itself")
+        raise CertificateError(f"{folder / 'ca.crt'} belongs to a certificate authority of your own; renew it there")
     if authority.certificate.not_valid_after_utc > now + lasting:
         return authority.certificate.not_valid_after_utc
     renewed = _signed_by_itself(authority.key, name, now)
@@ -175,8 +175,9 @@ def _found(folder: Path) -> CertificateAuthority:
     certificate = next((one for one in trusted(folder) if one.public_key() == key.public_key()), None)
     if certificate is None:
         raise CertificateError(
-            f"{folder / 'ca.key'} does not belong to {folder / 'ca.crt'}: put the right one back; where it is lost, "
-            "stop the cluster and move the folder away, and `kibubu up` makes all certificates anew"
+            f"{folder / 'ca.key'} does not belong to {folder / 'ca.crt'}: put the right key back. If it "
+            "is lost, stop the cluster and move the folder away; `kibubu up` then creates new "
+            "certificates"
         )
     return CertificateAuthority(certificate, key)
 
@@ -187,7 +188,7 @@ def _key(folder: Path) -> ec.EllipticCurvePrivateKey:
         raise CertificateError(f"{path} is not there, and without it no certificate can be made: put it back")
     key = serialization.load_pem_private_key(path.read_bytes(), password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise CertificateError(f"{path} is no key that Kibubu signs with")
+        raise CertificateError(f"{path} is not an elliptic-curve key, which Kibubu needs for signing")
     return key
 
 

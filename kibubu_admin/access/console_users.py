@@ -58,7 +58,7 @@ def hash_of(token: str) -> str:
 
 def check_name(name: str) -> None:
     if not NAME_FORM.fullmatch(name):
-        raise ConsoleUserError(f"NAME: must be 1 to 20 small letters, digits and -, is {name!r}")
+        raise ConsoleUserError(f"NAME: must be 1 to 20 lowercase letters, digits and -, is {name!r}")
 
 
 def add(path: Path, certificates: Path, name: str, person: ConsoleUser, token: str) -> None:

@@ -27,13 +27,14 @@ STATES = {
 SENTENCES = {
     bulk_pb2.BULK_STATUS_BATCH_ID_USED_FOR_ANOTHER_BATCH: "another batch has this id",
     bulk_pb2.BULK_STATUS_BATCH_NOT_FOUND: "there is no such batch",
-    bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER: "who submitted a batch may not decide about it",
+    bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER: "the person who submitted a batch may not approve or reject it",
     bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED: "this batch was decided already",
     bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED: "this batch is not approved",
-    bulk_pb2.BULK_STATUS_DIGEST_DIFFERS: "this is not the batch that was looked at",
-    bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS: "the account has not enough for the next rows",
+    bulk_pb2.BULK_STATUS_DIGEST_DIFFERS: "the batch differs from the one that was reviewed",
+    bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS: "the account has too little money for the next rows",
     bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: (
-        "people would be paid twice, so nothing was approved: reject this batch, or say --pay-again if it is meant"
+        "people would be paid twice, so nothing was approved: reject this batch, or pass --pay-again if "
+        "that is intended"
     ),
 }
 

@@ -92,7 +92,9 @@ class Submission:
                 answer = self.caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).SubmitBatchPage, request)
             except KibubuError as error:
                 if str(error).startswith("unimplemented"):
-                    raise TableError("the leader is of an older release: no large batches, no corrections") from error
+                    raise TableError(
+                        "the leader runs an older release, which supports neither large batches nor corrections"
+                    ) from error
                 raise
             token = answer.next_page_token
             yield answer

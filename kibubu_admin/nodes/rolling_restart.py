@@ -35,7 +35,8 @@ def restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say, comm
     addresses = {node_id: layout.api_address(node_id) for node_id in nodes}
     if (command or not layout.is_local) and "{host}" not in command and "{node}" not in command:
         raise ClusterError(
-            "--with: must be a command that restarts {node} on {host}, as 'ssh {host} systemctl restart kibubu-node'"
+            "--with: must be a command that restarts {node} on {host}, such as 'ssh {host} systemctl "
+            "restart kibubu-node'"
         )
     _wait_all_well(layout, caller, "nothing was restarted", say)
     leader = find_leader(caller, layout)
@@ -49,7 +50,7 @@ def restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say, comm
                 processes.stop(layout.pid_file(node_id))
                 start_service(layout, node_id)
         except KeyboardInterrupt:
-            say(f"{node_id} was being restarted, and may not run: `{line or f'{command_name()} start {node_id}'}`")
+            say(f"{node_id} was being restarted, and may be down: `{line or f'{command_name()} start {node_id}'}`")
             raise
         _wait_all_well(layout, caller, f"{node_id} was restarted, and no other one after it", say)
         if line and not _started_since(caller, addresses[node_id], began_s):
@@ -69,7 +70,7 @@ def _run(line: str, node_id: str) -> None:
         with progress.paused():  # ssh may ask for a password
             subprocess.run(line, shell=True, check=True, timeout=COMMAND_TIMEOUT_S, stdout=_STDERR)
     except subprocess.SubprocessError as error:
-        raise ClusterError(f"{error} ({node_id} may not run; no other node was touched after it)") from error
+        raise ClusterError(f"{error} ({node_id} may be down; no other node was touched after it)") from error
 
 
 def _started_since(caller: Caller, address: str, began_s: float) -> bool:

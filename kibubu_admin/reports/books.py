@@ -139,7 +139,7 @@ def ends_of(caller: Caller, account: int, lines: Sequence[Line], from_ns: int) -
 def trial_balance(caller: Caller, day: date | None, ledgers: Collection[int] = ()) -> list[TrialRow]:
     """Return the trial balance at the end of a local day, with that day's debits and credits.
 
-    If `day` is None, it covers today up to now. Empty `ledgers` means all, which costs the node one more pass over its
+    Without a `day`, it covers today up to now. Empty `ledgers` means all, which costs the node one more pass over its
     accounts.
     """
     ledgers = ledgers or {row.ledger for row in _trial_rows(caller, ledger_pb2.GetTrialBalanceRequest())}

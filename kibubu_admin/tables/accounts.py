@@ -42,5 +42,5 @@ def _customer(table: Table, line: Line, currency: str, tier: int | None) -> Cust
     if table.text(line, TIER):
         tier = table.value(line, TIER, lambda text: values.whole(text, 0, TIER_MAX))
     elif tier is None:  # an empty cell must not open an account without limits
-        table.refuse(line, TIER, "missing: write it here, or say --tier for all lines without one")
+        table.refuse(line, TIER, "missing: write it here, or pass --tier for all lines without one")
     return Customer(msisdn or "", name, tier or 0, currency)

@@ -68,5 +68,5 @@ def _check_unread(table: Table, ours: str) -> None:
     """Refuse an unknown column that holds numbers, because a misspelt title would silently drop a limit or a fee."""
     for at, title in table.unread().items():
         if any(_NUMBER.fullmatch(cell) for line in table.lines for cell in line.cells[at : at + 1]):
-            rule = f"holds numbers and is none of ours: take it out, or call it one of {ours}"
+            rule = f"holds numbers but is not a known column: remove it, or rename it to one of {ours}"
             raise TableError(f"line {table.header.line}: column {quoted(title)} {rule}")

@@ -100,7 +100,12 @@ def _is_total(table: Table, line: Line, *, fits: bool) -> bool:
         if any(cell.lower().rstrip(" :") in _SURELY_TOTAL for cell in line.cells):
             return True
         if fits and any(map(says_total, line.cells)):  # "Sum" is also a family name.
-            table.refuse(line, AMOUNT, "is the sum of the lines above: take a total's number out, or move a payment up")
+            table.refuse(
+                line,
+                AMOUNT,
+                "is the sum of the lines above: if it is a total, remove its phone number; if it is a "
+                "payment, move it up",
+            )
         return False
     is_bare = sum(map(bool, line.cells)) == 1
     return (is_bare and fits) or any(map(says_total, line.cells))

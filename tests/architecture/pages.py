@@ -19,19 +19,21 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 def commands() -> str:
     """Every command, from the program's own help."""
-    lines = ["# Commands", "", "Made from `kibubu --help`. Every command has `--help`."]
+    lines = ["# Commands", "", "This page lists every command. It is generated from the output of `--help`."]
     lines += ["[Scripting](../integrate/scripting.md) explains `--output json`, `--home`, `--cluster`"]
     lines += ["and the exit codes.", ""]
     for name, command in sorted(main.commands.items()):
-        lines += [f"## kibubu {name}", "", *_described(f"kibubu {name}", command)]
+        if not command.hidden:
+            lines += [f"## kibubu {name}", "", *_described(f"kibubu {name}", command)]
     return "\n".join(lines).rstrip() + "\n"
 
 
 def _described(name: str, command: click.Command) -> Iterator[str]:
-    yield from (" ".join((command.help or "").split()), "")
+    yield from (" ".join(f"{command.help or ''} {command.epilog or ''}".split()), "")
     if isinstance(command, click.Group):
         for part, one in sorted(command.commands.items()):
-            yield from (f"### kibubu {name.partition(' ')[2]} {part}", "", *_described(f"{name} {part}", one))
+            if not one.hidden:
+                yield from (f"### kibubu {name.partition(' ')[2]} {part}", "", *_described(f"{name} {part}", one))
         return
     context = click.Context(command, info_name=name)
     pieces = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]

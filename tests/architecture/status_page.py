@@ -1,12 +1,11 @@
-"""Generates the manual's page of statuses from the enums and the explanations in status_texts.toml."""
+"""Generates the manual's page of statuses from the enums and the explanations in kibubu_admin/status_texts.toml."""
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterator
 from enum import IntEnum
-from pathlib import Path
 
+from kibubu_admin import status_texts
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
@@ -16,7 +15,6 @@ from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.refusals import REFUSED, refused
 from ussd_edge.menu.words import Words
 
-_TEXTS = Path(__file__).with_name("status_texts.toml")
 _INTRODUCTION = """\
 # Statuses
 
@@ -47,7 +45,7 @@ _SECTIONS: tuple[tuple[str, type[IntEnum], str], ...] = (
 
 
 def statuses() -> str:
-    explanations = tomllib.loads(_TEXTS.read_text(encoding="utf-8"))
+    explanations = status_texts.all_texts()
     lines = [_INTRODUCTION]
     for title, enum, about in _SECTIONS:
         lines += [f"## {title}", "", about, "", *_explained(enum, explanations[enum.__name__]), ""]
@@ -56,7 +54,7 @@ def statuses() -> str:
 
 def _explained(enum: type[IntEnum], explanations: dict[str, list[str]]) -> Iterator[str]:
     differing = {status.name.lower() for status in enum} ^ set(explanations)
-    assert not differing, f"add or remove these statuses under [{enum.__name__}] in {_TEXTS.name}: {differing}"
+    assert not differing, f"add or remove these statuses under [{enum.__name__}] in {status_texts.FILE}: {differing}"
     yield from ("| Code | Status | Meaning | Remedy |", "|---|---|---|---|")
     for status in enum:
         meaning, remedy = explanations[status.name.lower()]

@@ -80,7 +80,7 @@ def test_one_told_payment_that_is_changed_in_the_file_is_found(tour: Tour, tmp_p
     np.savez(tmp_path / "told.npz", **(whole | {"told.amount_minor": told}))
     found = judged_again(tmp_path / "told.npz")
     assert found.returncode == 1
-    assert "what was told of a payment is not what the log has" in found.stderr
+    assert "the answer about a payment differs from the log" in found.stderr
     np.savez(tmp_path / "paid.npz", **(whole | {"moved.numbers": whole["moved.numbers"] + [0, 1]}))
     found = judged_again(tmp_path / "paid.npz")
     assert found.returncode == 1

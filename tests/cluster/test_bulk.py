@@ -117,7 +117,7 @@ def test_the_commands_of_a_batch(cluster: Layout, operator: Caller, customer: Cu
     shown = kibubu(cluster, "bulk", "submit", file, "--from", payer, "--id", "small-1")
     assert "small-1: 2 rows, KES 1,510.00 from paybill:600002, waits for approval" in shown
     assert "submitted by operator" in shown
-    assert "may not decide about it" in kibubu(cluster, "bulk", "approve", "small-1", fails=True)
+    assert "may not approve or reject it" in kibubu(cluster, "bulk", "approve", "small-1", fails=True)
     assert "is not approved" in kibubu(cluster, "bulk", "resume", "small-1", fails=True)
     assert balance_minor(operator, payee) == 0
     done = kibubu(cluster, "bulk", "approve", "small-1", "--as", "baraka")
@@ -131,7 +131,7 @@ def test_the_commands_of_a_batch(cluster: Layout, operator: Caller, customer: Cu
     assert (tmp_path / "unpaid.csv").read_text(encoding="utf-8").splitlines()[1] == "254799999999,10.00,PAY 2"
     kibubu(cluster, "bulk", "submit", file, "--from", payer, "--id", "small-2")
     left = kibubu(cluster, "bulk", "resume", "small-1")
-    assert "row 2 was refused and is in batch small-2, too" in left
+    assert "row 2 was refused and is also in batch small-2" in left
     assert "1 left to a later batch" in left
     assert "rejected by baraka" in kibubu(cluster, "bulk", "reject", "small-2", "--as", "baraka")
     assert "was decided already" in kibubu(cluster, "bulk", "approve", "small-2", "--as", "baraka", fails=True)
@@ -146,12 +146,12 @@ def test_what_is_wrong_is_said(cluster: Layout, operator: Caller, customer: Cust
         (("--from", "paybill:999999"), "payer: no account has this number"),
         (("--from", "254712000001"), "payer: must be till:NUMBER or paybill:NUMBER"),
         (("--from", "till:123456", "--id", "Big Batch"), "batch_id: 1 to 32 small letters"),
-        (("--from", "till:123456", "--as", "../n1"), "--as: 1 to 20 small letters"),
+        (("--from", "till:123456", "--as", "../n1"), "--as: must be 1 to 20 lowercase letters"),
     ):
         assert said in kibubu(cluster, "bulk", "submit", file, *arguments, fails=True)
     poor = kibubu(cluster, "bulk", "submit", file, "--from", "till:123456", "--id", "poor-1")
     assert "waits for approval" in poor
     stopped = kibubu(cluster, "bulk", "approve", "poor-1", "--as", "baraka", fails=True)
-    assert "stopped before row 1: the account has not enough for the next rows" in stopped
+    assert "stopped before row 1: the account has too little money for the next rows" in stopped
     assert "kibubu bulk resume poor-1" in stopped
     assert "there is no such batch" in kibubu(cluster, "bulk", "show", "nothing", fails=True)

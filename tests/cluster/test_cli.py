@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -51,17 +52,65 @@ def test_no_summary_is_cut_off() -> None:
     assert [line for line in lines if line.endswith("...")] == []
 
 
-def test_help_is_grouped_and_each_summary_is_one_line_that_begins_with_a_verb() -> None:
-    verbs = {
-        "Cancel", "Copy", "Inject", "Install", "Kill", "List", "Load", "Look", "Manage", "Measure", "Move", "Print",
-        "Propose", "Quote", "Recompute", "Register", "Renew", "Restart", "Restore", "Resume", "Review", "Run", "Set",
-        "Show", "Start", "Stop", "Submit", "Suspend",
-    }  # fmt: skip
+def test_help_is_grouped_by_task() -> None:
     page = next(help_pages(main))
     for heading, names in SECTIONS.items():
         rows = [line.split() for line in page.partition(f"\n{heading}:\n")[2].partition("\n\n")[0].splitlines()]
         assert [row[0] for row in rows] == [name for name in names if name in main.commands]
-        assert {row[1].rstrip(",") for row in rows} <= verbs
+
+
+VERBS = {
+    "Approve", "Block", "Cancel", "Change", "Check", "Close", "Compare", "Copy", "Create", "Decide", "Delete", "Detach",
+    "Estimate", "Freeze", "Generate", "Import", "Initialise", "Inject", "Inspect", "Install", "Invite", "Issue", "Kill",
+    "Label", "List", "Load", "Look", "Make", "Manage", "Measure", "Move", "Open", "Pay", "Prepare", "Print", "Propose",
+    "Quote", "Re-enable", "Read", "Receive", "Recompute", "Record", "Register", "Reject", "Release", "Remove", "Renew",
+    "Replace", "Report", "Resend", "Restart", "Restore", "Resume", "Review", "Revoke", "Rotate", "Run", "Set", "Show",
+    "Start", "Stop", "Store", "Submit", "Suspend", "Switch", "Test", "Train", "Unfreeze",
+}  # fmt: skip
+
+
+def groups(group: click.Group = main) -> Iterator[click.Group]:
+    yield group
+    for command in group.commands.values():
+        if isinstance(command, click.Group):
+            yield from groups(command)
+
+
+def test_every_summary_begins_with_a_verb_and_fits_on_its_line() -> None:
+    for group in groups():
+        listed = {name: one.short_help or "" for name, one in group.commands.items() if not one.hidden}
+        lines = [f"  {name:{max(map(len, listed))}}  {summary}" for name, summary in listed.items()]
+        assert [line for line in lines if len(line) > 78 or line.split()[1].rstrip(",") not in VERBS] == []
+
+
+def test_every_option_is_explained_in_a_sentence() -> None:
+    options = [(path, one) for path, command in commands() for one in command.params if isinstance(one, click.Option)]
+    assert [(path, one.name) for path, one in options if not re.fullmatch(r"[A-Z]\S* .*[.\]]", one.help or "")] == []
+
+
+@pytest.mark.parametrize(
+    ("group", "name", "old_name"),
+    [
+        ("", "certificate", "certificates"),
+        ("account", "unfreeze", "thaw"),
+        ("api key", "revoke", "withdraw"),
+        ("certificate", "revoke", "withdraw"),
+        ("fraud", "reject", "refuse"),
+        ("host", "ca", "authority"),
+        ("proposal", "reject", "refuse"),
+        ("reversal", "reject", "refuse"),
+    ],
+)
+def test_help_lists_the_standard_name_and_the_old_name_still_works(group: str, name: str, old_name: str) -> None:
+    def page(*words: str) -> str:
+        result = CliRunner().invoke(main, [*group.split(), *words, "--help"])
+        assert result.exit_code == 0
+        return result.output
+
+    assert f"\n  {name} " in page()
+    assert f"\n  {old_name} " not in page()
+    note = f"\n  The earlier name `{old_name}` also works.\n"
+    assert page(name).partition("\n\n")[2] == page(old_name).partition("\n\n")[2] + note
 
 
 def test_a_command_without_a_section_is_still_listed() -> None:

@@ -84,6 +84,7 @@ def test_a_script_learns_whether_money_may_have_moved(
     answer_commands(monkeypatch, caller := ScriptedCaller(LookupAccounts=ACCOUNTS, CreateTransfers=failure()))
     error = error_of("transfer", "#1", "#2", 5, "--output=json")
     assert (error["exit_code"], error["id"]) == (code, caller.asked["CreateTransfers"].transfers[0].id.hex())
+    assert ("may have been applied" in error["message"]) == (code == 4)
     assert CliRunner().invoke(main, ["transfer", "#1", "#2", "5"]).exit_code == code
 
 

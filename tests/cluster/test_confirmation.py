@@ -18,6 +18,7 @@ from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_cli import commands
 from tests.cluster.test_without_cents import ACCOUNTS, ID
 
+REJECT = ("reject", "refuse")
 MONEY = {"amount_minor": 5_000, "currency": "UGX", "payer": {"name": "Nakato"}}
 BATCH = bulk_pb2.Batch(batch_id="may", rows=2, total_minor=5_000, currency="UGX", payer="till:1")
 READINGS = {
@@ -39,13 +40,13 @@ READINGS = {
             for action in ("close", "freeze", "block", "reset-pin --pin 1357")
         ),
         (f"reversal approve {ID}", "DecideReversal", "takes UGX 5,000 from Otim and gives it back to Nakato"),
-        (f"reversal refuse {ID}", "DecideReversal", "leaves UGX 5,000 with Otim"),
+        *((f"reversal {name} {ID}", "DecideReversal", "leaves UGX 5,000 with Otim") for name in REJECT),
         (f"fraud release {ID}", "DecideHeldPayment", "releases UGX 5,000 from Nakato to Otim"),
-        (f"fraud refuse {ID}", "DecideHeldPayment", "refuses UGX 5,000 from Nakato to Otim"),
+        *((f"fraud {name} {ID}", "DecideHeldPayment", "rejects UGX 5,000 from Nakato to Otim") for name in REJECT),
         ("fraud mode watch", "PutDocument", "only rules stop payments"),
         ("bulk reject may", "DecideBatch", "may: 2 rows, UGX 5,000 from till:1"),
         ("bulk resume may --all", "PayRows", "may be paid twice"),
-        ("api key withdraw k", "PutKey", "duka"),
+        *((f"api key {name} k", "PutKey", "duka") for name in ("revoke", "withdraw")),
     ],
 )
 def test_a_person_is_asked_and_a_script_is_not(
@@ -106,7 +107,7 @@ def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytes
 WITHOUT_A_QUESTION = {
     "": "audit backup balance bench chaos completion down feed receipt repeat-rule restart resume simulate start "
     "statement status stop-payment trial-balance up verify",
-    "account": "open record-id register registration show sim-swap thaw tier",
+    "account": "open record-id register registration show sim-swap thaw tier unfreeze",
     "api": "listen validation",
     "api approval": "list",
     "api callback": "list show switch-on",
@@ -124,6 +125,7 @@ WITHOUT_A_QUESTION = {
     "fraud thresholds": "show",
     "host": "accept begin check install keys make use",
     "host authority": "begin hosts staff",
+    "host ca": "begin hosts staff",
     "proposal": "list show",
     "reversal": "list propose",
     "tariff": "quote show",

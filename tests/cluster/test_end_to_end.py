@@ -140,7 +140,7 @@ def test_a_node_that_was_started_can_be_verified_at_once(
     for _ in range(3):
         assert pay(operator, payer, payee, 10_000).status_name == "ok"
     assert kibubu(cluster, "start", node) == f"started {node}\n"
-    assert kibubu(cluster, "start", node) == f"{node} runs already\n"
+    assert kibubu(cluster, "start", node) == f"{node} is already running\n"
     proved = kibubu(cluster, "verify")
     assert "3 nodes have the same hash" in proved, proved
 
@@ -155,7 +155,7 @@ def test_a_node_that_was_started_can_be_verified_at_once(
         (("transfer", "254712000001", "254712000001", "5"), "accounts_must_differ"),
         (("transfer", "254712000001", "254799999999", "5"), "there is no account 254799999999"),
         (("transfer", "254712000001", "254712000002", "5", "--id", "abc"), "'--id': must be 32 hexadecimal digits"),
-        (("balance", "shop:1"), "'shop' is no kind of handle"),
+        (("balance", "shop:1"), "'shop' is not a kind of handle"),
         (("kill", "n9"), "n9"),
     ],
 )

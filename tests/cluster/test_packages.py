@@ -20,7 +20,7 @@ def test_on_a_machine_without_apt_one_line_says_what_is_left_out(tmp_path: Path)
         capture_output=True, text=True, timeout=60, check=True,
     )  # fmt: skip
     assert done.stdout.splitlines() == [
-        f"{program} is not installed and this is not root with apt: going on without it"
+        f"{program} is not installed, and installing it needs root and apt: continuing without it"
         for program in {**packages.DEBIAN_PACKAGES, **packages.TEST_PACKAGES}
     ]
 
@@ -29,7 +29,7 @@ def test_without_root_nothing_is_tried(tmp_path: Path, monkeypatch: pytest.Monke
     tried = apt(tmp_path, "exit 0")
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(os, "geteuid", lambda: 1_000)
-    assert all("not root" in line for line in packages.ensure_packages())
+    assert all("needs root" in line for line in packages.ensure_packages())
     assert not tried.exists()
 
 
@@ -54,8 +54,8 @@ def apt(folder: Path, script: str) -> Path:
     ("script", "said"),
     [
         ("exit 0", "installed "),
-        ("echo 'E: first' >&2; echo 'E: no network' >&2; exit 100", "(E: no network): going on without"),
-        ("exit 1", "(no reason given): going on without"),
+        ("echo 'E: first' >&2; echo 'E: no network' >&2; exit 100", "(E: no network): continuing without"),
+        ("exit 1", "(no reason given): continuing without"),
     ],
 )
 def test_apt_installs_or_its_reason_is_told(

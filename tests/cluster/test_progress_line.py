@@ -54,7 +54,7 @@ def test_a_bar_moves_counts_and_makes_way(form: str) -> None:
             os.write(master, b"\n")
             screen = read_until("[y/N]:")
             assert f"{ERASE}a line\r\n" in screen
-            assert screen.rstrip().endswith("This stops n1.\r\nGo on? [y/N]:")
+            assert screen.rstrip().endswith("This stops n1.\r\nContinue? [y/N]:")
             os.write(master, b"y\n")
             printed, _ = command.communicate()
             assert json.loads(printed) == {"node": "n1"} if form == "json" else read_until("stopped\r\n")

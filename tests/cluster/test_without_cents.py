@@ -55,7 +55,7 @@ def test_a_payment(monkeypatch: pytest.MonkeyPatch) -> None:
     shown = said(monkeypatch, caller, *command)
     paid = caller.asked["MakePayment"].payment
     assert (paid.amount_minor, paid.currency) == (5_000, "UGX")
-    assert "UGX 5,000 to 256772000002, fee 120, of the amount 30 is" in shown
+    assert "UGX 5,000 to 256772000002, fee 120, the business pays a fee of 30 out" in shown
     assert "commission 40, arrives as KES 175.00" in shown
     assert "ok: UGX 5,000, fee 120; available 84,880;" in shown
 

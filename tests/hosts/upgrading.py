@@ -75,7 +75,7 @@ def upgrade(site: Site) -> None:
             site.await_edges()
             page.follow("From 0.1.0 only: verify server roles")
             until(lambda: all(site.metric(host, 7153, "kibubu_checks_server_role") for host in site.hosts), "the roles")
-            assert "the only way back is a backup" in page.follow()
+            assert "the only way back is to restore" in page.follow()
             assert site.host1.run("readlink /opt/kibubu/current") == "0.2.0\n"
             _start_the_release_all_the_same(site)
     site.audit()

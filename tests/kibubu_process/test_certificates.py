@@ -81,7 +81,7 @@ def test_the_end_of_its_authority_is_a_metric_and_one_that_has_ended_is_refused(
     assert days_left() == 20 * 365
     released_certificates.make(tmp_path / "old", [], days_ago=830)
     (tmp_path / "old" / "ca.crt").replace(files.ca)
-    with pytest.raises(ConfigError, match=r"tls.ca: the authority in .* ended on .*`kibubu certificates renew`"):
+    with pytest.raises(ConfigError, match=r"tls.ca: the authority in .* ended on .*`kibubu certificate renew`"):
         note_certificate(TlsSource(files), CollectorRegistry())
 
 

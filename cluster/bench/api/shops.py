@@ -80,7 +80,9 @@ async def check_requests(client: Client, shops: Sequence[Shop]) -> int:
         page = await client.list_operations(ListOperationsRequest(credential=shop.credential))
         for operation in page.operations:
             if operation.state == STATE_FAILED and operation.ended_at_once:
-                raise RuntimeError(f"requests to pay have failed, so they are no measure: {operation.refusal.sentence}")
+                raise RuntimeError(
+                    f"requests to pay have failed, so the measurement is invalid: {operation.refusal.sentence}"
+                )
         total += page.total
     return total
 

@@ -73,8 +73,8 @@ class PeerLedger:
         moved = int(debited.sum()) // AMOUNT_MINOR
         if is_wrong.any() or moved < done:
             raise PeerError(
-                f"TigerBeetle's books are wrong: {int(is_wrong.sum()):,} accounts differ from the {moved:,} transfers "
-                f"that were sent; {done:,} were told to be done"
+                f"TigerBeetle's books are wrong: {int(is_wrong.sum()):,} accounts differ from the "
+                f"{moved:,} transfers that were sent; {done:,} were acknowledged"
             )
         return f"tigerbeetle: {moved:,} transfers; debits and credits of each of {count:,} accounts agree with them"
 

@@ -165,7 +165,7 @@ class _TimeOuts:
             self._take(at, when_ns, order_at(pending_position, offset))
         self.next_position = self._listed[self._next][0] if self._next < len(self._listed) else _NEVER
         while (top := self._top()) is not None and top[0] <= timestamp_ns:
-            self._wrong(f"position {position}: what waits since {position_of(top[1])} is due, and has not timed out")
+            self._wrong(f"position {position}: the reservation of {position_of(top[1])} is due, and has not timed out")
             self._end(position, heapq.heappop(self._due)[2])
         self.next_ns = self._due[0][0] if self._due else _NEVER
 

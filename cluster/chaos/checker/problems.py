@@ -20,17 +20,17 @@ class Rule(StrEnum):
     FAILED_BUT_APPLIED = "a transfer that surely did not happen is in the log"
     PHANTOM = "nobody sent a transfer that is in the log"
     TIME_WENT_BACK = "the log's own clock went back"
-    REAL_TIME_ORDER = "the log puts a transfer behind one that began after it was answered"
+    REAL_TIME_ORDER = "the log puts a transfer after one that began after it was answered"
     STALE_READ = "a read does not cover what was acknowledged before it began"
     READ_DIFFERS = "a read shows a balance or a version that the account never had at that time"
     TIME_OUT_WRONG = "a reservation timed out too early, too late, twice or not at all"
     TERM_WENT_BACK = "an answer comes from a leader that had been replaced before it was asked"
-    TWO_LEADERS = "what is at one place, or behind it, was answered under an older term than what is before it"
+    TWO_LEADERS = "a log position was answered under an older term than an earlier or equal position"
     STATUS_WRONG = "the ledger's decision breaks its own rules"
     BALANCE_WRONG = "the balances after a transfer are wrong"
-    BELOW_ZERO = "an account went below what it may"
+    BELOW_ZERO = "an account was overdrawn although it may not be"
     NOT_CONSERVED = "money was made or destroyed"
-    FINAL_BALANCE_WRONG = "the balance at the end is not what its transfers make"
+    FINAL_BALANCE_WRONG = "a final balance differs from the sum of the account's transfers"
 
 
 @dataclass(frozen=True, slots=True)

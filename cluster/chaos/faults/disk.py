@@ -70,7 +70,7 @@ def disk_hangs(cluster: ClusterUnderTest) -> None:
             shim.heal()  # Syncs that have already begun stay blocked.
         event.notes["slow_syncs"] = shim.control.delayed - before
         if not wait_for(lambda: not is_serving(cluster.caller, address), HANGS_FOR_S - 1.0):
-            raise AssertionError(f"{leader} says that it serves although its disk hangs")
+            raise AssertionError(f"{leader} reports that it is serving although its disk hangs")
         event.notes["not_serving_after_s"] = time.monotonic() - started_s
         cluster.hold(max(HANGS_FOR_S - (time.monotonic() - started_s), 0.0))
     _must_have_fired("disk-hangs", event, "slow_syncs")
@@ -88,7 +88,7 @@ def sync_fails_strace(cluster: ClusterUnderTest) -> None:
     leader = cluster.leader()
     with cluster.strike("sync-fails-strace", leader), cluster.traced(leader, "fdatasync:error=EIO"):
         if not wait_for(lambda: not cluster.runs(leader), _EXIT_WAIT_S):
-            raise AssertionError(f"{leader} goes on although its disk fails")
+            raise AssertionError(f"{leader} keeps running although its disk fails")
 
 
 @fault("write-fails", needs=("shim",))
@@ -116,7 +116,7 @@ def _disk_fails(
                 if shim.control.failed == before:
                     well_s = time.monotonic()
                 if time.monotonic() - struck_s > _EXIT_WAIT_S:
-                    raise AssertionError(f"{node_id} goes on although its disk fails")
+                    raise AssertionError(f"{node_id} keeps running although its disk fails")
                 time.sleep(_EXIT_POLL_S)
             event.notes["ended_after_ms"] = 1_000 * (time.monotonic() - well_s)
         finally:
@@ -171,7 +171,7 @@ def copy_put_back(cluster: ClusterUnderTest) -> None:
         started_s = time.monotonic()
         cluster.start(follower)
         if not wait_for(lambda: not cluster.runs(follower), REFUSAL_WAIT_S):
-            raise AssertionError(f"{follower} goes on with an older copy of its disk")
+            raise AssertionError(f"{follower} keeps running with an older copy of its disk")
         event.notes["refused_s"] = time.monotonic() - started_s
         cluster.empty_disk(follower)
         cluster.start(follower)

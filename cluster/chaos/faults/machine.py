@@ -53,7 +53,7 @@ def _clock_jumps(cluster: ClusterUnderTest, name: str, nodes: tuple[str, ...], o
             for node_id in nodes:
                 cluster.shims[node_id].heal()
     if not event.notes["wrong_clock_reads"]:
-        raise AssertionError(f"{name}: nobody looked at the wrong clock")
+        raise AssertionError(f"{name}: no process read the wrong clock")
 
 
 @fault("clock-drifts", needs=("faketime",))

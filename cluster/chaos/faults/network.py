@@ -31,7 +31,7 @@ def _cut(cluster: ClusterUnderTest, name: str, target: str) -> Iterator[tuple[Ne
         finally:
             network.heal()
     if not event.notes["packets_dropped"]:
-        raise AssertionError(f"{name}: the cut swallowed no packet")
+        raise AssertionError(f"{name}: no packet was dropped")
 
 
 @fault("leader-isolated", needs=("network",))

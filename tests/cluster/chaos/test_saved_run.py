@@ -67,7 +67,7 @@ def _moved_twice(arrays: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("change", "found"),
     [
-        (_told_more, "what was told of a payment is not what the log has"),
+        (_told_more, "the answer about a payment differs from the log"),
         (_moved_twice, "from 254731000001 to 254731000002: moved 2 times, must be 1"),
     ],
 )
@@ -87,7 +87,7 @@ def test_a_file_of_before_says_that_it_holds_transfers_alone(saved: SavedRun, tm
     arrays = {name: one for name, one in np.load(tmp_path / "history.npz").items() if "." not in name}
     np.savez(tmp_path / "old.npz", **arrays)
     code, printed = judged(tmp_path / "old.npz")
-    assert (code, "the file holds no payments: transfers alone were judged" in printed) == (0, True)
+    assert (code, "the file holds no payments, so only transfers were checked" in printed) == (0, True)
 
 
 def test_what_is_no_history_is_refused_by_name(tmp_path: Path) -> None:

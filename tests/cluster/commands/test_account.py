@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
 
 def test_an_agents_registration_is_seen_before_it_has_an_account(kibubu: Callable[..., str], operator: Caller) -> None:
-    assert "no registration waits" in kibubu("account", "registration", "0729888001", fails=True)
+    assert "no pending registration" in kibubu("account", "registration", "0729888001", fails=True)
     request = customers_pb2.RegisterRequest(
         request_id=new_id(), msisdn="0729888001", currency="KES", name="Zawadi Mwangi", agent_msisdn=AGENTS[0].phone,
         agent_pin=DEMO_PIN, identity=customers_pb2.Identity(id_number="88 800 001", birth_date="31121990"),

@@ -68,7 +68,7 @@ async def test_the_life_of_a_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
     await run(f"key withdraw {key_id}")
     assert "error" in await at_edge(rotated)
     assert [key_id in await run(line) for line in ("key list", "key list --withdrawn")] == [False, True]
-    assert "withdrawn for ever" in await run(f"key rotate {key_id}", fails=True)
+    assert "is revoked and cannot be used again" in await run(f"key rotate {key_id}", fails=True)
 
 
 async def test_mistakes_and_a_second_operator(api: Api) -> None:
@@ -92,7 +92,7 @@ async def test_an_operator_is_the_second_person(api: Api) -> None:
     await run(f"approval approve {line.split()[0]} --as amina", fails=True)
     assert "approved by baraka" in await run(f"approval approve {line.split()[0]} --as baraka")
     await api.until(lambda: api.town.balance(api.customer.account) == 1_500_000)
-    assert await run("approval list duka") == "nothing waits\n"
+    assert await run("approval list duka") == "No approvals are pending.\n"
 
 
 async def test_a_node_without_the_service_is_named_as_older(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -39,7 +39,7 @@ def test_a_tariff_is_loaded_shown_and_quoted(kibubu: Callable[..., str], operato
     assert "no tariff in UGX" in kibubu("tariff", "show", "--currency", "UGX", fails=True)
     assert "UGX/2023-07-29 version 1" in kibubu("tariff", "load", tmp_path / "ugx.toml", "--as", "amina")
     said = kibubu("tariff", "load", tmp_path / "later.toml", "--author", "Baraka")
-    assert "the ledger names operator, whose certificate called, and not Baraka" in said
+    assert "the ledger records operator, the name in the certificate, and not Baraka" in said
     refused = kibubu("tariff", "load", tmp_path / "bad.toml", fails=True)
     assert "send_money.bands[1]: must begin at 101" in refused
     quote = ("tariff", "quote", "send_money", "500", "--currency", "UGX")

@@ -54,4 +54,4 @@ def test_where_a_secret_comes_from() -> None:
 
 def test_the_commands_say_so() -> None:
     said = " ".join(CliRunner().invoke(pay, ["--help"]).output.split())
-    assert "KIBUBU_PIN is given; - reads a line of standard input" in said
+    assert "KIBUBU_PIN is set. Pass - to read it from standard input" in said

@@ -148,7 +148,7 @@ async def test_what_the_approver_sees(books: Books, tmp_path: Path, monkeypatch:
     said = await kibubu("bulk", "review", "nov", "--csv", tmp_path / "all.csv")
     for text in (
         "nov: 3 rows", "to pay: KES 6,140.00 and fees of KES 20.00; the account has KES 98,835.00",
-        "Otieno 6,000.00 November salary Otieno", "[/b]", "2 rows are for somebody who has several",
+        "Otieno 6,000.00 November salary Otieno", "[/b]", "2 rows are for payees who appear more than once",
         "against KES 1,100.00 paid by oct: 1 another amount, 2 new, 1 no longer paid", "Otieno 600.00 6,000.00",
     ):  # fmt: skip
         assert text in said
@@ -167,8 +167,8 @@ async def test_tiers_and_accounts(books: Books, tmp_path: Path) -> None:
     said = await kibubu("account", "import", file, fails=True)
     for problem in ("3, phone: is the number of 'Wanjiku'", "4, tier: there is no tier 2 in KES", "5, tier: missing"):
         assert problem in said
-    assert "1 accounts opened, 0 were" in await kibubu("account", "import", file, "--errors", copy)
-    assert "1 accounts opened, 1 were" in await kibubu("account", "import", file, "--errors", copy, "--tier", 1)
+    assert "1 accounts opened, 0 already" in await kibubu("account", "import", file, "--errors", copy)
+    assert "1 accounts opened, 1 already" in await kibubu("account", "import", file, "--errors", copy, "--tier", 1)
     assert "Nakato" in await kibubu("account", "freeze", "0772 000 001")
     assert books.node.store.account_by_handle(800, "msisdn", "256772000001")
 

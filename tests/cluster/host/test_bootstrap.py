@@ -107,7 +107,7 @@ def test_lost_disks_get_no_vote_by_it(nodes: Nodes) -> None:
     ticket = nodes.halves["a"].ticket(IDS)
     nodes.begin()
     nodes.lose("abcd")
-    with pytest.raises(HostError, match="has begun before, as"):
+    with pytest.raises(HostError, match="is already initialised, according to"):
         nodes.begin()
     (nodes.layout.home / RECORD).unlink()
     with pytest.raises(HostError, match="e has a ledger"):

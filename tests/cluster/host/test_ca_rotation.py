@@ -98,7 +98,7 @@ def test_each_step_waits_for_whoever_it_would_cut_off(site: Site) -> None:
     )
     sealed = (analysts / "stays.key").read_bytes()
     site.withdrawn["analyst/left"] = good_from(TlsPaths(folder, analysts / "left.crt", folder))
-    site.run("authority staff", refused="`kibubu host authority begin` comes first")
+    site.run("authority staff", refused="run `kibubu host ca begin` first")
     site.run("authority begin")
     site.install("n1", "n2")
     site.run("authority begin")
@@ -116,7 +116,7 @@ def test_each_step_waits_for_whoever_it_would_cut_off(site: Site) -> None:
     del site.nodes["n2"]
     site.run("authority drop", "--yes", refused="node on n2 does not answer")
     site.run("authority drop", "--yes", "--without", "n2", "--without", "auditor/books")
-    site.run("keys", "--check", refused="node on n1 has other authorities")
+    site.run("keys", "--check", refused="node on n1 trusts other CAs")
     site.install(*HOSTS)
     site.run("keys", "--check")
     holders = (site.of_staff("amina"), analysts / "stays.crt", analysts / "left.crt", former)
@@ -139,7 +139,7 @@ def test_a_withdrawal_keeps_its_meaning_and_a_lost_key_is_no_obstacle(
     site.run("authority begin")
     site.install(*HOSTS)
     site.withdrawn["operator/baraka"] = good_from(baraka)
-    site.run("authority staff", refused="operator/baraka is withdrawn")
+    site.run("authority staff", refused="operator/baraka is revoked")
     site.withdrawn["operator/baraka"] = since
     site.run("authority staff")
     assert x509.load_pem_x509_certificate(baraka.cert.read_bytes()).not_valid_before_utc == since

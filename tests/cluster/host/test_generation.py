@@ -44,7 +44,7 @@ def test_only_a_new_cluster_asks_agents_for_a_voucher_s_number(tmp_path: Path) -
 
 
 def test_a_plan_that_was_copied_without_its_folder_gets_no_keys(tmp_path: Path) -> None:
-    assert "say --new" in run("host", "make", written(tmp_path), fails=True)
+    assert "pass --new" in run("host", "make", written(tmp_path), fails=True)
     assert len(state_of(tmp_path)) == 2
 
 
@@ -110,7 +110,7 @@ MISTAKES = {
     "mtn.open: is for development": PLAN + "edge.gateways.mtn.open = true",
     "browser_phone: is for development": PLAN + "edge.development.browser_phone = true",
     "sandbox: is for development": PLAN + "api.development.sandbox = true",
-    "key_file: follows from the plan": PLAN + 'node.pin.key_file = "other"',
+    "key_file: is derived from the plan": PLAN + 'node.pin.key_file = "other"',
     "there is storage.reserve_mib": PLAN + "node.storage.reserve_mb = 1",
     "listen.api: must be host:port": PLAN + "node.listen.api = 7000",
     "settings.nodes: unknown": PLAN + "nodes.x = 1",
@@ -129,7 +129,7 @@ def test_after_the_beginning_staff_may_change_and_nodes_may_not(tmp_path: Path) 
     made(tmp_path)
     write_record(tmp_path, replace(read_record(tmp_path), has_begun=True))
     assert "neither can change" in run("host", "make", written(tmp_path, PLAN + more_nodes("d", "e")), fails=True)
-    assert "withdraw operator/baraka" in run("host", "make", written(tmp_path, PLAN.replace("baraka", "b" * 20)))
+    assert "revoke operator/baraka" in run("host", "make", written(tmp_path, PLAN.replace("baraka", "b" * 20)))
 
 
 def test_prometheus_takes_its_file_with_the_jobs_that_the_rules_know(tmp_path: Path) -> None:

@@ -35,9 +35,9 @@ def test_a_wrong_bundle_changes_nothing(tmp_path: Path) -> None:
     assert "another ca.crt" in install(made(tmp_path / "second"), "b", root, "--overwrite", fails=True)
     for message, content in {
         "is older": older,
-        "no whole bundle": older[:700],
+        "not a complete bundle": older[:700],
         "is damaged": older.replace(b"NoNewPrivileges=yes", b"NoNewPrivileges=off"),
-        "no file of this release": pack(Bundle(replace(unpack(older).manifest, digests=digests_of(stray)), stray)),
+        "not a file that this": pack(Bundle(replace(unpack(older).manifest, digests=digests_of(stray)), stray)),
     }.items():
         (plan.parent / "bundles/b.tar").write_bytes(content)
         assert message in install(plan, "b", root, fails=True)

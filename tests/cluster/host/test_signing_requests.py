@@ -39,13 +39,15 @@ def signed(authority: Path, request: Path, *, by: str = "middle", days: int = 90
 def test_bundles_come_with_the_last_answer_and_a_renewal_leaves_them_working(tmp_path: Path, authority: Path) -> None:
     plan, last = made(tmp_path, EXTERNAL), tmp_path / "requests/node-b.csr"
     before = state_of(tmp_path)
-    assert "sign the 6 in" in run("host", "make", plan)
+    assert "sign the 6 requests in" in run("host", "make", plan)
     assert state_of(tmp_path) == before
     answers = [signed(authority, one) for one in last.parent.glob("*.csr") if one != last]
     run("host", "accept", plan, *answers, "--authority", authority / "root.crt")
     assert not (tmp_path / "bundles").exists()
     for days, levels in ((29, ["warning"]), (31, [])):
-        assert ("sign the 1 in" in run("host", "accept", plan, signed(authority, last, days=days))) == bool(levels)
+        assert ("sign the 1 requests in" in run("host", "accept", plan, signed(authority, last, days=days))) == bool(
+            levels
+        )
         install(plan, "b", tmp_path / "b")
         assert [finding.level for finding in certificate(NODE, "b", tmp_path / "b")] == levels
     assert not list(tmp_path.rglob("ca.key"))
@@ -64,6 +66,6 @@ def test_one_wrong_answer_and_none_is_taken(tmp_path: Path, authority: Path) -> 
     assert "of an authority" in refusal(signed(authority, request, extension="basicConstraints=CA:TRUE"))
     for names in (NAMES.replace("node/b", "node/c"), f"{NAMES},DNS:fraud.kibubu"):
         assert "alternative names" in refusal(signed(authority, request, extension=names))
-    assert "answers no request" in refusal(authority / "middle.crt")
+    assert "matches no signing request" in refusal(authority / "middle.crt")
     assert "must be a certificate" in refusal(request)
     assert state_of(tmp_path / "certificates") == before

@@ -24,7 +24,7 @@ def test_names(name: str, key: str, value: str) -> None:
 @pytest.mark.parametrize(
     ("name", "complaint"),
     [
-        ("shop:1", "'shop' is no kind of handle; there are msisdn, till"), ("wanjiku", "write a phone number"),
+        ("shop:1", "'shop' is not a kind of handle; use one of msisdn, till"), ("wanjiku", "write a phone number"),
         ("12345", "write a phone number"), ("1" * 16, "write a phone number"),
         ("\uff12\uff15\uff14712000001", "write a phone number"), ("", "write a phone number"),
     ],

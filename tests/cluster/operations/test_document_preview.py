@@ -65,7 +65,7 @@ def test_a_script_goes_on_as_ever_but_for_what_looks_like_a_slip(run: Run) -> No
 def test_a_leader_of_an_older_release_is_asked_nothing_new(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.operations.document_preview.config_pb2_grpc.ConfigServiceStub", _Older)
     code, said = run('rate = "28.45"', "document", "put", "rates", "FILE", "--key", "KES/UGX", "--yes")
-    assert (code, "cannot say what changes" in said, "version 1 is in force" in said) == (0, True, True)
+    assert (code, "cannot preview the changes" in said, "version 1 is in force" in said) == (0, True, True)
 
 
 class _Older(config_pb2_grpc.ConfigServiceStub):

@@ -47,7 +47,7 @@ async def test_no_sandbox_in_an_operators_ledger_or_on_somebody_elses_till(calle
         create_accounts(caller, [FirstAccount("Zawadi", "till", sandbox.TILL, AccountKind.TILL)])
         before, lines = everybody(caller), []
         assert not begin_sandbox(caller, lines.append)
-        assert lines == ([] if empty else ["sandbox: left out: till 600000 is somebody else's"])
+        assert lines == ([] if empty else ["sandbox: left out: till 600000 belongs to somebody else"])
         assert everybody(caller) == before
         assert not caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).ListKeys, keys_pb2.ListKeysRequest()).keys
 

@@ -72,7 +72,7 @@ def test_salaries_are_seen_before_anybody_signs(desk, town, at_desk, tmp_path):
     desk.send("#sign", leave_out=True)
     desk.shows("another person must approve")
     batch = desk.path
-    assert "who submitted a batch may not decide" in at_desk("operations").post(
+    assert "who submitted a batch may not approve" in at_desk("operations").post(
         batch, decision="approve", digest=_digest(at_desk("finance"), batch)
     )
 

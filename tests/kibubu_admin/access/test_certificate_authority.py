@@ -55,7 +55,7 @@ def test_old_and_new_certificates_pass_for_each_others_processes(tmp_path: Path,
 
 def test_one_that_has_ended_is_renewed_while_its_processes_run(tmp_path: Path) -> None:
     old, new = made_ago(tmp_path, 830), tmp_path / "now"
-    with pytest.raises(CertificateError, match=r"ended on .*`kibubu certificates renew`"):
+    with pytest.raises(CertificateError, match=r"expired on .*`kibubu certificate renew`"):
         ensure_certificates(new, [BARAKA])
     with served(server_credentials(of(new, NODE))) as running:
         caller = Shown(of(new, CONSOLE))
@@ -107,7 +107,7 @@ def test_the_command_renews_and_so_does_up_where_nothing_runs(tmp_path: Path, mo
     environment = {"KIBUBU_HOME": str(tmp_path), "KIBUBU_PORT_BASE": "23000"}
     for name, made in (("certificates", "node/n1, node/n2, node/n3, fraud/fraud, "), ("certificate", "nothing")):
         told = CliRunner().invoke(main, [name, "renew"], env=environment)
-        assert (told.exit_code, f"made anew: {made}" in told.output) == (0, True), told.output
+        assert (told.exit_code, f"renewed: {made}" in told.output) == (0, True), told.output
 
     def nothing_more(*_: object) -> None:
         raise ClusterError("that is enough")

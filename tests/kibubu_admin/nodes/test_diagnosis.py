@@ -151,7 +151,7 @@ def test_a_restart_that_is_interrupted_says_which_node_may_not_run(
     monkeypatch.setattr(rolling_restart, "start_service", interrupted)
     with pytest.raises(KeyboardInterrupt):
         rolling_restart.restart(layout, Nodes(layout), ["n2"], said.append)  # type: ignore[arg-type]
-    assert said == ["n2 was being restarted, and may not run: `kibubu start n2`"]
+    assert said == ["n2 was being restarted, and may be down: `kibubu start n2`"]
 
 
 def test_status_and_up_tell_the_same(layout: Layout, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -51,7 +51,7 @@ def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
         ("tariff", TARIFF.replace("Free", ""), "line 3, fee: '' is no amount"),
         ("tariff", TARIFF.replace("Free,,", "0,,KES"), "line 3, currency: must be 'NGN' as above"),
         ("tariff", TARIFF.replace("pay_bill", "name"), "line 4, kind: "),
-        ("tiers", TIERS.replace("daily", "dayly"), "column 'dayly limit' holds numbers and is none of ours"),
+        ("tiers", TIERS.replace("daily", "dayly"), "column 'dayly limit' holds numbers but is not a known column"),
     ],
 )
 def test_a_mistake_names_its_line_and_column(tmp_path: Path, kind: str, text: str, said: str) -> None:
