@@ -61,9 +61,9 @@ class Root(click.Group):
     def main(self, args: Sequence[str] | None = None, *more: Any, **settings: Any) -> NoReturn:
         words = list(sys.argv[1:] if args is None else args)
         settings |= {"standalone_mode": False, "obj": words}
-        with _variables_restored(), output.of_one_command():
+        with _variables_restored(), output.command_output():
             try:
-                with errors.of_installation():
+                with errors.installation_errors():
                     sys.exit(super().main(words, *more, **settings) or 0)
             except (click.ClickException, click.Abort) as error:
                 if isinstance(error, click.UsageError) and _names_json(words):

@@ -13,12 +13,12 @@ from kibubu_admin import progress
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
-def somebody_is_there() -> bool:
+def is_interactive() -> bool:
     return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def will_ask(*, yes: bool) -> bool:
-    return not yes and somebody_is_there()
+    return not yes and is_interactive()
 
 
 def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
@@ -27,9 +27,9 @@ def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
     `plan` consists of complete sentences with names and amounts. `scripts_go_on` keeps scripts working with commands
     that did not ask in earlier releases.
     """
-    if yes or (scripts_go_on and not somebody_is_there()):
+    if yes or (scripts_go_on and not is_interactive()):
         return
-    if not somebody_is_there():
+    if not is_interactive():
         raise CommandError(f"{plan}\nNothing was done: there is no terminal to ask at, so pass --yes.", ExitCode.USAGE)
     with progress.paused():
         # Names in the plan are untrusted text and must not control the terminal.

@@ -64,9 +64,9 @@ def default_home(environment: Mapping[str, str], program: Path = PROGRAM_FOLDER)
     old, new = program / IN_PROGRAM, users_folder(environment, "XDG_DATA_HOME", usual)
     if not (os.path.lexists(old) or os.path.lexists(new / MOVED_FROM)):
         return new
-    from cluster.home_migration import settle
+    from cluster.home_migration import migrate_home
 
-    return settle(old, new, _say_once)
+    return migrate_home(old, new, _say_once)
 
 
 @functools.cache

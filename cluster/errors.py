@@ -67,7 +67,7 @@ def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") 
 
 
 @contextlib.contextmanager
-def of_installation() -> Iterator[None]:
+def installation_errors() -> Iterator[None]:
     """Report a missing optional dependency, or a problem with the home folder, as a one-line message."""
     try:
         with expected(HomeError):

@@ -29,7 +29,7 @@ class _StaysError(Exception):
     """The cluster cannot be moved now, and was not changed. The message gives the reason."""
 
 
-def settle(old: Path, new: Path, say: Callable[[str], None]) -> Path:
+def migrate_home(old: Path, new: Path, say: Callable[[str], None]) -> Path:
     """Move the cluster if needed and return the home to use: `new`, or `old` if it cannot move yet.
 
     Raises HomeError.

@@ -45,14 +45,14 @@ def is_json() -> bool:
 
 
 def use_json() -> None:
-    """Switch to JSON output until the `of_one_command` block ends."""
+    """Switch to JSON output until the `command_output` block ends."""
     global _document
     if _document is None:
         _document, sys.stdout = _Document(sys.stdout), sys.stderr
 
 
 @contextlib.contextmanager
-def of_one_command() -> Iterator[None]:
+def command_output() -> Iterator[None]:
     global _document
     try:
         yield

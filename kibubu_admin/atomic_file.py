@@ -10,7 +10,7 @@ from pathlib import Path
 
 
 @contextmanager
-def whole_file(path: Path) -> Iterator[Path]:
+def atomic_path(path: Path) -> Iterator[Path]:
     """Yield a temporary path that replaces `path` when the block ends. After an error or Ctrl-C it is deleted."""
     if path.exists() and not path.is_file():
         yield path  # Such as /dev/stdout or a named pipe.

@@ -59,7 +59,9 @@ class BenchAccounts:
     memory: list[Footprint] = field(default_factory=list)  # With no accounts, a tenth of them, and all.
 
 
-def make_people(layout: Layout, caller: Caller, wanted: list[Workload], size: Size, say: Say) -> BenchAccounts:
+def create_bench_accounts(
+    layout: Layout, caller: Caller, wanted: list[Workload], size: Size, say: Say
+) -> BenchAccounts:
     """Create the accounts that the workloads need for a small ledger. `grow` adds more."""
     memory = [footprint(largest(node_memory(layout)), 0, 0)]
     pays = any(

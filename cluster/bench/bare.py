@@ -46,7 +46,7 @@ async def _answer_packed(
 
 
 @asynccontextmanager
-async def only_answering(layout: Layout) -> AsyncIterator[str]:
+async def baseline_server(layout: Layout) -> AsyncIterator[str]:
     """Run the no-op server in its own process, like a node, and yield its address."""
     paths = tls_paths(layout.certificates, "node", NODE_IDS[0])
     process = await asyncio.create_subprocess_exec(

@@ -22,7 +22,7 @@ import numpy as np
 import uvloop
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
-from cluster.bench.accounts import BenchAccounts, Size, make_people
+from cluster.bench.accounts import BenchAccounts, Size, create_bench_accounts
 from cluster.bench.decisions import decisions
 from cluster.bench.measurement import Run, summary
 from cluster.bench.meters import Meter
@@ -111,7 +111,7 @@ def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tu
     ):
         _leave_out_the_check(unchecked, other_caller)
         sides = [
-            _Side(of, asks, make_people(of, asks, [setting], size, say), setting, find_leader(asks, of))
+            _Side(of, asks, create_bench_accounts(of, asks, [setting], size, say), setting, find_leader(asks, of))
             for of, asks, setting in ((layout, caller, _ON), (unchecked, other_caller, _OFF))
         ]
         before = decisions(layout, sides[0].leader_id)

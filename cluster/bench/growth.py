@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, replace
 from itertools import pairwise
 from typing import Any
 
-from cluster.bench.accounts import Size, make_accounts, make_people
+from cluster.bench.accounts import Size, create_bench_accounts, make_accounts
 from cluster.bench.measurement import Measurement, Spread
 from cluster.bench.repeats import Timing
 from cluster.bench.run import check_books, measure_one
@@ -109,7 +109,7 @@ def measure_growth(
     rows, curves, settings = list[Measurement](), [], [setting for axis in wanted for setting in axis.settings]
     size = Size(customers=customers)
     with operator_caller(layout, deadline_s=60) as caller:
-        people = make_people(
+        people = create_bench_accounts(
             layout, caller, settings, replace(size, accounts=settings[0].accounts or size.accounts), say
         )
         for axis in wanted:

@@ -13,7 +13,7 @@ from typing import Any
 
 import uvloop
 
-from cluster.bench.accounts import Size, make_accounts, make_people
+from cluster.bench.accounts import Size, create_bench_accounts, make_accounts
 from cluster.bench.disk_baseline import synced_records_per_second
 from cluster.bench.feed import TransferFeed
 from cluster.bench.load import CallLoad, transfer_call
@@ -104,7 +104,7 @@ def measure(
     acknowledged = 0
     say(peer.description())
     with operator_caller(layout, deadline_s=60) as caller:
-        people = make_people(layout, caller, wanted, Size(accounts), say)
+        people = create_bench_accounts(layout, caller, wanted, Size(accounts), say)
         if accounts > len(people.accounts):
             make_accounts(layout, people, accounts, say)
         for setting in wanted:

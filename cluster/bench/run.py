@@ -12,9 +12,9 @@ from functools import partial
 import uvloop
 
 from cluster.bench import unary
-from cluster.bench.accounts import BenchAccounts, Size, fill, grow, make_people
+from cluster.bench.accounts import BenchAccounts, Size, create_bench_accounts, fill, grow
 from cluster.bench.api.rows import ApiRows
-from cluster.bench.bare import only_answering
+from cluster.bench.bare import baseline_server
 from cluster.bench.decisions import decisions
 from cluster.bench.disk_baseline import synced_records_per_second
 from cluster.bench.feed import TransferFeed
@@ -59,7 +59,7 @@ def measure(
     results = Results()
     present = available(wanted, say)
     with operator_caller(layout, deadline_s=60) as caller, closing(ApiRows(layout, caller, pace)) as api:
-        people = make_people(layout, caller, present, size, say)
+        people = create_bench_accounts(layout, caller, present, size, say)
         is_large = size.accounts > len(people.accounts)
         if is_large:  # the baseline for the large ledger's speed
             _measure_all(layout, caller, present, people, pace, say, results, api)
@@ -174,7 +174,7 @@ def _is_a_call_each(setting: Workload) -> bool:
 
 async def _bare(layout: Layout, setting: Workload, people: BenchAccounts, pace: Timing) -> Baseline:
     async with (
-        only_answering(layout) as address,
+        baseline_server(layout) as address,
         operator_client(layout, deadline_s=CLIENT_DEADLINE_S, address=address) as client,
     ):
         load = await load_of(layout, address, client, setting, people)

@@ -90,7 +90,7 @@ metrics = "{self._addresses[number]}"
 {tls_table(self._layout, "outbox", SMS)}"""
 
 
-def begin_book(layout: Layout, position: int) -> None:
+def seed_outbox_state(layout: Layout, position: int) -> None:
     """Give the first outbox a state file at this position, so that it gets the cluster's first lease without
     waiting.
     """

@@ -23,7 +23,7 @@ from cluster.bench.load import PAID_MINOR, Payers
 from cluster.bench.meters import FOLLOWERS, LEADER, NOISE_CORES, Meter, Reading, cost
 from cluster.bench.run import check_books
 from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Arrival, Gateway, mock_gateway
-from cluster.bench.sms_outboxes import Outboxes, begin_book
+from cluster.bench.sms_outboxes import Outboxes, seed_outbox_state
 from cluster.environment import layout_from_environment
 from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
@@ -196,7 +196,7 @@ def main(
         payers = Payers(make_customers(caller, customers))
         for kind, how in itertools.product(kinds or (SMPP, HTTP), answers or (STEADY, SLOW)):
             owed = run_with_client(layout, lambda client: pay(client, payers, payments))
-            begin_book(layout, min(owed.values()))
+            seed_outbox_state(layout, min(owed.values()))
             problems += measure(layout, owed, work, kind, how)
         check_books(layout, caller, click.echo)
     if problems:

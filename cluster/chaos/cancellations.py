@@ -39,7 +39,7 @@ bands = [[1, 50000, 500], [50001, 5000000, 1500]]
 """
 
 
-def decide(caller: Caller, never_challenged: Sequence[str]) -> None:
+def configure_cancellations(caller: Caller, never_challenged: Sequence[str]) -> None:
     """Allow sends in Uganda to be stopped, and challenge every payment. Raises KibubuError.
 
     The phones in `never_challenged` are on the allow list, so the fraud check never challenges, holds or refuses them.

@@ -52,7 +52,7 @@ class ClusterUnderTest:
         memory: MemoryMonitor,
         say: Say,
         rng: random.Random,
-        ballast: Preload,
+        preload: Preload,
     ) -> None:
         self.layout = testbed.layout
         self.shims, self.volumes = testbed.shims, testbed.volumes
@@ -60,7 +60,7 @@ class ClusterUnderTest:
         self.caller = caller
         self.random = rng
         self.events: list[Event] = []
-        self.ballast = ballast
+        self.preload = preload
         self._stopping = threading.Event()
         self.leaders, self.memory = leaders, memory
         self.say = say
@@ -213,13 +213,13 @@ def wait_for(probe: Callable[[], T], timeout_s: float) -> T | None:
 
 
 @contextlib.contextmanager
-def open_cluster(testbed: ChaosTestbed, say: Say, seed: int, ballast: Preload) -> Iterator[ClusterUnderTest]:
+def open_cluster(testbed: ChaosTestbed, say: Say, seed: int, preload: Preload) -> Iterator[ClusterUnderTest]:
     leaders, memory = LeaderMonitor(testbed.layout), MemoryMonitor(testbed.layout)
     leaders.start()
     memory.start()
     try:
         with operator_caller(testbed.layout) as caller:
-            cluster = ClusterUnderTest(testbed, caller, leaders, memory, say, random.Random(seed), ballast)
+            cluster = ClusterUnderTest(testbed, caller, leaders, memory, say, random.Random(seed), preload)
             try:
                 yield cluster
             finally:

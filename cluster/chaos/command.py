@@ -64,7 +64,7 @@ def chaos(
         _check(saved)
         return
     from cluster.chaos import report as reports
-    from cluster.chaos.run import ordeal
+    from cluster.chaos.run import run_chaos
     from cluster.chaos.scenarios import FaultPlan, chosen
     from cluster.chaos.testbed import open_testbed
     from cluster.chaos.traffic import THINK_S
@@ -81,9 +81,9 @@ def chaos(
     if not choice.faults:
         raise click.ClickException("none of the chosen faults can run on this machine")
     plan = FaultPlan(choice.faults, seconds, kills or 0)
-    with open_testbed(layout_from_environment(), choice.needs, click.echo, keep=keep) as arena:
-        report, saved_evidence = ordeal(
-            arena, choice.name, plan, seed, click.echo,
+    with open_testbed(layout_from_environment(), choice.needs, click.echo, keep=keep) as testbed:
+        report, saved_evidence = run_chaos(
+            testbed, choice.name, plan, seed, click.echo,
             stored=stored, think_s=THINK_S if think_ms is None else think_ms / 1_000,
         )  # fmt: skip
     report.skipped = choice.skipped
@@ -112,7 +112,7 @@ def _check(saved: Path) -> None:
     import zipfile
 
     from cluster.chaos.report import ChaosReport
-    from cluster.chaos.run import judge
+    from cluster.chaos.run import check_saved_run
     from cluster.chaos.saved_run import load
 
     report = ChaosReport("saved history", 0, "")
@@ -120,7 +120,7 @@ def _check(saved: Path) -> None:
         evidence = load(saved)
     except (KeyError, ValueError, zipfile.BadZipFile) as error:
         raise click.ClickException(f"--check {saved}: no saved history ({error})") from error
-    judge(evidence, report)
+    check_saved_run(evidence, report)
     click.echo(report.checked_line)
     if not report.payments_checked:
         click.secho("the file holds no payments, so only transfers were checked", fg="yellow")

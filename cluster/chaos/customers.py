@@ -207,7 +207,7 @@ def moved_money(caller: Caller, numbers: dict[str, int]) -> Counter[Moved]:
     return moved
 
 
-def judge_people(paid: Iterable[CustomerPayment], moved: Counter[Moved]) -> list[str]:
+def check_customer_payments(paid: Iterable[CustomerPayment], moved: Counter[Moved]) -> list[str]:
     """Return a problem for each payment that moved money more or less often than its answers allow."""
     most: Counter[Moved] = Counter()
     least: Counter[Moved] = Counter()

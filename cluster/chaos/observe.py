@@ -61,12 +61,12 @@ class NodeLog:
     problems: list[str] = field(default_factory=list)
 
 
-def read_logs(caller: Caller, layout: Layout, problems: list[str], ballast: Sequence[int] = ()) -> dict[str, NodeLog]:
+def read_logs(caller: Caller, layout: Layout, problems: list[str], preload: Sequence[int] = ()) -> dict[str, NodeLog]:
     """Return every reachable node's log, and add a problem for each unreachable node.
 
     Transfers between preloaded accounts are omitted, but the hash chain still covers them.
     """
-    aside = np.array(sorted(ballast), dtype=np.uint64)
+    aside = np.array(sorted(preload), dtype=np.uint64)
     upto = _common_end(caller, layout)
     logs = {}
     for node_id in layout.node_ids:

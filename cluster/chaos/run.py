@@ -20,18 +20,18 @@ from cluster.chaos.checker.payment_evidence import PaymentEvidence, Row
 from cluster.chaos.checker.payments import check_payments
 from cluster.chaos.checker.records import Records
 from cluster.chaos.cluster_under_test import ClusterUnderTest, open_cluster
-from cluster.chaos.customers import CustomerPayment, CustomerTraffic, customers, judge_people, moved_money
+from cluster.chaos.customers import CustomerPayment, CustomerTraffic, check_customer_payments, customers, moved_money
 from cluster.chaos.history import History, numbers_of
 from cluster.chaos.observe import read_balances, read_logs, resolve
 from cluster.chaos.observe_payments import read_holdings, read_payments, read_reserved
 from cluster.chaos.preload import Preload
 from cluster.chaos.report import ChaosReport
 from cluster.chaos.saved_run import SavedRun
-from cluster.chaos.scenarios import HARMLESS, FaultPlan, carry_out
+from cluster.chaos.scenarios import HARMLESS, FaultPlan, inject_faults
 from cluster.chaos.state_comparison import Comparison
 from cluster.chaos.testbed import ChaosTestbed
 from cluster.chaos.trade import Trade
-from cluster.chaos.trading_groups import groups, never_challenged, settle
+from cluster.chaos.trading_groups import create_groups, groups, never_challenged
 from cluster.chaos.traffic import THINK_S, Traffic
 from cluster.clients import operator_client
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
@@ -55,7 +55,7 @@ WARM_OPERATIONS = 1_000
 AFTER_S = 1.0
 
 
-def ordeal(
+def run_chaos(
     testbed: ChaosTestbed, name: str, plan: FaultPlan, seed: int, say: Say, *, stored: int = 0, think_s: float = THINK_S
 ) -> tuple[ChaosReport, SavedRun]:
     """Run a chaos test, and return its report and evidence.
@@ -93,13 +93,15 @@ async def _chaos_run(
     testbed: ChaosTestbed, report: ChaosReport, plan: FaultPlan, say: Say, stored: int, think_s: float
 ) -> tuple[ChaosReport, SavedRun]:
     history, layout = History(), testbed.layout
-    ballast = Preload(layout, say)
+    preload = Preload(layout, say)
     if stored:
-        await asyncio.to_thread(ballast.store, stored)
+        await asyncio.to_thread(preload.store, stored)
     with operator_caller(layout, deadline_s=30.0) as caller:
         numbers = await asyncio.to_thread(customers, caller)
-        traders, payer = await asyncio.to_thread(settle, caller), await asyncio.to_thread(employer, caller)
-        await asyncio.to_thread(cancellations.decide, caller, [*never_challenged(), *people.never_challenged()])
+        traders, payer = await asyncio.to_thread(create_groups, caller), await asyncio.to_thread(employer, caller)
+        await asyncio.to_thread(
+            cancellations.configure_cancellations, caller, [*never_challenged(), *people.never_challenged()]
+        )
         before = await asyncio.to_thread(read_holdings, caller, [*traders.values(), *payer.values()])
         async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
             issuance, accounts = await _accounts(client)
@@ -110,7 +112,7 @@ async def _chaos_run(
                 BulkTraffic(layout, {one: traders[one] for group in groups() for one in group.customers}),
                 Comparison(layout, caller),
             )  # fmt: skip
-            await _storm(testbed, load, report, plan, say, ballast)
+            await _storm(testbed, load, report, plan, say, preload)
         operations = history.operations()
         await asyncio.to_thread(_resolve, caller, operations, report)
         rows = await asyncio.to_thread(_finish, load.salaries, report)
@@ -118,7 +120,7 @@ async def _chaos_run(
         await asyncio.to_thread(cancellations.until_ended, caller, senders)
         await asyncio.to_thread(_settle, layout, caller)
         evidence = await asyncio.to_thread(
-            _gather, layout, caller, operations, history.reads(), [issuance, *accounts], ballast, report
+            _gather, layout, caller, operations, history.reads(), [issuance, *accounts], preload, report
         )
         moved = await asyncio.to_thread(moved_money, caller, numbers)
         seen = await asyncio.to_thread(read_payments, caller, layout, report.problems)
@@ -131,7 +133,7 @@ async def _chaos_run(
     report.problems += [f"a payment's call was refused: {text}" for text in load.trade.refused_calls]
     payments = PaymentEvidence(load.trade.attempts, seen, before, holds, rows, load.trade.stops, reserved)
     saved = SavedRun(evidence, payments, load.people.paid, moved)
-    judge(saved, report)
+    check_saved_run(saved, report)
     testbed.keep |= bool(report.problems)  # Keep the files for diagnosis.
     return report, saved
 
@@ -145,16 +147,16 @@ def _finish(salaries: BulkTraffic, report: ChaosReport) -> list[Row]:
 
 
 def _gather(
-    layout: Layout, caller: Caller, operations: Records, reads: Records, accounts: list[int], ballast: Preload,
+    layout: Layout, caller: Caller, operations: Records, reads: Records, accounts: list[int], preload: Preload,
     report: ChaosReport,
 ) -> Evidence:  # fmt: skip
     """Collect the evidence: the nodes' own verification, their logs and the final balances."""
     verdict = inspection.verify(layout, caller)
     report.verify_lines = verdict.lines
     report.problems += verdict.problems
-    nodes = read_logs(caller, layout, report.problems, ballast.accounts)
+    nodes = read_logs(caller, layout, report.problems, preload.accounts)
     states = [node_status(caller, address) for address in layout.api_addresses]
-    aside = frozenset(ballast.accounts)
+    aside = frozenset(preload.accounts)
     balances = read_balances(caller, max((state.accounts_total for state in states if state), default=0))
     return Evidence(
         operations,
@@ -170,18 +172,18 @@ def _gather(
 
 
 async def _storm(
-    testbed: ChaosTestbed, load: ChaosLoad, report: ChaosReport, plan: FaultPlan, say: Say, ballast: Preload
+    testbed: ChaosTestbed, load: ChaosLoad, report: ChaosReport, plan: FaultPlan, say: Say, preload: Preload
 ) -> None:
     """Run the load throughout, first without faults as a baseline and then with them."""
     running = asyncio.create_task(load.run())
-    with open_cluster(testbed, say, report.seed, ballast) as cluster:
+    with open_cluster(testbed, say, report.seed, preload) as cluster:
         await _until_warm(load)
         cluster.memory.samples.clear()
         calm_from_ns = time.monotonic_ns()
         psutil.cpu_times_percent()  # Starts the interval that the next call reports.
         await asyncio.sleep(min(max(CALM_S_MIN, plan.seconds / 4), CALM_S_MAX))
         faulted_from_ns = time.monotonic_ns()
-        report.problems += await asyncio.to_thread(carry_out, plan, cluster)
+        report.problems += await asyncio.to_thread(inject_faults, plan, cluster)
         faulted_to_ns = time.monotonic_ns()
         await asyncio.sleep(AFTER_S)
         report.events = cluster.events
@@ -245,14 +247,14 @@ def _resolve(caller: Caller, operations: Records, report: ChaosReport) -> None:
     report.resolved_s = time.monotonic() - started_s
 
 
-def judge(saved: SavedRun, report: ChaosReport) -> None:
+def check_saved_run(saved: SavedRun, report: ChaosReport) -> None:
     """Check a saved run and add the results to the report. A live run is checked from the same saved data."""
     started_s = time.process_time()
     verdict = check(saved.transfers)
     report.checked_per_second = (verdict.operations + verdict.reads) / max(time.process_time() - started_s, 1e-9)
     report.reads = verdict.reads
     report.note_verdict(verdict)
-    report.note_people(saved.paid, judge_people(saved.paid, saved.moved))
+    report.note_people(saved.paid, check_customer_payments(saved.paid, saved.moved))
     payments = saved.payments
     if payments.seen:
         report.problems += check_payments(payments).problems

@@ -76,7 +76,7 @@ class FaultPlan:
     strikes: int = 0
 
 
-def carry_out(plan: FaultPlan, cluster: ClusterUnderTest) -> list[str]:
+def inject_faults(plan: FaultPlan, cluster: ClusterUnderTest) -> list[str]:
     """Inject the plan's faults and return the problems.
 
     A fault that itself fails is a problem too, as it proves nothing.

@@ -9,7 +9,7 @@ from cluster.setup.demo import DemoAccount
 from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import AccountKind
 
-STREETS = 6
+GROUP_COUNT = 6
 OPENING_MINOR = 50_000_000
 _UGX_ISSUANCE = next(one for one in demo.ABROAD if one.value == "UGX/issuance")
 _SYSTEM = (
@@ -34,13 +34,13 @@ def groups() -> list[TradingGroup]:
     return [
         TradingGroup(
             (f"2547410{n:03}01", f"2547410{n:03}02", f"2547410{n:03}03"), (f"31{n:03}", f"32{n:03}"), f"51{n:04}",
-            f"2547420{n:03}01", f"2567740{n:03}01", (f"2567741{n:03}01", f"2567741{n:03}02"), n > STREETS // 2,
+            f"2547420{n:03}01", f"2567740{n:03}01", (f"2567741{n:03}01", f"2567741{n:03}02"), n > GROUP_COUNT // 2,
         )
-        for n in range(1, STREETS + 1)
+        for n in range(1, GROUP_COUNT + 1)
     ]  # fmt: skip
 
 
-def settle(caller: Caller) -> dict[str, int]:
+def create_groups(caller: Caller) -> dict[str, int]:
     """Create all groups' accounts if needed, and return their account numbers by handle."""
     accounts = list(_SYSTEM)
     for group in groups():

@@ -113,7 +113,9 @@ def record_id(account: str, number: str, born: str, kind: str, person: str) -> N
         raise refused(answer.status_name, "CustomerStatus")
     who = f"{found.name or account} (#{found.account_number})"
     output.result(status="ok", **party_fields(found))
-    output.result(proposals.waits(who, answer.proposal_id) if answer.proposal_id else f"{who}: the ID is recorded")
+    output.result(
+        proposals.pending_report(who, answer.proposal_id) if answer.proposal_id else f"{who}: the ID is recorded"
+    )
 
 
 @account.command()
@@ -317,7 +319,7 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **cha
     (result,) = answer.results
     output.result(**party_fields(found))
     if result.status == COMMAND_WAITS:
-        output.result(proposals.waits(f"{found.name or name} (#{found.account_number})", result.proposal_id))
+        output.result(proposals.pending_report(f"{found.name or name} (#{found.account_number})", result.proposal_id))
         return
     if result.status_name == "account_has_balance":
         raise CommandError(f"refused: {result.status_name}. {_why_not_closed(found, name)}", status=result.status_name)

@@ -188,7 +188,7 @@ def business_account(name: str, approval_above: str, business: str, currency: st
         response = api_keys.put_account(caller, account, business)
     output.result(status="ok", business=response.business, account=account)
     text = f"{response.business}: {api_keys.account_text(account)}"
-    output.result(proposals.waits(text, response.proposal_id) if response.proposal_id else text)
+    output.result(proposals.pending_report(text, response.proposal_id) if response.proposal_id else text)
 
 
 @click.command()
@@ -293,7 +293,7 @@ def _report(key_id: str, response: PutKeyResponse) -> None:
     from cluster.operations import api_keys, proposals
 
     if response.proposal_id:
-        output.result(proposals.waits(f"key {key_id}", response.proposal_id), key_id=key_id)
+        output.result(proposals.pending_report(f"key {key_id}", response.proposal_id), key_id=key_id)
     else:
         output.result(api_keys.key_text(response.key), status="ok", **fields_of(response.key))
 

@@ -11,7 +11,7 @@ import click
 
 from cluster import output
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
-from cluster.commands.table_options import ERRORS, FILE, as_saved, check_lines, hand_back
+from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.errors import CommandError, repeatable_with
 from kibubu_admin import progress
@@ -64,7 +64,7 @@ def bulk() -> None:
 @click.option("--allow-duplicates", is_flag=True, help="Allow the same phone number on several lines.")
 @IN_CURRENCY
 @ERRORS
-@as_saved
+@table_format_options
 @AS
 def submit(
     file: Path, payer: str, batch_id: str, currency: str, errors: Path | None, saved: Saved, person: str, *,
@@ -93,7 +93,9 @@ def submit(
             repeats = batches.repeats_of(caller, chosen)
         views.print_batch(batch)
         table = salaries.table
-        hand_back(table, errors, {CORRECTS: lambda line: table.text(line, CORRECTS) or f"{chosen}/line-{line.number}"})
+        report_invalid_lines(
+            table, errors, {CORRECTS: lambda line: table.text(line, CORRECTS) or f"{chosen}/line-{line.number}"}
+        )
     for note in salaries.notes:
         click.echo(note)
     if repeats:
@@ -150,7 +152,7 @@ def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], sho
     funds_minor, repeats = payer_of(caller, batch).available_minor, batches.repeats_of(caller, batch.batch_id)
     if output.is_json():
         output.result(review=views.review_fields(found), available_minor=funds_minor, repeats=repeats)
-    if not output.is_json() or document_preview.somebody_is_there():
+    if not output.is_json() or document_preview.is_interactive():
         views.print_review(found, funds_minor, shown)
     if repeats:
         click.echo(views.repeat_lines(batch, repeats))
@@ -188,10 +190,10 @@ def approve(
         batch = batches.batch_of(caller, batch_id)
         if batch.state == bulk_pb2.BATCH_STATE_SUBMITTED:
             _reviewed(caller, batch, against, shown)
-            if not yes and document_preview.somebody_is_there():
+            if not yes and document_preview.is_interactive():
                 ask_to(f"approve {money(batch.currency, batch.total_minor)}")
         if pay_again is None:  # A script may pay the same wages every week, and cannot confirm that.
-            pay_again = not (batch.corrects or document_preview.somebody_is_there())
+            pay_again = not (batch.corrects or document_preview.is_interactive())
         views.print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
             with repeatable_with(batch_id, has_begun=True, how=_how_to_go_on(batch_id)):

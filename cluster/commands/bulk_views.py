@@ -18,7 +18,7 @@ from rich.text import Text
 
 from cluster import output
 from cluster.json_fields import fields_of
-from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.bulk import batches
 from kibubu_admin.bulk.preview import BatchPreview
 from kibubu_admin.command_name import command_name
@@ -185,7 +185,7 @@ def write_errors(path: Path, batch: bulk_pb2.Batch, refused: Iterable[bulk_pb2.R
 
 
 def _write(path: Path, titles: Sequence[str], lines: Iterable[Sequence[str]], encoding: str = "utf-8-sig") -> None:
-    with whole_file(path) as partial, partial.open("w", encoding=encoding, newline="") as file:
+    with atomic_path(path) as partial, partial.open("w", encoding=encoding, newline="") as file:
         writer = csv.writer(file)
         writer.writerow(titles)
         writer.writerows([as_text(cell) for cell in line] for line in lines)

@@ -45,8 +45,10 @@ def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
         )
         confirmation.confirm_at_terminal(f"This revokes the certificate of {name} on every node.{gap}", yes=yes)
         paths = tls_paths(layout.certificates, role, own)
-        since = revoked_certificates.replace(paths, role, own) if replace else revoked_certificates.good_from(paths)
-        text = revoked_certificates.withdraw(caller, name, since, author)
+        since = (
+            revoked_certificates.replace(paths, role, own) if replace else revoked_certificates.revocation_cutoff(paths)
+        )
+        text = revoked_certificates.revoke(caller, name, since, author)
     output.result(text + gap, name=name, replaced=replace, good_from_time=since)
 
 

@@ -65,7 +65,7 @@ def invite(
             console_users.invite(layout, name, role, token)
     output.result(token, name=name, role=role, invitation=token)
     if proposal_id:
-        output.result(proposals.waits(f"the key of {name}", proposal_id))
+        output.result(proposals.pending_report(f"the key of {name}", proposal_id))
 
 
 @console.command(short_help="Remove a user.")
@@ -97,10 +97,10 @@ def list_people() -> None:
 
 
 def _layout() -> Layout:
-    from cluster.host.plan_state import CARRY, require_plan_folder
+    from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
 
     layout = existing_layout()
     require_plan_folder(layout)
     if not layout.is_local:
-        click.echo(f"to apply this change to the console, {CARRY}", err=True)
+        click.echo(f"to apply this change to the console, {INSTALL_BUNDLES_HINT}", err=True)
     return layout

@@ -10,7 +10,7 @@ import click
 
 from cluster import output
 from cluster.commands.shared_options import AS, AUTHOR, IN_CURRENCY, caller_as
-from cluster.commands.table_options import as_saved
+from cluster.commands.table_options import table_format_options
 from cluster.errors import refused
 from cluster.json_fields import fields_of
 from kibubu_admin.layout import OPERATOR
@@ -60,7 +60,7 @@ def _put(
             accept_unusual=accept_unusual,
         )  # fmt: skip
         try:
-            if yes or document_preview.somebody_is_there():
+            if yes or document_preview.is_interactive():
                 document_preview.confirm(caller, request, yes=yes)
             answer = _ask(caller, request)
         except KibubuError as error:
@@ -70,7 +70,7 @@ def _put(
             f"the ledger records {answer.author}, the name in the certificate, and not {author}: see --as", err=True
         )
     if answer.status == COMMAND_WAITS:
-        output.result(proposals.waits(f"{kind} {answer.key}", answer.proposal_id))
+        output.result(proposals.pending_report(f"{kind} {answer.key}", answer.proposal_id))
         return
     if answer.status not in COMMAND_DONE:
         raise refused(answer.status_name)
@@ -92,7 +92,7 @@ def tariff() -> None:
 @AS
 @YES
 @ACCEPT_UNUSUAL
-@as_saved
+@table_format_options
 def load(file: Path, saved: Saved, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
     """Load the tariff in FILE (TOML or a table).
 
@@ -192,7 +192,7 @@ def document() -> None:
 @AS
 @YES
 @ACCEPT_UNUSUAL
-@as_saved
+@table_format_options
 def put(
     kind: str, file: Path, saved: Saved, key: str, author: str, person: str, *, yes: bool, accept_unusual: bool
 ) -> None:

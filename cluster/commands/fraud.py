@@ -100,34 +100,34 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
     The token alone gives access to the console's held payments. It is printed once, is stored nowhere, and replaces the
     analyst's previous token. For a login with a second factor, use `kibubu console invite`.
     """
-    from cluster.host.plan_state import CARRY, require_plan_folder
+    from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
     from cluster.operations import revoked_certificates
     from kibubu_admin.access.analyst_tokens import new_token, remove_analyst
     from kibubu_admin.access.certificate_authority import CertificateError
-    from kibubu_admin.access.certificates import TlsPaths, make_sealed
+    from kibubu_admin.access.certificates import TlsPaths, issue_with_password
     from kibubu_admin.access.console_users import ANALYST, ConsoleUserError, folder_of
 
     try:
         layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()
         require_plan_folder(layout)
         if not layout.is_local:
-            click.echo(f"to apply this change to the console, {CARRY}", err=True)
+            click.echo(f"to apply this change to the console, {INSTALL_BUNDLES_HINT}", err=True)
         path = layout.analysts_file
         if remove:
             confirm_at_terminal(f"This ends the logins of {name} and revokes their certificate.", yes=yes)
             own = folder_of(path)
-            since = revoked_certificates.good_from(TlsPaths(path, own / f"{name}.crt", path))
+            since = revoked_certificates.revocation_cutoff(TlsPaths(path, own / f"{name}.crt", path))
             remove_analyst(path, name)
             output.result(f"{name} may no longer log in", name=name, removed=True)
             try:
                 with caller_as(OPERATOR) as caller:
-                    output.result(revoked_certificates.withdraw(caller, f"analyst/{name}", since, OPERATOR))
+                    output.result(revoked_certificates.revoke(caller, f"analyst/{name}", since, OPERATOR))
             except click.ClickException as error:
                 again = f"{command_name()} certificate revoke analyst/{name}"
                 raise click.ClickException(f"{error.message}\n  nodes still accept it; run: {again}") from error
             return
         token = new_token(path, name)
-        make_sealed(layout.certificates, folder_of(path), ANALYST, name, token)
+        issue_with_password(layout.certificates, folder_of(path), ANALYST, name, token)
         output.result(token, name=name, token=token)
     except (ConsoleUserError, CertificateError, LayoutError) as error:
         raise click.ClickException(str(error)) from error

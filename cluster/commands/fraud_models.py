@@ -40,7 +40,7 @@ def change_model(
     immediately.
     """
     from cluster.fraud import models
-    from cluster.host.plan_state import CARRY
+    from cluster.host.plan_state import INSTALL_BUNDLES_HINT
 
     if (use is not None) + (challenge is not None) + roll_back > 1:
         raise click.UsageError("give only one of --use, --challenge and --roll-back")
@@ -62,7 +62,9 @@ def change_model(
         if use is not None or roll_back:
             models.start_with_champion(caller, layout)
             if not layout.is_local:
-                click.echo(f"a sidecar restarts with the model named in its bundle, so {CARRY}", err=True)
+                click.echo(
+                    f"a sidecar restarts with the model named in its bundle, so {INSTALL_BUNDLES_HINT}", err=True
+                )
         for address in layout.fraud_addresses:
             report = models.describe(caller, address)
             output.item("sidecars", ("" if layout.is_local else f"{address}: ") + str(report.text), report.fields)

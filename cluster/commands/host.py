@@ -154,7 +154,7 @@ def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
         with operator_caller(read_cluster_file(plan.cluster_file), person) as caller:
             replacing.refuse_unless_lost(plan, caller, name)
             confirmation.confirm(f"This permanently revokes every certificate of {name}.", yes=yes)
-            replacing.withdraw_all(plan, caller, name, person, click.echo)
+            replacing.revoke_all(plan, caller, name, person, click.echo)
         _report(generation.make(plan))
 
 

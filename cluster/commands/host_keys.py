@@ -37,14 +37,14 @@ _INSTALL = "install the bundles, one host at a time"
 def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
     """Show the certificate authorities (CAs) and PIN keys that each running process uses."""
     from cluster.host.keys import described, differences
-    from cluster.host.keys_in_use import look, require
+    from cluster.host.keys_in_use import read_keys_in_use, require
     from cluster.host.plan import read_plan
 
     with cluster_errors():
         plan = read_plan(plan_file)
         if check:
             require(lambda: differences(plan), wait_s, "some processes do not use the keys in this folder:")
-        found = look(plan)
+        found = read_keys_in_use(plan)
     output.result("\n".join(map(described, found)), processes=found)
 
 
@@ -128,13 +128,13 @@ def _report(holders: list[str]) -> None:
 
 def _change(plan: Plan, without: tuple[str, ...], wait_s: int, person: str) -> CaRotation:
     from cluster.host.ca_rotation import CaRotation
-    from cluster.operations.revoked_certificates import withdrawals
+    from cluster.operations.revoked_certificates import revocations
     from kibubu_admin.calls import Caller, operator_tls
     from kibubu_admin.remote_layout import read_cluster_file
 
     layout = read_cluster_file(plan.cluster_file)
     with Caller(layout.api_addresses, operator_tls(layout, person)) as caller:
-        return CaRotation(plan, withdrawals(caller), without, wait_s)
+        return CaRotation(plan, revocations(caller), without, wait_s)
 
 
 @contextlib.contextmanager

@@ -9,7 +9,7 @@ import click
 
 from cluster import output
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
-from cluster.commands.table_options import ERRORS, FILE, as_saved, check_lines, hand_back
+from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
 from cluster.confirmation import YES, confirm_at_terminal
 from kibubu_admin.vocabulary import TIER_MAX
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 @click.option("--tier", type=click.IntRange(0, TIER_MAX), help="The KYC tier for lines without one; 0 has no limits.")
 @IN_CURRENCY
 @ERRORS
-@as_saved
+@table_format_options
 @AS
 @YES
 def import_accounts(
@@ -41,13 +41,13 @@ def import_accounts(
             confirm_at_terminal(f"This opens {len(new):,} accounts, the first for {new[0][1].name}.", yes=yes)
         opened = imports.open_accounts(caller, table, new)
         output.result(f"{opened:,} accounts opened, {there:,} already existed", opened=opened, existing=there)
-        hand_back(table, errors, {})
+        report_invalid_lines(table, errors, {})
 
 
 @click.command("import-labels", short_help="Import labels from a table.")
 @FILE
 @ERRORS
-@as_saved
+@table_format_options
 @AS
 def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) -> None:
     """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
@@ -59,7 +59,7 @@ def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) ->
         table, labels = read_labels(file, saved)
         by_payment = imports.labels_by_payment(caller, table, labels)
         check_lines(table, file, errors)
-        hand_back(table, errors, {})
+        report_invalid_lines(table, errors, {})
         output.result(labels=[])
         for payment_id, report in zip(by_payment, imports.put_labels(caller, by_payment, person), strict=True):
             output.item("labels", str(report.text), {"payment_id": payment_id, **report.fields})

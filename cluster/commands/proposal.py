@@ -38,7 +38,7 @@ def show(proposal_id: str) -> None:
     from cluster.operations import proposals
 
     with caller_as(OPERATOR) as caller:
-        found = proposals.found(caller, proposal_id)
+        found = proposals.get_proposal(caller, proposal_id)
     output.result(proposals.shown(found), **fields_of(found))
 
 
@@ -55,7 +55,7 @@ def approve(proposal_id: str, person: str, *, yes: bool) -> None:
     from cluster.operations import proposals
 
     with caller_as(person) as caller:
-        found = proposals.found(caller, proposal_id)
+        found = proposals.get_proposal(caller, proposal_id)
         click.echo(proposals.shown(found))
         if not yes:
             ask_to("approve")
@@ -73,7 +73,7 @@ def reject(proposal_id: str, person: str, *, yes: bool) -> None:
     from cluster.operations import proposals
 
     with caller_as(person) as caller:
-        found = proposals.found(caller, proposal_id)
+        found = proposals.get_proposal(caller, proposal_id)
         confirm_at_terminal(f"This rejects what {found.maker} has proposed: {found.what}.", yes=yes)
         output.result(proposals.decide(caller, found, approve=False))
 

@@ -24,7 +24,7 @@ ERRORS = click.option(
 _MARKS = {"point": ".", "comma": ","}
 
 
-def as_saved(command: Callable[..., None]) -> Callable[..., None]:
+def table_format_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add --sheet, --decimal-mark and --encoding to a command, which receives them together as `saved`."""
 
     @click.option("--sheet", default="", help="The sheet to read, if several sheets have the required columns.")
@@ -57,9 +57,9 @@ def check_lines(table: Table, file: Path, errors: Path | None) -> None:
         )
 
 
-def hand_back(table: Table, errors: Path | None, added: Mapping[Column, Callable[[Line], str]]) -> None:
+def report_invalid_lines(table: Table, errors: Path | None, added: Mapping[Column, Callable[[Line], str]]) -> None:
     """Write any invalid lines to the --errors file, or raise TableError if that option was not given."""
-    from kibubu_admin.atomic_file import whole_file
+    from kibubu_admin.atomic_file import atomic_path
 
     output.result(wrong_lines=sorted(table.refused()))
     if errors is None or not table.problems:
@@ -67,7 +67,7 @@ def hand_back(table: Table, errors: Path | None, added: Mapping[Column, Callable
         return
     click.echo(table.error(), err=True)
     # Excel reads a file as UTF-8 only if it has a byte order mark.
-    with whole_file(errors) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
+    with atomic_path(errors) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
         table.write_errors(file, added)
     output.result(
         f"{len(table.refused()):,} lines are left out: correct them in {errors}, and submit that file",

@@ -56,7 +56,7 @@ def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | No
             )
     result = answer.results[0]
     if result.status == STATUS_WAITS:
-        output.result(proposals.waits(money(currency.letters, moved_minor), answer.proposal_id))
+        output.result(proposals.pending_report(money(currency.letters, moved_minor), answer.proposal_id))
         return
     if result.status != STATUS_OK:
         raise refused(result.status_name, "Status", moves_money=True)

@@ -11,7 +11,7 @@ import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2
 
 from cluster.host.models import offer
-from cluster.host.plan_state import CARRY, require_plan_folder
+from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
 from cluster.json_fields import fields_of
 from cluster.output import Report
 from cluster.setup.config_files import write_fraud_config
@@ -41,7 +41,7 @@ def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -
                 raise
             raise KibubuError(
                 f"{address}: {error}\n  {done} of {len(layout.fraud_addresses)} sidecars took the model. If a host "
-                f"lacks its files, {CARRY}; then run this command again"
+                f"lacks its files, {INSTALL_BUNDLES_HINT}; then run this command again"
             ) from error
 
 

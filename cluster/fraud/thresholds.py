@@ -63,7 +63,7 @@ def change(caller: Caller, changes: Sequence[str], author: str, sidecars: Sequen
     )
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
     if answer.status == COMMAND_WAITS:
-        return proposals.waits("the change", answer.proposal_id)
+        return proposals.pending_report("the change", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
         raise KibubuError(f"{answer.status_name}: somebody else changed it meanwhile; look again")
     return Report(

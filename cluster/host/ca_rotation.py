@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.host import signing_requests
 from cluster.host.certificate_rules import is_usable_root
-from cluster.host.keys_in_use import KeysInUse, look, require
+from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
 from cluster.host.plan import EXTERNAL, OWN, Plan
 from cluster.host.services import HostError
 from cluster.host.signing_requests import read_certificates
@@ -39,7 +39,7 @@ def begin(plan: Plan, outside: Path | None) -> list[str]:
     if (outside is None) != (plan.file.authority == OWN):
         raise HostError(f'--authority: must be given if and only if the plan says authority = "{EXTERNAL}"')
     folder = plan.certificates
-    with certificate_authority.alone(folder):
+    with certificate_authority.folder_lock(folder):
         trusted = certificate_authority.trusted(folder)
         if not is_under_way(plan):
             made = (
@@ -47,7 +47,7 @@ def begin(plan: Plan, outside: Path | None) -> list[str]:
                 if outside
                 else [certificate_authority.make_successor(folder / _SUCCESSOR_KEY)]
             )
-            certificate_authority.write_whole(
+            certificate_authority.write_atomically(
                 folder / _SUCCESSOR, b"".join(one.public_bytes(Encoding.PEM) for one in made), 0o644
             )
         new = read_certificates(folder / _SUCCESSOR)
@@ -127,7 +127,7 @@ class CaRotation:
     def drop(self, confirm: Callable[[], None]) -> None:
         self._require(self._uncertified, self._distrusting, self._processes_behind, self._callers_behind)
         confirm()
-        with certificate_authority.alone(self._folder):
+        with certificate_authority.folder_lock(self._folder):
             certificate_authority.write_trusted(
                 self._folder, self._new, proved=certificate_authority.roles_are_proved(self._folder)
             )
@@ -145,7 +145,7 @@ class CaRotation:
             if self._plan.file.authority != OWN:
                 signing_requests.request(self._plan, one.role, one.name)
             elif one not in self._planned:
-                certificates.sign_anew(self._folder, one.cert, one.role, one.name)
+                certificates.reissue(self._folder, one.cert, one.role, one.name)
             elif one.cert.exists():
                 certificates.renew(tls_paths(self._folder, one.role, one.name), one.role, one.name, one.begins)
         return list(map(str, waiting))
@@ -158,7 +158,7 @@ class CaRotation:
 
     def _require(self, *rules: Callable[[list[KeysInUse]], list[str]]) -> None:
         def obstacles() -> list[str]:
-            found = look(self._plan, self._without)
+            found = read_keys_in_use(self._plan, self._without)
             troubles = [f"{one} {one.trouble}" for one in found if one.trouble]
             return troubles or next(filter(None, (rule(found) for rule in rules)), [])
 

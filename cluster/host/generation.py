@@ -20,7 +20,7 @@ from cluster.host.plan_state import PlanState, put, read_record, write_record
 from cluster.host.service_files import configuration, files_of
 from cluster.host.services import HostError
 from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
-from kibubu_admin.access.certificate_authority import alone
+from kibubu_admin.access.certificate_authority import folder_lock
 from kibubu_admin.access.certificates import ensure_certificates, ensure_pin_key, ensure_session_key, tls_paths
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.remote_layout import read_cluster_file
@@ -40,7 +40,7 @@ def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
     """
     for host, service in plan.processes():
         configuration(plan, host, service)  # Find mistakes in the plan before anything is written.
-    with alone(plan.folder):
+    with folder_lock(plan.folder):
         record, made = _bring_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan))
         if plan.file.authority == OWN:
             ensure_certificates(plan.certificates, _to_keep_good(plan))

@@ -14,7 +14,7 @@ from cluster.host.bundle import MANIFEST, Bundle, Manifest, digest, encoded, ins
 from cluster.host.service_files import CA, PIN_KEY
 from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, Service, under
 from cluster.host.units import SYSUSERS, TMPFILES
-from kibubu_admin.access.certificate_authority import trusted, write_whole
+from kibubu_admin.access.certificate_authority import trusted, write_atomically
 
 SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
 
@@ -129,7 +129,7 @@ def _put(root: Path, path: Path, content: bytes) -> bool:
     differs = not target.exists() or target.read_bytes() != content
     written = target.with_name(f".{target.name}.new") if differs else target
     if differs:
-        write_whole(written, content, SERVICE_FILE_MODE)
+        write_atomically(written, content, SERVICE_FILE_MODE)
     written.chmod(SERVICE_FILE_MODE if service else SYSTEM_FILE_MODE)
     if service and root == ROOT:
         shutil.chown(written, service.user, service.user)

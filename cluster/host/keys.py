@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import secrets
 
-from cluster.host.keys_in_use import KeysInUse, look, require
+from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
 from cluster.host.plan import Plan
 from cluster.host.services import HostError
 from cluster.host.signing_requests import read_certificates
-from kibubu_admin.access.certificate_authority import alone, trusted
+from kibubu_admin.access.certificate_authority import folder_lock, trusted
 from kibubu_admin.access.certificates import PIN_KEY_BYTES, tls_paths, write_secret
 from kibubu_client.certificates import NODE, authority_id, signers_of
 from kibubu_process.pin_key_file import content_of, fingerprint_of, keys_in
@@ -26,7 +26,9 @@ def described(one: KeysInUse) -> str:
 def differences(plan: Plan) -> list[str]:
     """Return a line for each process that does not use the plan folder's CAs and PIN key."""
     newest = _pin_keys(plan)[-1]
-    found = ((one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest)) for one in look(plan))
+    found = (
+        (one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest)) for one in read_keys_in_use(plan)
+    )
     return [f"{one} {difference}" for one, difference in found if difference]
 
 
@@ -36,11 +38,11 @@ def add_pin_key(plan: Plan, wait_s: float) -> str:
     The nodes must be using the folder's newest key. An outdated copy of the folder would lack a key, and a node given
     its bundle would not start again.
     """
-    with alone(plan.pin_key_file.parent):
+    with folder_lock(plan.pin_key_file.parent):
         keys, successor = _pin_keys(plan), secrets.token_bytes(PIN_KEY_BYTES)
 
         def obstacles() -> list[str]:
-            nodes = (one for one in look(plan) if one.role == NODE)
+            nodes = (one for one in read_keys_in_use(plan) if one.role == NODE)
             return [f"{one} {why}" for one in nodes if (why := one.trouble or _of_pin_key(one, keys[-1]))]
 
         require(obstacles, wait_s, "no new PIN key was made: first every node must use this folder's PIN key")

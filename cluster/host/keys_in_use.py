@@ -47,7 +47,7 @@ class KeysInUse:
         return self.failure
 
 
-def look(plan: Plan, without: Collection[str] = ()) -> list[KeysInUse]:
+def read_keys_in_use(plan: Plan, without: Collection[str] = ()) -> list[KeysInUse]:
     """Return the keys in use by every process that has a certificate, except on the hosts in `without`."""
     processes = [(host, one.name, one.role) for host, one in plan.processes() if one.role and host not in without]
     with ThreadPoolExecutor(len(processes) or 1) as threads:

@@ -8,11 +8,11 @@ from typing import Literal
 import msgspec
 
 from cluster.host.services import HostError
-from kibubu_admin.access.certificate_authority import write_whole
+from kibubu_admin.access.certificate_authority import write_atomically
 from kibubu_admin.layout import Layout
 
 RECORD = "record.json"
-CARRY = "run `kibubu host make`, and install the bundles"
+INSTALL_BUNDLES_HINT = "run `kibubu host make`, and install the bundles"
 
 
 class PlanState(msgspec.Struct):
@@ -50,5 +50,5 @@ def put(path: Path, content: bytes, mode: int = 0o600) -> bool:
     if path.exists() and path.read_bytes() == content:
         return False
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    write_whole(path, content, mode)
+    write_atomically(path, content, mode)
     return True

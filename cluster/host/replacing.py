@@ -24,7 +24,7 @@ def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:
         raise HostError(f"the node of {host} answers, so it is not lost; to replace it anyway, stop it first")
 
 
-def withdraw_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -> None:
+def revoke_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -> None:
     """Revoke all certificates of a host.
 
     The plan's own CA reissues them now; for an external CA, `make` writes requests.
@@ -33,8 +33,8 @@ def withdraw_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -
         paths = tls_paths(plan.certificates, service.role, host)
         if not paths.cert.exists():
             continue
-        since = revoked_certificates.good_from(paths)
-        say(revoked_certificates.withdraw(caller, f"{service.role}/{host}", since, person))
+        since = revoked_certificates.revocation_cutoff(paths)
+        say(revoked_certificates.revoke(caller, f"{service.role}/{host}", since, person))
         if plan.file.authority == OWN:
             revoked_certificates.replace(paths, service.role, host)
         else:

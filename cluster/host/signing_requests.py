@@ -18,13 +18,13 @@ from cluster.host.certificate_rules import broken_rule, ends_soon, names_for, us
 from cluster.host.plan import EXTERNAL, Plan
 from cluster.host.plan_state import put
 from cluster.host.services import HostError
-from kibubu_admin.access.certificate_authority import alone, key_usage, pem_of, roles_are_proved, write_trusted
+from kibubu_admin.access.certificate_authority import folder_lock, key_usage, pem_of, roles_are_proved, write_trusted
 from kibubu_admin.access.certificates import tls_paths
 
 
 def write(plan: Plan) -> list[Path]:
     """Write a request for each certificate that is missing or expires soon, and return all pending requests."""
-    with alone(plan.certificates):
+    with folder_lock(plan.certificates):
         for role, name in plan.certified:
             cert = tls_paths(plan.certificates, role, name).cert
             if not cert.exists() or ends_soon(read_certificates(cert)[0]):
@@ -65,7 +65,7 @@ def accept(plan: Plan, answers: Sequence[Path], authority: Path | None) -> list[
     ca = plan.certificates / "ca.crt"
     if authority is None and not ca.exists():
         raise HostError("--authority: missing, must be the file of the authority's own certificate")
-    with alone(plan.certificates):
+    with folder_lock(plan.certificates):
         trusted, taken = read_certificates(authority or ca), {}
         for path in answers:
             chain = read_certificates(path)

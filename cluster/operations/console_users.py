@@ -64,8 +64,8 @@ def remove(layout: Layout, caller: Caller, name: str) -> None:
     person = console_users.read_people(layout.people_file).get(name)
     if person is None:
         raise ConsoleUserError(f"NAME: nobody is called {name!r}")
-    since = revoked_certificates.good_from(console_users.own_tls(layout.people_file, layout.certificates, name))
-    revoked_certificates.withdraw(caller, f"{person.role}/{name}", since, OPERATOR)
+    since = revoked_certificates.revocation_cutoff(console_users.own_tls(layout.people_file, layout.certificates, name))
+    revoked_certificates.revoke(caller, f"{person.role}/{name}", since, OPERATOR)
     _withdraw_key(caller, person)
     console_users.remove(layout.people_file, name)
 

@@ -12,7 +12,7 @@ from kibubu_admin.calls import Caller
 from kibubu_client.errors import KibubuError
 
 
-def somebody_is_there() -> bool:
+def is_interactive() -> bool:
     """Return whether a person can be prompted. A script is not prompted, and continues unless the leader refuses."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 

@@ -34,7 +34,7 @@ def change(caller: Caller, mode: str, author: str) -> Report:
     )
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
     if answer.status == COMMAND_WAITS:
-        return proposals.waits(f"the change to {mode}", answer.proposal_id)
+        return proposals.pending_report(f"the change to {mode}", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
         raise KibubuError(f"mode: {answer.status_name}")
     return Report(MEANINGS[mode], status="ok", mode=mode)

@@ -43,7 +43,7 @@ def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: s
     )
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
     if answer.status == COMMAND_WAITS:
-        return proposals.waits("the label", answer.proposal_id)
+        return proposals.pending_report("the label", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
         raise KibubuError(f"{answer.status_name}: nothing was changed")
     return Report(

@@ -12,7 +12,7 @@ from cluster.setup import api_edge, demo, sandbox, system_accounts
 from cluster.setup.config_files import prepare
 from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
-from kibubu_admin.access.certificates import demand_roles, renew_authority, tls_paths
+from kibubu_admin.access.certificates import renew_authority, require_server_roles, tls_paths
 from kibubu_admin.access.console_users import ConsoleUserError
 from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.command_name import command_name
@@ -151,7 +151,7 @@ def _demand_roles_once_proved(layout: Layout, say: Say) -> None:
     if silent:
         say(f"certificates: restart {', '.join(silent)}; `kibubu up` then makes callers check the roles of servers")
         return
-    demand_roles(layout.certificates)
+    require_server_roles(layout.certificates)
     say("certificates: from now on, each process checks the role of the servers that it calls")
 
 

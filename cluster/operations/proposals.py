@@ -21,7 +21,7 @@ _STATES = {
 }
 
 
-def waits(what: str, proposal_id: str) -> Report:
+def pending_report(what: str, proposal_id: str) -> Report:
     """Return a report that says that a change needs a second approver, and how to approve it."""
     return Report(
         f"{what} waits for another person: proposal {proposal_id}\n"
@@ -51,7 +51,7 @@ def _proposed_at(one: config_pb2.Proposal) -> datetime:
     return datetime.fromtimestamp(one.propose_time_ns // 1_000_000_000, UTC)
 
 
-def found(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
+def get_proposal(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
     """Return the proposal with this ID. Raises KibubuError if it does not exist."""
     request = config_pb2.GetProposalRequest(proposal_id=proposal_id)
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetProposal, request)

@@ -20,7 +20,7 @@ NAME_FORM = re.compile(r"[a-z]+/[^/\s\"\\]{1,64}", re.ASCII)
 _TRIES_MAX = 5  # Somebody else may change the document at the same time.
 
 
-def good_from(paths: TlsPaths) -> datetime.datetime:
+def revocation_cutoff(paths: TlsPaths) -> datetime.datetime:
     """Return the second after the current certificate's start of validity, or now if there is no certificate."""
     try:
         newest = x509.load_pem_x509_certificate(paths.cert.read_bytes()).not_valid_before_utc
@@ -31,12 +31,12 @@ def good_from(paths: TlsPaths) -> datetime.datetime:
 
 def replace(paths: TlsPaths, role: str, name: str) -> datetime.datetime:
     """Issue a replacement certificate, and return the cut-off time that revokes the old one but not the new one."""
-    earliest = good_from(paths)
+    earliest = revocation_cutoff(paths)
     renew(paths, role, name, earliest)
     return earliest
 
 
-def withdrawals(caller: Caller) -> dict[str, datetime.datetime]:
+def revocations(caller: Caller) -> dict[str, datetime.datetime]:
     """Return each revoked ROLE/NAME with the time from which its certificates are valid again. Raises KibubuError."""
     refused = tomllib.loads(_document(caller).document.body.decode())
     return {uri.removeprefix(f"spiffe://{TRUST_DOMAIN}/"): since for uri, since in refused.items()}
@@ -50,7 +50,7 @@ def _document(caller: Caller) -> config_pb2.GetDocumentResponse:
     return found
 
 
-def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
+def revoke(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
     """Revoke every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises KibubuError."""
     for _ in range(_TRIES_MAX):
         found = _document(caller)

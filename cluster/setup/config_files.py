@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from cluster.setup.pin_key import bring_pin_key
+from cluster.setup.pin_key import ensure_local_pin_key
 from kibubu_admin.access.certificates import ensure_certificates, ensure_session_key, tls_paths
 from kibubu_admin.layout import (
     API,
@@ -47,7 +47,7 @@ def prepare(layout: Layout) -> None:
     for folder in ("config", "data", "logs", "run"):
         (layout.home / folder).mkdir(parents=True, exist_ok=True, mode=0o700)
     ensure_certificates(layout.certificates, CERTIFIED)
-    bring_pin_key(layout)
+    ensure_local_pin_key(layout)
     ensure_session_key(layout.session_key_file)
     _mark_new_cluster(layout)
     for node_id in NODE_IDS:

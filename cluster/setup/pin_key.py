@@ -9,7 +9,7 @@ from kibubu_admin.layout import NODE_IDS, Layout
 _LEDGERS = ("raft", "ledger", "snapshots")  # The folders of node/storage/data_folder.py. An empty disk has lost+found.
 
 
-def bring_pin_key(layout: Layout) -> None:
+def ensure_local_pin_key(layout: Layout) -> None:
     """Create the PIN key if it is missing.
 
     Raises CertificateError if a ledger exists, as all its PINs would then fail.

@@ -9,7 +9,7 @@ import json
 from pathlib import Path
 
 from kibubu_admin.access import console_users
-from kibubu_admin.access.certificate_authority import alone, write_whole
+from kibubu_admin.access.certificate_authority import folder_lock, write_atomically
 from kibubu_admin.access.console_users import ConsoleUserError
 
 ANALYSTS_MAX = 1_000
@@ -31,7 +31,7 @@ def read_analysts(path: Path) -> dict[str, str]:
 def new_token(path: Path, name: str) -> str:
     """Create and return a token for this analyst, replacing any earlier token. Raises ConsoleUserError."""
     console_users.check_name(name)
-    with alone(path.parent):  # Without the lock, this could restore an analyst whom another command is removing.
+    with folder_lock(path.parent):  # Without the lock, this could restore an analyst whom another command is removing.
         analysts, token = read_analysts(path), console_users.new_token()
         if name not in analysts and len(analysts) >= ANALYSTS_MAX:
             raise ConsoleUserError(f"NAME: there are {ANALYSTS_MAX} analysts already")
@@ -41,7 +41,7 @@ def new_token(path: Path, name: str) -> str:
 
 def remove_analyst(path: Path, name: str) -> None:
     """Remove an analyst's token and certificate. Raises ConsoleUserError if there is no such analyst."""
-    with alone(path.parent):
+    with folder_lock(path.parent):
         analysts = read_analysts(path)
         if analysts.pop(name, None) is None:
             raise ConsoleUserError(f"NAME: there is no analyst {name!r}")
@@ -50,4 +50,4 @@ def remove_analyst(path: Path, name: str) -> None:
 
 
 def _write(path: Path, analysts: dict[str, str]) -> None:
-    write_whole(path, json.dumps(analysts, indent=1).encode(), 0o600)
+    write_atomically(path, json.dumps(analysts, indent=1).encode(), 0o600)

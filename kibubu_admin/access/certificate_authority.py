@@ -41,7 +41,7 @@ class CertificateAuthority:
 
 
 @contextlib.contextmanager
-def alone(folder: Path) -> Iterator[None]:
+def folder_lock(folder: Path) -> Iterator[None]:
     """Lock the folder, so that concurrent commands neither create two CAs nor mix up certificates and keys."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
@@ -60,7 +60,7 @@ def trusted(folder: Path) -> list[x509.Certificate]:
         raise CertificateError(f"{folder / 'ca.crt'} holds no certificate: {error}") from error
 
 
-def signing(folder: Path, now: datetime.datetime) -> CertificateAuthority:
+def signing_authority(folder: Path, now: datetime.datetime) -> CertificateAuthority:
     """Return the CA that signs new certificates. Raises CertificateError if it is expired or its key is unusable."""
     authority = _found(folder)
     ends = authority.certificate.not_valid_after_utc
@@ -74,7 +74,7 @@ def make(folder: Path, now: datetime.datetime) -> None:
     """Create the CA. If only its certificate was lost, reuse the key, so that issued certificates stay valid."""
     is_new = not (folder / "ca.key").exists()
     if is_new:
-        write_whole(folder / "ca.key", pem_of(ec.generate_private_key(ec.SECP256R1())), 0o400)
+        write_atomically(folder / "ca.key", pem_of(ec.generate_private_key(ec.SECP256R1())), 0o400)
     key = _key(folder)
     issuers = (x509.load_pem_x509_certificate(path.read_bytes()).issuer for path in folder.glob("*-*.crt"))
     name = _RELEASED_NAME if not is_new and _name_of(key) not in issuers else _name_of(key)
@@ -85,7 +85,7 @@ def make(folder: Path, now: datetime.datetime) -> None:
 def make_successor(key_file: Path) -> x509.Certificate:
     """Create the key of a new CA for a rotation, and return its certificate, which no process trusts yet."""
     key = ec.generate_private_key(ec.SECP256R1())
-    write_whole(key_file, pem_of(key), 0o400)
+    write_atomically(key_file, pem_of(key), 0o400)
     return _signed_by_itself(key, _name_of(key), datetime.datetime.now(datetime.UTC))
 
 
@@ -114,10 +114,10 @@ def roles_are_proved(folder: Path) -> bool:
 def write_trusted(folder: Path, certificates: list[x509.Certificate], *, proved: bool) -> None:
     """Write `ca.crt`. The signing CA must come first, because release 0.1.0 expects it there."""
     pem = b"".join(one.public_bytes(serialization.Encoding.PEM) for one in certificates)
-    write_whole(folder / "ca.crt", (ROLES_PROVED + b"\n") * proved + pem, 0o644)
+    write_atomically(folder / "ca.crt", (ROLES_PROVED + b"\n") * proved + pem, 0o644)
 
 
-def write_whole(path: Path, content: bytes, mode: int) -> None:
+def write_atomically(path: Path, content: bytes, mode: int) -> None:
     """Write a file atomically and durably. It has the given mode from the moment it is created."""
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
@@ -138,7 +138,7 @@ def pem_of(key: ec.EllipticCurvePrivateKey, password: bytes = b"") -> bytes:
     return key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, sealed)
 
 
-def begun(
+def certificate_builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey | CertificatePublicKeyTypes,
     begins: datetime.datetime, ends: datetime.datetime,
 ) -> x509.CertificateBuilder:  # fmt: skip
@@ -200,7 +200,7 @@ def _name_of(key: ec.EllipticCurvePrivateKey) -> x509.Name:
 
 def _signed_by_itself(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime.datetime) -> x509.Certificate:
     return (
-        begun(name, name, key, now - _CLOCK_SKEW, now + datetime.timedelta(days=VALID_DAYS))
+        certificate_builder(name, name, key, now - _CLOCK_SKEW, now + datetime.timedelta(days=VALID_DAYS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage(signs_certificates=True), critical=True)
         .sign(key, hashes.SHA256())

@@ -23,11 +23,11 @@ from kibubu_admin.access import certificate_authority
 from kibubu_admin.access.certificate_authority import (
     CertificateAuthority,
     CertificateError,
-    alone,
-    begun,
+    certificate_builder,
+    folder_lock,
     key_usage,
     pem_of,
-    write_whole,
+    write_atomically,
 )
 from kibubu_admin.vocabulary import CONSOLE_ROLES
 from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
@@ -58,13 +58,13 @@ def ensure_certificates(folder: Path, wanted: list[tuple[str, str]]) -> list[str
 
     Valid certificates are kept. The CA is created if the folder has none. Raises CertificateError if it cannot sign.
     """
-    with alone(folder):
+    with folder_lock(folder):
         if not (folder / "ca.crt").exists():
             certificate_authority.make(folder, _now())
         signers = [one for one in certificate_authority.trusted(folder) if one.not_valid_after_utc > _now()]
         missing = [(role, name) for role, name in wanted if not _is_good(tls_paths(folder, role, name), signers, role)]
         for role, name in missing:
-            _issue(certificate_authority.signing(folder, _now()), tls_paths(folder, role, name), role, name)
+            _issue(certificate_authority.signing_authority(folder, _now()), tls_paths(folder, role, name), role, name)
     return [f"{role}/{name}" for role, name in missing]
 
 
@@ -73,38 +73,38 @@ def renew_authority(folder: Path) -> datetime.datetime:
 
     Raises CertificateError if it cannot be renewed.
     """
-    with alone(folder):
+    with folder_lock(folder):
         return certificate_authority.renew(folder, _now(), datetime.timedelta(days=_VALID_DAYS) + _RENEW_BEFORE)
 
 
-def demand_roles(folder: Path) -> None:
+def require_server_roles(folder: Path) -> None:
     """Make clients refuse servers whose certificate does not name their role. Call this only once all servers' do."""
-    with alone(folder):
+    with folder_lock(folder):
         certificate_authority.write_trusted(folder, certificate_authority.trusted(folder), proved=True)
 
 
 def renew(paths: TlsPaths, role: str, name: str, earliest: datetime.datetime) -> None:
     """Replace a certificate and its key. The new certificate's validity starts no earlier than `earliest`."""
     folder = paths.ca.parent
-    with alone(folder):
-        _issue(certificate_authority.signing(folder, _now()), paths, role, name, earliest=earliest)
+    with folder_lock(folder):
+        _issue(certificate_authority.signing_authority(folder, _now()), paths, role, name, earliest=earliest)
 
 
-def sign_anew(folder: Path, cert: Path, role: str, name: str) -> None:
+def reissue(folder: Path, cert: Path, role: str, name: str) -> None:
     """Reissue a certificate for the same key, for keys that only their owner can decrypt."""
     former = x509.load_pem_x509_certificate(cert.read_bytes())
-    with alone(folder):
-        signer = certificate_authority.signing(folder, _now())
-        write_whole(cert, _signed(signer, former.public_key(), role, name, former.not_valid_before_utc), 0o644)
+    with folder_lock(folder):
+        signer = certificate_authority.signing_authority(folder, _now())
+        write_atomically(cert, _signed(signer, former.public_key(), role, name, former.not_valid_before_utc), 0o644)
 
 
-def make_sealed(folder: Path, own: Path, role: str, name: str, password: str) -> None:
+def issue_with_password(folder: Path, own: Path, role: str, name: str, password: str) -> None:
     """Issue a person's certificate into the folder `own`, with its private key encrypted by the password."""
     ensure_certificates(folder, [])
     own.mkdir(parents=True, exist_ok=True, mode=0o700)
     paths = TlsPaths(folder / "ca.crt", own / f"{name}.crt", own / f"{name}.key")
-    with alone(folder):
-        _issue(certificate_authority.signing(folder, _now()), paths, role, name, password.encode())
+    with folder_lock(folder):
+        _issue(certificate_authority.signing_authority(folder, _now()), paths, role, name, password.encode())
 
 
 def ensure_pin_key(path: Path) -> None:
@@ -121,7 +121,7 @@ def ensure_session_key(path: Path) -> None:
 def write_secret(path: Path, content: bytes) -> None:
     """Atomically write a file that only its owner can ever read."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    write_whole(path, content, 0o400)
+    write_atomically(path, content, 0o400)
 
 
 def _now() -> datetime.datetime:
@@ -137,7 +137,7 @@ def _issue(
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _signed(by, key.public_key(), role, name, earliest)
     write_secret(paths.key, pem_of(key, password))
-    write_whole(paths.cert, certificate, 0o644)
+    write_atomically(paths.cert, certificate, 0o644)
 
 
 def _signed(
@@ -152,7 +152,7 @@ def _signed(
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
     now, issuer = _now(), by.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     certificate = (
-        begun(
+        certificate_builder(
             subject,
             by.certificate.subject,
             key,

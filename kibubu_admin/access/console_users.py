@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 from cryptography.hazmat.primitives import serialization
 
-from kibubu_admin.access.certificate_authority import alone, write_whole
-from kibubu_admin.access.certificates import TlsPaths, make_sealed
+from kibubu_admin.access.certificate_authority import folder_lock, write_atomically
+from kibubu_admin.access.certificates import TlsPaths, issue_with_password
 from kibubu_admin.vocabulary import CONSOLE_ROLES
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = CONSOLE_ROLES
@@ -64,18 +64,18 @@ def check_name(name: str) -> None:
 def add(path: Path, certificates: Path, name: str, person: ConsoleUser, token: str) -> None:
     """Add a user, replacing any user of the same name. Raises ConsoleUserError or CertificateError."""
     check_name(name)
-    with alone(path.parent):
+    with folder_lock(path.parent):
         people = read_people(path)
         if name not in people and len(people) >= PEOPLE_MAX:
             raise ConsoleUserError(f"NAME: there are {PEOPLE_MAX:,} people already")
-        make_sealed(certificates, folder_of(path), person.role, name, token)
+        issue_with_password(certificates, folder_of(path), person.role, name, token)
         _write(path, people | {name: person})
 
 
 def remove(path: Path, name: str) -> None:
     """Remove a user and their certificate. Raises ConsoleUserError."""
     check_name(name)  # The name becomes part of a path, and other keys are stored nearby.
-    with alone(path.parent):
+    with folder_lock(path.parent):
         _write(path, {other: person for other, person in read_people(path).items() if other != name})
         remove_certificate(path, name)
 
@@ -115,4 +115,4 @@ def secret_of(key: bytes, purpose: bytes = b"own API key") -> str:
 
 
 def _write(path: Path, people: dict[str, ConsoleUser]) -> None:
-    write_whole(path, msgspec.json.format(msgspec.json.encode(people)), 0o600)
+    write_atomically(path, msgspec.json.format(msgspec.json.encode(people)), 0o600)

@@ -6,7 +6,7 @@ import csv
 from collections.abc import Iterable
 from pathlib import Path
 
-from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.money import plain
 from kibubu_admin.reports.books import Line
 from kibubu_client.currencies import Currency
@@ -25,7 +25,7 @@ class TooLongError(Exception):
 def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
     """Stream the lines into a CSV file and return their number. Amounts are plain decimals, and times are local."""
     count = 0
-    with whole_file(path) as partial, partial.open("w", encoding="utf-8", newline="") as file:
+    with atomic_path(path) as partial, partial.open("w", encoding="utf-8", newline="") as file:
         writer = csv.writer(file)
         writer.writerow(_CSV_TITLES)
         for count, line in enumerate(lines, 1):  # noqa: B007

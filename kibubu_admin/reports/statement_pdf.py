@@ -11,7 +11,7 @@ from fpdf import FPDF
 from fpdf.enums import TableCellFillMode
 from fpdf.fonts import FontFace
 
-from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.reports.books import Line
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
 from kibubu_client.currencies import Currency
@@ -72,5 +72,5 @@ def write_pdf(path: Path, heading: Heading, lines: Sequence[Line]) -> None:
         for line in lines:
             cells = (f"{line.time:%d/%m/%Y %H:%M:%S}", line.receipt, line.kind, line.other_party, line.note)
             table.row((*cells, text_of(line.amount_minor), text_of(line.balance_minor)))
-    with whole_file(path) as partial:
+    with atomic_path(path) as partial:
         pdf.output(str(partial))

@@ -101,7 +101,7 @@ def _wrong_in_command(line: str) -> Iterator[str]:
     if not words or words[0] == "--help":
         return  # named, not called
     try:
-        with patch.dict(os.environ), output.of_one_command():  # --cluster and --output act while they are parsed
+        with patch.dict(os.environ), output.command_output():  # --cluster and --output act while they are parsed
             command.make_context(line, words)
     except click.UsageError as error:
         if "does not exist" not in error.message:

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from cluster.chaos.run import CLIENT_DEADLINE_S, ordeal
+from cluster.chaos.run import CLIENT_DEADLINE_S, run_chaos
 from cluster.chaos.scenarios import FaultPlan, scenarios
 from cluster.chaos.testbed import open_testbed
 from kibubu_admin.layout import Layout
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 def test_every_transfer_is_answered_while_the_sidecar_is_away(tmp_path: Path) -> None:
     faults = scenarios()["sidecar"].faults
     with open_testbed(Layout(home=tmp_path, port_base=0), frozenset(), print) as testbed:
-        report, saved = ordeal(testbed, "sidecar", FaultPlan(faults, seconds=6.0), 1, print)
+        report, saved = run_chaos(testbed, "sidecar", FaultPlan(faults, seconds=6.0), 1, print)
     assert report.problems == []
     assert {event.fault for event in report.events} == {"sidecar-killed", "sidecar-stopped"}
     assert (report.surely_not, report.unknown) == (0, 0)

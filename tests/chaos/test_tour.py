@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from cluster.chaos.requirements import forbidden
-from cluster.chaos.run import ordeal
+from cluster.chaos.run import run_chaos
 from cluster.chaos.saved_run import load
 from cluster.chaos.scenarios import TOUR, FaultPlan, scenarios
 from cluster.chaos.testbed import open_testbed
@@ -94,11 +94,11 @@ def judged_again(file: Path) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.skipif(bool(forbidden(("shim", "volumes"))), reason="; ".join(forbidden(("shim", "volumes"))))
 def test_disks_that_lie_about_syncs_are_found(tmp_path: Path) -> None:
-    """The canary: acknowledged transfers are gone on all nodes, and the ordeal must say so."""
+    """The canary: acknowledged transfers are gone on all nodes, and the chaos run must report it."""
     (lying,) = scenarios()["lying-disks"].faults
     here = Layout(home=tmp_path, port_base=0)
     with open_testbed(here, lying.needs, print) as testbed:
-        report, _ = ordeal(testbed, "lying-disks", FaultPlan((lying,), seconds=1.0, strikes=1), 1, print)
+        report, _ = run_chaos(testbed, "lying-disks", FaultPlan((lying,), seconds=1.0, strikes=1), 1, print)
     found = "\n".join(report.problems)
     assert "an acknowledged transfer is not in the log" in found or "did not come back" in found, found
 

@@ -58,14 +58,14 @@ def test_a_person_is_asked_and_a_script_is_not(
         return plan in result.stderr, change in caller.asked
 
     assert shows_and_sends() == (False, True)
-    monkeypatch.setattr(confirmation, "somebody_is_there", lambda: True)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: True)
     assert shows_and_sends(answer="\n") == (True, False)
     assert shows_and_sends(answer="y\n") == (True, True)
     assert shows_and_sends("--yes") == (False, True)
 
 
 def confirmed(monkeypatch: pytest.MonkeyPatch, line: str, **answers: object) -> ScriptedCaller:
-    monkeypatch.setattr(confirmation, "somebody_is_there", lambda: True)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: True)
     answer_commands(monkeypatch, caller := ScriptedCaller(**READINGS | answers))
     CliRunner().invoke(main, line.split(), input="y\n", catch_exceptions=False)
     return caller
@@ -96,7 +96,7 @@ def test_the_reversal_that_was_shown_is_decided_and_none_is_chosen_among_several
 
 
 def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(confirmation, "somebody_is_there", lambda: False)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: False)
     confirmation.confirm("This replaces n3.", yes=True)
     with pytest.raises(CommandError, match=r"This replaces n3.\n.*--yes") as refusal:
         confirmation.confirm("This replaces n3.", yes=False)

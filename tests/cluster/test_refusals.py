@@ -22,7 +22,7 @@ from cluster.operations.accounts import find_account
 from cluster.setup import demo
 from cluster.setup.config_files import SERVICE_CODE
 from kibubu_admin.access import certificates
-from kibubu_admin.access.certificate_authority import signing
+from kibubu_admin.access.certificate_authority import signing_authority
 from kibubu_admin.access.certificates import TlsPaths, tls_paths
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import new_id
@@ -104,7 +104,9 @@ def forged(cluster: Layout, tmp_path: Path) -> Iterator[Callable[..., TlsPaths]]
         folder = tmp_path / "forged"
         if own_authority:
             certificates.ensure_certificates(folder, [])
-        authority = signing(folder if own_authority else cluster.certificates, datetime.datetime.now(datetime.UTC))
+        authority = signing_authority(
+            folder if own_authority else cluster.certificates, datetime.datetime.now(datetime.UTC)
+        )
         key = certificates.ec.generate_private_key(certificates.ec.SECP256R1())
         now = datetime.datetime.now(datetime.UTC)
         until = now - datetime.timedelta(hours=1) if expired else now + datetime.timedelta(hours=1)

@@ -8,7 +8,7 @@ from console.limits import FIELDS_MAX, FORM_BYTES_MAX, NOTE_BYTES_MAX
 from console.web.context import RequestContext
 from console.web.guards import RESPONSE_HEADERS
 from kibubu_admin.access.analyst_tokens import new_token, remove_analyst
-from kibubu_admin.access.certificates import make_sealed
+from kibubu_admin.access.certificates import issue_with_password
 from kibubu_admin.access.console_users import ANALYST, folder_of
 from tests.console.access.invited import is_inside
 from tests.console.conftest import HOST
@@ -30,7 +30,7 @@ def client(served):
 @pytest.fixture
 def inside(client, analysts, authority_folder):
     token = new_token(analysts, "amina")
-    make_sealed(authority_folder, folder_of(analysts), ANALYST, "amina", token)
+    issue_with_password(authority_folder, folder_of(analysts), ANALYST, "amina", token)
     log_in(client, token)
     client.get("/nowhere")
     return client

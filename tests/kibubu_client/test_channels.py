@@ -17,7 +17,7 @@ import grpc
 import pytest
 
 from kibubu_admin.access.certificate_authority import roles_are_proved
-from kibubu_admin.access.certificates import ROLES, demand_roles, ensure_certificates, renew, tls_paths
+from kibubu_admin.access.certificates import ROLES, ensure_certificates, renew, require_server_roles, tls_paths
 from kibubu_admin.nodes.health import proves_role
 from kibubu_client import Client, TlsFiles, channels, pack_transfer
 from kibubu_client.channels import Callee, Shown, server_credentials
@@ -71,7 +71,7 @@ def test_a_certificate_of_the_release_passes_for_a_server_until_roles_are_demand
     released_certificates.make(tmp_path, EVERY)
     stolen = server_credentials(files(tmp_path, "prometheus"))
     if demanded:
-        demand_roles(tmp_path)
+        require_server_roles(tmp_path)
     edge = Shown(files(tmp_path, "edge"))
     with served(stolen) as address:
         assert {is_taken(address, edge, callee) for callee in CALLEES.values()} == {not demanded}
@@ -155,7 +155,7 @@ async def test_a_cluster_of_the_release_takes_up_new_certificates_while_calls_go
         servers[place] = await node.start(tls_paths(tmp_path, "node", "one"), node.address)
         await more()
     assert all(await asyncio.to_thread(proved))
-    demand_roles(tmp_path)  # `kibubu up` again
+    require_server_roles(tmp_path)  # `kibubu up` again
     strict = Client(addresses, files(tmp_path, "edge"), deadline_s=60)
     calls.append(asyncio.create_task(go_on(strict)))
     await more()

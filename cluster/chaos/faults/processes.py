@@ -62,7 +62,7 @@ def follower_behind(cluster: ClusterUnderTest) -> None:
     follower = cluster.any_follower()
     with cluster.strike("follower-behind", follower) as event:
         cluster.kill(follower)
-        cluster.ballast.store(BEHIND)
+        cluster.preload.store(BEHIND)
         target = cluster.applied(cluster.leader())
         started_s = time.monotonic()
         cluster.start(follower)

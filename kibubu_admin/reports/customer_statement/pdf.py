@@ -12,7 +12,7 @@ from fpdf import FPDF
 from fpdf.enums import TableCellFillMode
 from fpdf.fonts import FontFace, TTFFont
 
-from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.reports.customer_statement import wording
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
@@ -81,7 +81,7 @@ def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
         _draw_payments(pdf, titles, rows)
     else:
         pdf.cell(text=wording.NO_PAYMENTS)
-    with whole_file(path) as partial:
+    with atomic_path(path) as partial:
         pdf.output(str(partial))
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 
-from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.money import plain
 from kibubu_admin.reports.customer_statement import wording
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
@@ -25,7 +25,7 @@ _PHONE = re.compile(r"^(0[0-9]{3,4})([0-9]{6})$", re.ASCII)
 def write_csv(path: Path, statement: CustomerStatement) -> None:
     currency, totals = statement.currency, statement.totals
     # Without the byte order mark Excel garbles every name that is not ASCII.
-    with whole_file(path) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
+    with atomic_path(path) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
         writer = csv.DictWriter(file, _TITLES)
         writer.writeheader()
         writer.writerows(_row(line, currency) for line in statement.lines)

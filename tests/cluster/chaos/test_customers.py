@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from cluster.chaos.checker import Outcome
-from cluster.chaos.customers import CustomerPayment, judge_people
+from cluster.chaos.customers import CustomerPayment, check_customer_payments
 
 _OK, _REFUSED, _NOT, _UNKNOWN = "ok", "refused", "not", "unknown"
 
@@ -33,10 +33,10 @@ def paid(amount_minor: int, told: str) -> CustomerPayment:
     ],
 )
 def test_a_payment_moves_its_money_as_often_as_was_told(told: str, times: int, is_right: bool) -> None:
-    problems = judge_people([paid(500, told)], Counter({("a", "b", 500): times}))
+    problems = check_customer_payments([paid(500, told)], Counter({("a", "b", 500): times}))
     assert (problems == []) is is_right
 
 
 def test_money_that_nobody_sent_is_found() -> None:
-    (problem,) = judge_people([], Counter({("a", "b", 700): 1}))
+    (problem,) = check_customer_payments([], Counter({("a", "b", 700): 1}))
     assert problem == "payment of 700 from a to b: moved 1 times, must be 0"

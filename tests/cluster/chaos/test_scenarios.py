@@ -12,7 +12,7 @@ import pytest
 from cluster.chaos import requirements, scenarios
 from cluster.chaos.cluster_under_test import NotRecoveredError
 from cluster.chaos.faults.kinds import FAULTS, Fault
-from cluster.chaos.scenarios import TOUR, FaultPlan, carry_out, chosen
+from cluster.chaos.scenarios import TOUR, FaultPlan, chosen, inject_faults
 
 
 def cluster(seed: int = 1) -> Any:
@@ -50,17 +50,17 @@ def test_an_unknown_name_is_an_error() -> None:
 
 def test_strikes_are_as_many_as_were_asked_for() -> None:
     struck: list[str] = []
-    assert carry_out(FaultPlan((counting("a", struck), counting("b", struck)), 0.01, 5), cluster()) == []
+    assert inject_faults(FaultPlan((counting("a", struck), counting("b", struck)), 0.01, 5), cluster()) == []
     assert struck == ["a", "b", "a", "b", "a"]
 
 
 def test_without_time_every_fault_comes_once_in_the_seeds_order() -> None:
     struck: list[str] = []
     faults = tuple(counting(str(n), struck) for n in range(9))
-    assert carry_out(FaultPlan(faults, 0.0), cluster(1)) == []
+    assert inject_faults(FaultPlan(faults, 0.0), cluster(1)) == []
     first = list(struck)
     struck.clear()
-    assert carry_out(FaultPlan(faults, 0.0), cluster(1)) == []
+    assert inject_faults(FaultPlan(faults, 0.0), cluster(1)) == []
     assert sorted(first) == [str(n) for n in range(9)]
     assert struck == first
 
@@ -73,5 +73,5 @@ def test_a_fault_that_fails_ends_the_ordeal_with_a_problem(error: Exception, sai
     def strike(_: Any) -> None:
         raise error
 
-    (problem,) = carry_out(FaultPlan((Fault("bad", "bad", (), strike, True, False),), 0.0), cluster())
+    (problem,) = inject_faults(FaultPlan((Fault("bad", "bad", (), strike, True, False),), 0.0), cluster())
     assert said in problem

@@ -92,7 +92,7 @@ async def test_the_same_file_saved_another_way_pays_nobody_twice(books: Books, t
     books.now_ns += 2 * DAY_NS
     await submit(saved(tmp_path, HEAD + "254712000002,600.00,NO?L", "utf-16"), "b")
     said = await kibubu("bulk", "approve", "b", "--as", "baraka", "--refuse-repeats", fails=True)
-    monkeypatch.setattr("cluster.operations.document_preview.somebody_is_there", lambda: True)
+    monkeypatch.setattr("cluster.operations.document_preview.is_interactive", lambda: True)
     assert "paid twice" in await kibubu("bulk", "approve", "b", "--as", "baraka", "--yes", fails=True)
     assert "row 1, KES 600.00 to 254712000002: batch a pays this person already, in row 2" in said
     assert got(books) == [500, 600, 0]
@@ -153,7 +153,7 @@ async def test_what_the_approver_sees(books: Books, tmp_path: Path, monkeypatch:
     ):  # fmt: skip
         assert text in said
     assert "Wanjiku,500.00,0.00,no longer paid" in (tmp_path / "all.csv").read_text("utf-8")
-    monkeypatch.setattr("cluster.operations.document_preview.somebody_is_there", lambda: True)
+    monkeypatch.setattr("cluster.operations.document_preview.is_interactive", lambda: True)
     assert "approve KES 6,140.00 [y/N]" in await kibubu("bulk", "approve", "nov", "--as", "baraka", fails=True)
     assert got(books) == [550, 600, 0]
 

@@ -17,9 +17,9 @@ from cluster.host import generation, installing
 from cluster.host.bundle import unpack
 from cluster.host.plan import read_plan
 from cluster.host.signing_requests import read_certificates
-from cluster.operations.revoked_certificates import good_from
+from cluster.operations.revoked_certificates import revocation_cutoff
 from kibubu_admin.access import certificate_authority, certificates, console_users
-from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, make_sealed, tls_paths
+from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, issue_with_password, tls_paths
 from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_process.certificates import note_certificate
 from kibubu_process.reloading import Reloader
@@ -79,7 +79,7 @@ class Site:
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     made = Site(tmp_path)
     monkeypatch.setattr("cluster.host.keys_in_use.metrics_at", made.metrics_at)
-    monkeypatch.setattr("cluster.operations.revoked_certificates.withdrawals", lambda caller: made.withdrawn)
+    monkeypatch.setattr("cluster.operations.revoked_certificates.revokeals", lambda caller: made.withdrawn)
     yield made
     made.ledger.store.close()
 
@@ -92,12 +92,12 @@ def test_each_step_waits_for_whoever_it_would_cut_off(site: Site) -> None:
     )
     ensure_certificates(folder, [("auditor", "books")])
     for name in ("stays", "left"):
-        make_sealed(folder, analysts, "analyst", name, "token")
+        issue_with_password(folder, analysts, "analyst", name, "token")
     console_users.add(
         site.folder / "keys/people.json", folder, "zuri", console_users.ConsoleUser("finance", "0" * 64), "token"
     )
     sealed = (analysts / "stays.key").read_bytes()
-    site.withdrawn["analyst/left"] = good_from(TlsPaths(folder, analysts / "left.crt", folder))
+    site.withdrawn["analyst/left"] = revocation_cutoff(TlsPaths(folder, analysts / "left.crt", folder))
     site.run("authority staff", refused="run `kibubu host ca begin` first")
     site.run("authority begin")
     site.install("n1", "n2")
@@ -138,7 +138,7 @@ def test_a_withdrawal_keeps_its_meaning_and_a_lost_key_is_no_obstacle(
     (site.plan.certificates / "ca.key").unlink()
     site.run("authority begin")
     site.install(*HOSTS)
-    site.withdrawn["operator/baraka"] = good_from(baraka)
+    site.withdrawn["operator/baraka"] = revocation_cutoff(baraka)
     site.run("authority staff", refused="operator/baraka is revoked")
     site.withdrawn["operator/baraka"] = since
     site.run("authority staff")
@@ -148,7 +148,7 @@ def test_a_withdrawal_keeps_its_meaning_and_a_lost_key_is_no_obstacle(
 def test_an_outside_authority_takes_over_by_requests(site: Site) -> None:
     ensure_certificates(outside := site.folder / "outside", [])
     signer, former = (
-        certificate_authority.signing(outside, datetime.datetime.now(datetime.UTC)),
+        certificate_authority.signing_authority(outside, datetime.datetime.now(datetime.UTC)),
         site.of_staff("amina").read_bytes(),
     )
     site.run("authority begin", "--authority", outside / "ca.crt", refused='authority = "external"')

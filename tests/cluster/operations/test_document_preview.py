@@ -37,7 +37,7 @@ def run(tmp_path: Path) -> Iterator[Run]:
 
 
 def test_a_person_is_shown_what_changes_and_asked(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(document_preview, "somebody_is_there", lambda: True)
+    monkeypatch.setattr(document_preview, "is_interactive", lambda: True)
     shown = "KES/2027-01-01 changes from 2027-01-01 on:\n  send_money 101-500: 7.00 -> 8.00\n"
     code, said = run(NEXT, "tariff", "load", "FILE", answer="n\n")
     assert (code, said.startswith(shown), "in force" in said) == (1, True, False)

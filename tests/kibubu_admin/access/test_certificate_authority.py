@@ -14,7 +14,7 @@ from cryptography import x509
 from cluster.cli import main
 from cluster.operations import lifecycle
 from cluster.setup.config_files import CERTIFIED
-from kibubu_admin.access.certificate_authority import CertificateError, signing, trusted
+from kibubu_admin.access.certificate_authority import CertificateError, signing_authority, trusted
 from kibubu_admin.access.certificates import ensure_certificates, renew_authority, tls_paths
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.services import ClusterError
@@ -96,7 +96,7 @@ def test_what_an_operator_trusts_besides_stays_and_an_authority_of_their_own_is_
     renew_authority(tmp_path / "a")
     assert trusted(tmp_path / "a")[1] == x509.load_pem_x509_certificate(other)
     assert (
-        signing(tmp_path / "a", trusted(tmp_path / "a")[0].not_valid_before_utc).certificate
+        signing_authority(tmp_path / "a", trusted(tmp_path / "a")[0].not_valid_before_utc).certificate
         == trusted(tmp_path / "a")[0]
     )
 
