@@ -21,7 +21,7 @@ def parse_amount_minor(text: str, currency: Currency) -> int:
     if amount_minor == 0:
         raise AmountError("the amount must be more than zero")
     if amount_minor > AMOUNT_MINOR_MAX:
-        raise AmountError(f"{text} is more than the ledger can hold")
+        raise AmountError(f"the amount {text} is more than the ledger can hold")
     return amount_minor
 
 
