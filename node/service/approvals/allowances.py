@@ -39,7 +39,7 @@ class Use(NamedTuple):
 
 
 def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
-    """In minor units. Raises ValueError with field and rule."""
+    """Parse an `allowances` document into amounts in minor units. Raise ValueError if it is invalid."""
     table = parse_toml(body)
     found = {}
     for name, amount in table.items():

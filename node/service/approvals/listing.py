@@ -72,7 +72,10 @@ def rejection_reason(store: LedgerStore, request: Request) -> str:
 
 
 def _covers(record: raft_pb2.AuditRecord, field: str, offset: int) -> bool:
-    """A record without ranges belongs to a writer that merges the changes of several calls."""
+    """Return whether an audit record covers the item at this offset.
+
+    A record without ranges covers everything, because it belongs to a writer that merges the changes of several calls.
+    """
     bounds = getattr(record, field)
     is_shared = not (record.commands or record.payments or record.transfers)
     return is_shared or any(first <= offset < end for first, end in zip(bounds[::2], bounds[1::2], strict=True))

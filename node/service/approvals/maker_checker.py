@@ -53,7 +53,7 @@ class Request:
     create_time_ns: int
     expire_time_ns: int = 0  # 0 if the request never expires
     state: State = State.PENDING  # as stored; `state_at` also considers the expiry time
-    digest: str = ""  # of what the checker sees; empty if the request ID alone fixes the content
+    digest: str = ""  # a hash of what the checker sees; empty if the request ID alone fixes the content
     allowance_use: Use | None = None  # set if an allowance can replace the second approver
     approvers: tuple[str, ...] = ()  # who has approved so far
     approvers_needed: int = 1
@@ -111,7 +111,10 @@ def objections(policy: Policy, request: Request, decision: Decision, now_ns: int
 
 
 def _maker_may(policy: Policy, request: Request, decision: Decision) -> bool:
-    """A maker who approved within an allowance may repeat that call on any later day, and gets the same result."""
+    """Return whether the maker may make this decision about their own request.
+
+    A maker who approved within an allowance may repeat that call on any later day, and gets the same result.
+    """
     if not decision.approve:
         return policy.maker_may_reject
     return request.state is State.APPROVED and decision.role in STAFF and is_same_person(request.checker, request.maker)

@@ -1,10 +1,12 @@
-"""What one person may not do alone: the document `two_persons` (TOML) names it, and only two persons take anything out
-of it. Where there is none, that is only the amount above which held payments need two analysts: raising it needs two.
+"""Determines which actions need a second approver, from the `two_persons` setting.
 
-    documents = ["tariff", "fraud_rules"]   kinds of documents
-    accounts = ["overdraft", "pin", "number"]   letting an account owe more; setting a PIN that is not its first;
-                                                taking off the number by which it is paid
-    transfers = ["issue", "other"]          raw ones out of accounts that may owe without limit; all others
+Removing anything from the setting needs a second approver too. Without the setting, the only such action is raising the
+amount above which held payments need two analysts. The TOML document has three lists:
+- `documents`: kinds of configuration document, such as "tariff" and "fraud_rules".
+- `accounts`: "overdraft" for letting an account owe more, "pin" for setting a PIN other than its first, and "number"
+  for removing the number by which it is paid.
+- `transfers`: "issue" for raw transfers from accounts with an unlimited overdraft, and "other" for all other raw
+  transfers.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ KIND, KEY = "two_persons", "all"
 OVERDRAFT, PIN, NUMBER = "overdraft", "pin", "number"
 ISSUE, OTHER = "issue", "other"
 _NAMES = {"accounts": (OVERDRAFT, PIN, NUMBER), "transfers": (ISSUE, OTHER)}
-_MOVE_MONEY = ("allowances", "interest")  # as keys do
+_MOVE_MONEY = ("allowances", "interest")  # these follow the same rule as API keys
 _BOUNDED, _LOCKED = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS), int(AccountFlag.PIN_LOCKED)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
@@ -48,7 +50,7 @@ class TwoPersons:
 
 
 def two_persons_from(body: bytes) -> TwoPersons:
-    """Raises ValueError with field and rule."""
+    """Parse a `two_persons` document. Raise ValueError, naming the field and the rule, if it is invalid."""
     table = parse_toml(body)
     found = {}
     for name, values in table.items():
@@ -66,7 +68,7 @@ def two_persons_from(body: bytes) -> TwoPersons:
 
 
 def check_document(key: str, body: bytes, kinds: frozenset[str]) -> str:
-    """The rule of this kind of document: its key. Raises ValueError. `kinds`: those that there are."""
+    """Validate a `two_persons` document against the known document kinds, and return its key. Raises ValueError."""
     check_only_key(key, KEY)
     unknown = two_persons_from(body).documents - kinds
     if unknown:
@@ -75,7 +77,10 @@ def check_document(key: str, body: bytes, kinds: frozenset[str]) -> str:
 
 
 class TwoPersonRules:
-    """Judges by what is applied; the leader asks before it proposes anything."""
+    """Says whether an action needs a second approver.
+
+    The leader checks this, on the applied state, before proposing.
+    """
 
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
@@ -89,15 +94,17 @@ class TwoPersonRules:
             return True
         if put.kind in _MOVE_MONEY:
             return self.of_api_key()
-        if put.kind == fraud_mode.KIND:  # watching lifts every threshold
+        if put.kind == fraud_mode.KIND:  # Watch mode disables every threshold.
             return fraud_thresholds.KIND in self._in_force().documents
         if put.kind != fraud_thresholds.KIND:
             return False
         return thresholds_from(put.body).two_person_above_minor > self._thresholds().two_person_above_minor
 
     def of_api_key(self) -> bool:
-        """A key moves a business's money, so it needs two wherever anything does. It has no name in the document,
-        which nodes of an older release would refuse to read."""
+        """Return whether changes to API keys need a second approver, which they do if any other action does.
+
+        Keys move a business's money. They have no entry in the setting, because older nodes would refuse to read one.
+        """
         return self._in_force() != TwoPersons()
 
     def of_new_account(self, new: ledger_pb2.NewAccount) -> bool:
@@ -120,21 +127,23 @@ class TwoPersonRules:
             cleared & _BOUNDED or update.set_overdraft_limit_minor > int(row[Column.OVERDRAFT_LIMIT])
         ):
             return True
-        # Who may try three more PINs as often as needed finds the right one.
+        # Unlocking counts, because anyone who can reset the three tries repeatedly will find the PIN.
         sets_pin = change in ("set_pin", "reset_pin") and not self.has_no_past(update.account_number)
         return PIN in policy and (sets_pin or bool(cleared & _LOCKED))
 
     def of_later_pin(self, number: int) -> bool:
-        """Of an account that was there before the request that brings its PIN."""
+        """Return whether setting the PIN of this existing account needs a second approver."""
         return PIN in self._in_force().accounts and not self.has_no_past(number)
 
     def has_no_past(self, number: int) -> bool:
-        """No PIN yet, and no money ever: nothing can be taken with a first PIN."""
+        """Return whether the account has never had a PIN or a transfer, so that a first PIN gives access to nothing."""
         row = self._store.columns[number]
         return not row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1].any() and not int(row[Column.LAST_REFERENCE])
 
     def of_transfers(self, packed: bytes) -> Marks | None:
-        """Which of them, with all that are linked to them; None = none."""
+        """Return a mask of the transfers that need a second approver, with their linked chains, or None if none
+        does.
+        """
         policy = self._in_force().transfers
         if not policy:
             return None

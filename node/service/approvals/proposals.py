@@ -71,7 +71,7 @@ class Stored:
 
     @property
     def policy_name(self) -> str:
-        """Proposals of the built-in policies store no name, so their content determines it."""
+        """The name of the proposal's policy. Built-in policies store no name, so the content determines it."""
         codes = np.frombuffer(self.proposed.transfers, TRANSFER)["code"]
         built_in = CONFIGURATION if not len(codes) else FLOAT if (codes == TransferCode.ISSUE).all() else TRANSFERS
         return self.proposed.policy or built_in.name
@@ -116,11 +116,12 @@ class Proposals:
         self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = time.time_ns,
         policies: Sequence[Policy] = (),
     ) -> None:  # fmt: skip
-        """`policies`: those of the products. They are needed to show and decide proposals, but not to create them."""
+        """`policies` are the products' policies.
+
+        They are needed to show and decide proposals, but not to create them.
+        """
         self._store, self._admission, self._time_ns = store, admission, time_ns
         self._policies = {one.name: one for one in (*policies, *BUILT_IN) if isinstance(one, ProposalPolicy)}
-
-    # --- proposing ----------------------------------------------------------------------------------------------------
 
     async def propose(
         self, policy: ProposalPolicy, maker: str, commands: Sequence[raft_pb2.Command] = (), transfers: bytes = b""
@@ -188,8 +189,6 @@ class Proposals:
         result.status, result.status_name, result.proposal_id = status, CommandStatus(status).name.lower(), proposal_id
         return number
 
-    # --- deciding -----------------------------------------------------------------------------------------------------
-
     async def decide(self, stored: Stored, decision: Decision) -> config_pb2.Proposal:
         """Apply a decision, and return the proposal with the decision that came first. Raises a ServiceError."""
         request = (policy := self._policy_of(stored)).request_of(self._store, stored)
@@ -214,8 +213,6 @@ class Proposals:
                 f"proposal_id: this node does not know the policy {stored.policy_name}; upgrade it"
             )
         return policy
-
-    # --- reading ------------------------------------------------------------------------------------------------------
 
     def find(self, proposal_id: str) -> Stored | None:
         return _find(self._store, proposal_id)
@@ -254,7 +251,7 @@ class Proposals:
 
 
 def _check_role(policy: ProposalPolicy, stored: Stored, decision: Decision) -> None:
-    """A maker may always withdraw a proposal. Otherwise a console user needs one of the policy's roles."""
+    """Raise InvalidRequestError unless a console user has one of the policy's roles or is the proposal's maker."""
     if decision.role in STAFF - policy.roles and not is_same_person(decision.person, stored.header.author):
         who = "customer care" if decision.role == CARE else f"the role {decision.role}"
         raise InvalidRequestError(f"proposal_id: {who} may only take back its own")

@@ -1,5 +1,7 @@
-"""What the console's people may ask of the methods that they share with operators. Each check raises
-InvalidRequestError."""
+"""Restricts what console users may do through the gRPC methods that they share with operators.
+
+Each check raises InvalidRequestError.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,8 @@ from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
-DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")  # that they read, and put with a second person
+# staff may read these, and change them with a second approver
+DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")
 _OF_KEYS = ("api_key", "api_account")  # the record types of API keys, which the layer above declares
 CHANGES = RecordType("staff_changes", NUMBER_KEY, TEXT)  # who changed an account, by account number
 OUTLETS = (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
@@ -28,7 +31,7 @@ _FROZEN, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.PIN_LOCKED)
 
 
 def kind_of(store: LedgerStore, account: int) -> int:
-    """0 = there is no such account."""
+    """Return the account's kind, or 0 if there is no such account."""
     return int(store.columns[account, Column.KIND]) if 0 < account <= store.accounts_total else 0
 
 
@@ -38,7 +41,7 @@ def check_document(role: str, kind: str) -> None:
 
 
 def check_second_person(role: str, proposed: raft_pb2.Proposed) -> None:
-    """The rules themselves, as who needs a second person or what the fraud check holds, stay with operators."""
+    """Refuse a console user's decision on a document that only operators may change, such as the fraud rules."""
     for command in proposed.commands:
         if command.HasField("put_document") and command.put_document.kind not in _OF_KEYS:
             check_document(role, command.put_document.kind)
@@ -57,8 +60,11 @@ def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate
 
 
 def needs_two(two_persons: TwoPersonRules, update: ledger_pb2.AccountUpdate) -> bool:
-    """Beyond what operators need two for. Unlocking counts also where the account is not locked now: a block just
-    before it, in the same call or another, would let one person wipe out the wrong tries as often as needed."""
+    """Return whether a console user's account change needs a second approver, even if an operator's would not.
+
+    Unlocking counts even if the account is not locked now. Otherwise one person could block and unlock it repeatedly to
+    reset its wrong PIN count.
+    """
     unlocks = bool(update.change_flags.remove & _LOCKED)
     return update.HasField("set_tier") or (unlocks and two_persons.of_later_pin(update.account_number))
 
@@ -66,8 +72,11 @@ def needs_two(two_persons: TwoPersonRules, update: ledger_pb2.AccountUpdate) -> 
 def signatures(
     store: LedgerStore, updates: Iterable[ledger_pb2.AccountUpdate], person: str, now_ns: int
 ) -> list[raft_pb2.Command]:
-    """A change of an account names nobody, so a document in the same entry does: its key is the account's number.
-    Their ids are random, since a caller could use up beforehand one that follows from the request."""
+    """Return commands that record who changed each account, to be logged in the same entry as the changes.
+
+    Account commands have no author field. The request IDs are random, because a caller could use up derived ones in
+    advance.
+    """
     transaction = Transaction(store, now_ns, person)
     for update in updates:
         change = str(update.WhichOneof("change"))
@@ -81,7 +90,7 @@ def check_new_account(store: LedgerStore, new: ledger_pb2.NewAccount) -> None:
     may_owe = new.overdraft_limit_minor or new.flags != AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
     if new.kind not in OUTLETS or may_owe or new.pin:
         raise InvalidRequestError("accounts: must be tills, paybills or agents that may owe nothing and have no PIN")
-    # The second person knows its kind by its number, and reads a line for each fact.
+    # The checker's summary shows the kind only through the handle, and has one line for each fact.
     if {handle.key for handle in new.handles} - {"msisdn"} != {AccountKind(new.kind).name.lower()}:
         raise InvalidRequestError("handles: must be its own number, and at most a phone's besides")
     if not new.name.isprintable():
@@ -92,6 +101,6 @@ def check_new_account(store: LedgerStore, new: ledger_pb2.NewAccount) -> None:
 
 
 def check_upgraded(store: LedgerStore) -> None:
-    """An older leader could not show such a proposal."""
+    """Raise InvalidRequestError during an upgrade, because an older leader could not show such a proposal."""
     if store.rules < RELATIONS:
         raise InvalidRequestError("some node still runs an older release: upgrade it first")

@@ -1,4 +1,7 @@
-"""Describes requests in words that a checker can verify."""
+"""Describes requests in words that a checker can verify.
+
+A proposal's digest covers these words, so changing them invalidates digests that checkers have already been shown.
+"""
 
 from __future__ import annotations
 
@@ -106,5 +109,5 @@ def _tier(store: LedgerStore, number: int) -> str:
 
 
 def _flags(flags: int) -> str:
-    """A line each, so that a difference shows."""
+    """List the flags, one per line, so that a line-by-line comparison shows the difference."""
     return "".join(f"{flag.name.lower().replace('_', ' ')}\n" for flag in AccountFlag if flag & flags and flag.name)

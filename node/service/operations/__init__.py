@@ -1,1 +1,1 @@
-"""What businesses ask through the HTTP APIs: operations, and the kinds of order that they carry out."""
+"""The life cycle of the operations that businesses submit through the HTTP APIs."""

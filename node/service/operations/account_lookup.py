@@ -1,4 +1,4 @@
-"""Finds the account that a caller names without a payment, so mostly without a currency, and says who may read it."""
+"""Finds the account that an API caller names, usually without a currency, and checks who may read it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.statements.names import NUMBER_KEYS
 
-BY_CONSENT = "consent"  # a kind of party: the account of a mandate or link in force
+BY_CONSENT = "consent"  # the kind of party that stands for the account of an active mandate or link
 
 
 class Delegation(NamedTuple):
@@ -42,7 +42,10 @@ def find(view: LedgerView, key: Key, party: Party, currency: str = "") -> Party 
 
 
 def _currencies(key: Key, party: Party) -> list[str]:
-    """Only a phone number with its country code is looked for abroad: 0772000001 is somebody else there."""
+    """Return the currencies in which to look for the party: the key's own, then those of its country code.
+
+    Only a phone number with a country code is looked up abroad, because 0772000001 is a different person there.
+    """
     abroad = CURRENCIES if party.kind == "msisdn" else ()
     digits = "".join(filter(str.isdecimal, party.number)).removeprefix("00")
     fitting = (letters for letters in abroad if normalised(party.number, letters) == digits)
@@ -57,7 +60,7 @@ def needed(view: LedgerView, key: Key, party: Party, currency: str = "", field: 
 
 
 def own(view: LedgerView, key: Key, party: Party, currency: str, field: str) -> Party:
-    """By its short code, however it was named."""
+    """Return one of the key's own accounts, identified by its short code. Raise RefusedError for any other account."""
     number = (find(view, key, party, currency) or Party()).account_number
     account = parties.own_account(key, number)
     if account is None:

@@ -49,7 +49,7 @@ PAYOUT = PayoutPolicy()
 
 
 def _state_of(operation: Operation) -> State | None:
-    """Return None for an operation that never needed approval."""
+    """Return the operation's approval state, or None if it never needed approval."""
     if operation.wait == WAIT_APPROVAL:
         return State.PENDING
     if operation.decision:

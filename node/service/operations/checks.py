@@ -16,7 +16,7 @@ from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.stages.validation import refusal_of_parties
 from node.service.payments.view import LedgerView
 
-_YEARS = range(1970, 2200)  # their moments fit into 64 bits
+_YEARS = range(1970, 2200)  # Times in these years fit into 64 bits.
 
 _FLAGS = int(Column.FLAGS)
 
@@ -30,14 +30,14 @@ def check_currency(view: LedgerView, currency: str) -> None:
 
 
 def with_plain_spaces(text: str) -> str:
-    """Replaces no-break spaces and other Unicode spaces, which web pages produce, by the ordinary space."""
+    """Replace no-break spaces and other Unicode spaces, which web pages produce, with ordinary spaces."""
     if text.isascii():
         return text
     return "".join(" " if unicodedata.category(character) == "Zs" else character for character in text)
 
 
 def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -> None:
-    """Nobody is asked for a PIN or an approval of what could not be paid."""
+    """Raise RefusedError if the payment could never succeed, so that nobody is asked to approve it."""
     payer, payee = transaction.payer.account_number, transaction.payee.account_number
     terms, columns = terms_of_transaction(transaction), view.store.columns
     if payer == payee:
@@ -62,7 +62,7 @@ def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -
 
 
 def read_day(text: str, field: str) -> str:
-    """In the form that sorts as text; empty stays empty."""
+    """Validate a date and return it in ISO format, which sorts as text. An empty string stays empty."""
     try:
         day = date.fromisoformat(text)
     except ValueError:

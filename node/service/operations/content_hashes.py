@@ -1,6 +1,6 @@
-"""How a repeated request is told from another one with the same idempotency key.
+"""Distinguishes a retry from a different request that reuses the same idempotency key.
 
-The hash has a key, because an order may hold a code that is short enough to be guessed from it.
+The content hash is keyed, because an order may contain a code that is short enough to guess from a plain hash.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ def content_hash_of(submission: Submission, pin_key: bytes) -> bytes:
 
 
 def is_repeat(ring: KeyRing, first: Operation, submission: Submission) -> bool:
-    """A hash under a key that was lost cannot be made again, so there the orders are compared."""
+    """Return whether the submission is a retry of `first`.
+
+    If its hash key was lost, the orders are compared instead.
+    """
     for pin_key in ring.all:
         if first.content_hash.endswith(_hash_key(pin_key)[1]):
             return first.content_hash == content_hash_of(submission, pin_key)
@@ -32,6 +35,6 @@ def is_repeat(ring: KeyRing, first: Operation, submission: Submission) -> bool:
 
 @functools.lru_cache(KEYS_MAX)
 def _hash_key(pin_key: bytes) -> tuple[bytes, bytes]:
-    """With its id, which each hash ends with."""
+    """Derive the hash key from a PIN key. Return it with its ID, which is appended to each hash."""
     hash_key = hmac.digest(pin_key, b"kibubu operations", "sha256")
     return hash_key, bytes.fromhex(fingerprint_of(hash_key))

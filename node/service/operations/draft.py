@@ -1,7 +1,7 @@
-"""The transaction of one round of operations.
+"""Defines the transaction in which one batch of operations is written.
 
-The next round begins when this one's log entry is applied. Records that only rounds write are therefore exact without
-locks: a round reads its own writes here, and all earlier writes in the ledger.
+The next batch begins only after this one's log entry is applied. Records that only these batches write are therefore
+consistent without locks: a batch reads its own writes here, and all earlier writes in the ledger.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ class Draft(Transaction):
         return self.read(OPERATION, operation_id) if len(operation_id) == ID_BYTES else None
 
     def may_be_open(self, operation_id: bytes) -> bool:
-        """False where it is known to have ended without reading it."""
+        """Return False if the operation is known to have ended, without reading it."""
         return True
 
     def is_claimed_by_another(self, number: int) -> bool:
         return number in self._claims and number not in self._claimed
 
     def claim(self, number: int) -> bool:
-        """Takes one of the pipeline's claims until this round is over, unless somebody else has it."""
+        """Take one of the payment pipeline's claims until this batch ends. Return False if somebody else holds it."""
         if self.is_claimed_by_another(number):
             return False
         self._claims.add(number)

@@ -1,5 +1,8 @@
-"""What a kind of order must say. Credentials, idempotency, the amount a day, the second person, storing and going on
-after a change of leader are the same for all kinds, and none of their business."""
+"""Defines the interface that each kind of API order implements.
+
+Authentication, idempotency, daily limits, approval, storage and recovery after a change of leader are common to all
+kinds, so a kind does not implement them.
+"""
 
 from __future__ import annotations
 
@@ -15,53 +18,65 @@ from node.service.operations.draft import Draft
 
 
 class Next(NamedTuple):
-    """When a pending operation is advanced again, beside whenever it is woken."""
+    """Says when to advance a pending operation again, in addition to whenever it is woken."""
 
-    time_ns: int = 0  # 0 = at no certain time
-    work: Callable[[], Awaitable[object]] | None = None  # run after the round, then at once; it must bear repeating
-    until: Callable[[], bool] | None = None  # a cheap look at the ledger, repeated until it is true
+    time_ns: int = 0  # 0 for no fixed time
+    # Runs after the batch is logged, and then the operation advances. It must be idempotent.
+    work: Callable[[], Awaitable[object]] | None = None
+    until: Callable[[], bool] | None = None  # a cheap condition on the ledger, polled until it is true
 
 
 class OrderKind(ABC):
-    """`begin` and `advance` change the operation in place, and complete it by setting its state. They fail it by
-    raising RefusedError, which undoes their writes to the draft."""
+    """One kind of API order.
+
+    `begin` and `advance` modify the operation in place, and complete it by setting its state. They fail it by raising
+    RefusedError, which rolls back their writes.
+    """
 
     prepare: Callable[[Key, Operation], Awaitable[None]] | None = None
-    """For what must wait before a new operation is begun. It may rewrite the order or refuse, and may be repeated."""
+    """An optional asynchronous step before `begin`. It may rewrite or refuse the order, and must be idempotent."""
 
     @abstractmethod
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        """Checks the key's right and the order, and sets `account_number` and `spending`. None = advance it at once."""
+        """Check the key's rights and the order, and set `account_number` and `spending`.
+
+        Return None to advance at once.
+        """
 
     def advance(self, draft: Draft, operation: Operation) -> Next | None:
-        """Judges by replicated state alone, and may be called at any time but while its work runs."""
+        """Move the operation forward using only replicated state.
+
+        This may be called any time its work is not running.
+        """
         return None
 
     def may_cancel(self, operation: Operation) -> bool:
-        """Whether nothing has happened yet, so that it can simply fail."""
+        """Return whether the operation can still be cancelled, because nothing has happened yet."""
         return False
 
     def release(self, draft: Draft, operation: Operation) -> None:
-        """Gives back what `begin` has taken, when the operation fails later."""
+        """Release what `begin` reserved. This is called if the operation fails later."""
         return
 
     def show(self, operation: Operation) -> None:
-        """Fills in what is not stored, before the business gets the operation."""
+        """Add the fields that are not stored, just before the operation is returned to the business."""
         return
 
 
 class Consents(Protocol):
-    """Mandates, links and codes: what a customer has approved with the PIN beforehand."""
+    """The interface to mandates, links and one-time codes, which a customer has approved in advance with the PIN."""
 
     def with_parties(self, draft: Draft, key: Key, pay: Pay) -> Pay:
-        """The order with the parties that its mandate or link stands for. Raises RefusedError."""
+        """Return the order with the parties that its mandate or link implies. Raises RefusedError."""
 
     def take(self, draft: Draft, key: Key, operation: Operation) -> int:
-        """Counts `order.pay` against its consent, leaves the consent's id there, and returns the payer's account. The
-        transaction has its payee, and its payer if the order names one. Raises RefusedError."""
+        """Count `order.pay` against its consent, store the consent's ID in the order, and return the payer's account.
+
+        The transaction already has its payee, and its payer if the order names one. Raises RefusedError.
+        """
 
     def check(self, operation: Operation) -> PaymentStatus:
-        """Asked just before the money moves: OK, unless the consent was withdrawn meanwhile."""
+        """Return OK unless the consent has been cancelled. This is called just before the money moves."""
 
     def release(self, draft: Draft, operation: Operation) -> None:
-        """The payment has failed for good."""
+        """Stop counting a payment against its consent, because the payment has finally failed."""

@@ -1,5 +1,7 @@
-"""The life of an operation of any kind: it is created, perhaps approved, advanced by its kind, and ended once. Nothing
-here waits: each step writes to the draft of a round."""
+"""Implements the life cycle of every operation: creation, optional approval, advancing, and a single ending.
+
+Nothing here awaits. Each step writes to the transaction of the current batch.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +25,14 @@ _MALFORMED = frozenset({common.REASON_INVALID, common.REASON_MISSING, common.REA
 
 
 class Round(Draft):
-    """A draft with what it does to operations."""
+    """The transaction of one batch, which also tracks the operations that the batch creates, opens and ends."""
 
     def __init__(self, store: LedgerStore, now_ns: int, claims: set[int], open_before: Container[bytes]) -> None:
         super().__init__(store, now_ns, claims)
         self.created: dict[tuple[str, int], list[bytes]] = {}  # by business and account
         self.opened: dict[bytes, None] = {}
         self.ended: set[bytes] = set()
-        self.steps: dict[bytes, tuple[str, Next]] = {}  # each with its business
+        self.steps: dict[bytes, tuple[str, Next]] = {}  # each operation's business and next step
         self._open_before = open_before
 
     def may_be_open(self, operation_id: bytes) -> bool:
@@ -45,7 +47,10 @@ class Life:
         return self._kinds[operation.order.WhichOneof("kind") or ""]
 
     def create(self, draft: Round, key: Key, operation: Operation, *, keeps_refusals: bool) -> None:
-        """Raises RefusedError where nothing is stored, so that the idempotency key stays free."""
+        """Create an operation.
+
+        Raise RefusedError for refusals that are not stored, leaving the idempotency key unused.
+        """
         operation.create_time_ns, operation.state = draft.now_ns, pb.STATE_PENDING
         savepoint, step = draft.savepoint(), _NOTHING
         try:
@@ -80,7 +85,7 @@ class Life:
         return step or kind.advance(draft, operation) or _NOTHING
 
     def advance(self, draft: Round, operation: Operation) -> None:
-        """Of a pending operation whose payment is not being decided."""
+        """Advance a pending operation. Its payment must not be in flight."""
         savepoint, counted_minor = draft.savepoint(), operation.spending.amount_minor
         try:
             if operation.wait != pb.WAIT_APPROVAL:
@@ -96,11 +101,12 @@ class Life:
             _save(draft, operation, step, counted_minor)
 
     def decide(self, draft: Round, operation: Operation, decision: pb.Decision.ValueType, person: str) -> None:
-        """Of a pending operation that was advanced just now. Where it waits for no such decision, nothing changes."""
+        """Approve, reject or cancel a pending operation that has just been advanced. Do nothing if it is too late."""
         is_cancelled = decision == pb.DECISION_CANCEL
         if operation.wait != pb.WAIT_APPROVAL and not (is_cancelled and self.kind_of(operation).may_cancel(operation)):
             return
-        operation.decision, operation.checker = decision, operation.checker or person  # an approver stays on record
+        # An earlier approver stays on record.
+        operation.decision, operation.checker = decision, operation.checker or person
         if is_cancelled:
             operation.canceller = person
             error = RefusedError(common.REASON_CANCELLED, "", "it was cancelled")
@@ -136,6 +142,6 @@ def _save(draft: Round, operation: Operation, step: Next, counted_minor: int) ->
         operation.end_time_ns, operation.wait = draft.now_ns, pb.WAIT_UNSPECIFIED
     draft.put_if_changed(OPERATION, operation_id, operation)
     if is_final:
-        draft.claim(stored.number_of(operation_id))  # nobody begins to pay it while its end is on the way to the log
+        draft.claim(stored.number_of(operation_id))  # Prevent any payment of it while its ending is being logged.
         draft.ended.add(operation_id)
     draft.steps[operation_id] = operation.business, _NOTHING if is_final else step

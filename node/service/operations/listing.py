@@ -1,5 +1,8 @@
-"""The operations of an account in the order of time: a document with a version for each round that created some. Each
-knows how many came before it, so a moment or an offset is found by halving."""
+"""Indexes an account's operations in time order.
+
+The index is a record with one version for each batch that created operations. Each version stores how many came before
+it, so a time or an offset is found by binary search.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ class Listing:
         self._versions = range(1, _PAGES.version(store, self._key) + 1)
 
     def between(self, from_ns: int, to_ns: int, offset: int, count: int) -> tuple[list[bytes], int]:
-        """Ids, newest first, and how many there are in that time."""
+        """Return a page of the operation IDs in this period, newest first, and the period's total count."""
         first, end = self._count_before(from_ns), self._count_before(to_ns)
         high = end - offset
         low, ids = max(first, high - count), list[bytes]()

@@ -1,7 +1,7 @@
-"""Which operations are open, kept so that a new leader finds them without reading history.
+"""Tracks the open operations, so that a new leader finds them without reading the whole history.
 
-Each round adds a page with what it opened and ended. An operation that stays open for long is named again in a later
-page, so the pages that must be read hold a small multiple of what is open.
+Each batch appends a page that lists what it opened and ended. A long-lived operation is listed again in a later page,
+so the pages that a new leader must read hold only a small multiple of the open operations.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from node.storage.books.ledger_store import LedgerStore
 
 _PAGES = RecordType("operations-open", TEXT_KEY, plain_proto(OpenOperationsPage))
 KEY = "all"
-SPAN_FACTOR, SPAN_MIN = 4, 1_024  # ids in the pages to read: so many for each open one, and so many in any case
+SPAN_FACTOR, SPAN_MIN = 4, 1_024  # the pages to read hold about this many IDs per open operation, plus this many
 _PAGES_READ_AT_ONCE = 256
 
 
 class OpenOperations:
     def __init__(self) -> None:
-        # Oldest first: the version of the last page that names it, and how many ids all pages had by then.
+        # For each open operation, oldest first: the last page that lists it, and the total IDs in all pages up to then.
         self._named: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
         self._version = self._ids_total = 0
 
@@ -45,7 +45,7 @@ class OpenOperations:
         return iter(self._named)
 
     def write(self, draft: Draft, opened: Sequence[bytes], ended: Collection[bytes]) -> OpenOperationsPage:
-        """The next page, to be applied here once it is in the log."""
+        """Write and return the next page. Pass it to `apply` once it has been logged."""
         page = OpenOperationsPage(opened_ids=opened, ended_ids=ended, first_version=self._version + 1)
         stale_before = self._ids_total - SPAN_FACTOR * len(self._named) - SPAN_MIN
         room = len(opened) + len(ended)

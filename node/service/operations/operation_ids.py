@@ -1,10 +1,11 @@
 """Derives an operation's ID from its idempotency key, in a way that outsiders cannot reproduce.
 
 Daraja receivers check no signature, so only the ID keeps a forged callback out. The hash is keyed with a random secret
-in the log. The PIN key would not do: it can be lost and replaced, and a retry must find its operation even then.
+in the log. The PIN key is unsuitable, because it can be lost and replaced, and a retry must find its operation even
+then.
 
-Release 0.2.0 used an unkeyed hash, and its leaders would not find a keyed ID. So the secret is only made once every
-node runs a newer release, and operations from before that moment keep their IDs.
+Release 0.2.0 used an unkeyed hash, and its leaders would not find a keyed ID. The secret is therefore created only once
+every node runs a newer release, and earlier operations keep their IDs.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ KEY = "all"
 
 
 class IdSecret(JsonRecord, frozen=True):
-    """Written once and never changed."""
+    """The secret from which operation IDs are derived. It is written once and never changed."""
 
     secret: bytes
-    has_unkeyed_ids: bool  # without any, a new operation saves one look-up
+    has_unkeyed_ids: bool  # if false, each new operation saves one look-up
 
 
 ID_SECRET = RecordType("operation_id_secret", TEXT_KEY, versioned_json(IdSecret))
@@ -42,7 +43,7 @@ class OperationIds:
         return self._secret
 
     def of(self, business: str, dialect: str, idempotency_key: str) -> bytes:
-        """Returns the ID that the operation has, or that it would get now."""
+        """Return the ID that the operation has, or that it would get now."""
         keyed = self.secret()
         if keyed is None or keyed.has_unkeyed_ids:
             unkeyed_id = stored.operation_id_of(business, dialect, idempotency_key)
@@ -55,7 +56,7 @@ class OperationIds:
 
     def make_secret(self, draft: Draft) -> None:
         if not has_secret(draft):
-            # A savepoint above zero means that this round may have created an operation already.
+            # A savepoint above zero means that this batch may already have created an operation.
             has_unkeyed_ids = bool(draft.savepoint() or OPERATION.page(self._store, limit=1))
             draft.put(ID_SECRET, KEY, IdSecret(os.urandom(32), has_unkeyed_ids))
 

@@ -1,4 +1,4 @@
-"""Every named maximum of operations."""
+"""Defines the limits of API operations."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ DIALECT_CHARACTERS_MAX = 32
 IDEMPOTENCY_KEY_CHARACTERS_MAX = 256
 CALLBACK_URL_CHARACTERS_MAX = 2_048
 CONTEXT_BYTES_MAX = 16 * 1_024
-OPERATION_BYTES_MAX = 36 * 1_024  # when it begins: a page of them must fit a message of 4 MiB
+OPERATION_BYTES_MAX = 36 * 1_024  # at creation; a page of operations must fit a 4 MiB message
 REFERENCE_CHARACTERS_MAX = 140  # as in a bank transfer (ISO 20022)
-NUMBER_CHARACTERS_MAX = 32  # of a party
-ANSWER_S_DEFAULT = 300  # that a customer has for a request
-REQUESTS_OF_BUSINESS_MAX = 5  # of the ten that may be open for one customer
-APPROVAL_S = 24 * 3_600  # in which the second person must decide
-AWAITING_APPROVAL_MAX = 1_000  # of one business
-BACKLOG_MAX = 10_000  # of one business: accepted payments that wait for their turn
-PAYMENTS_IN_FLIGHT_MAX = 1_024  # of all businesses; the rest of the pipeline's queue is for phones
-QUEUED_CHANGES_MAX = 8 * 1_024  # that wait for a round
-ROUND_CHANGES_MAX = 512  # submissions and decisions of one round, and as many operations that it advances
-ROUND_BYTES_MAX = 512 * 1_024  # then a round takes no more: a log entry holds twice as much
+NUMBER_CHARACTERS_MAX = 32  # the length of a party's number
+ANSWER_S_DEFAULT = 300  # the time a customer has to answer a payment request
+REQUESTS_OF_BUSINESS_MAX = 5  # per customer, who may have ten open requests in total
+APPROVAL_S = 24 * 3_600  # the time an approver has to decide
+AWAITING_APPROVAL_MAX = 1_000  # per business
+BACKLOG_MAX = 10_000  # accepted but not yet executed payments, per business
+PAYMENTS_IN_FLIGHT_MAX = 1_024  # across all businesses; the rest of the payment queue is for phones
+QUEUED_CHANGES_MAX = 8 * 1_024  # changes queued for the next batches
+ROUND_CHANGES_MAX = 512  # submissions and decisions per batch; as many operations are also advanced
+ROUND_BYTES_MAX = 512 * 1_024  # a batch accepts no more beyond this; a log entry holds twice as much
 CONDITIONS_IN_LOOK_MAX = 256
-VALIDATED_AT_ONCE_MAX = 32  # payments that one business begins while their payee has not answered
+VALIDATED_AT_ONCE_MAX = 32  # payments per business that may await one payee's validation

@@ -1,4 +1,4 @@
-"""What callers change: they submit orders, once for each idempotency key, and decide about those that wait."""
+"""Accepts API orders, at most once for each idempotency key, and decisions about pending operations."""
 
 from __future__ import annotations
 
@@ -51,18 +51,18 @@ class Operations:
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
 
     def wake(self, operation_id: bytes) -> None:
-        """Has it advanced: something that it waits for may have happened."""
+        """Schedule the operation to be advanced, because something that it awaits may have happened."""
         self.rounds.agenda.wake(operation_id)
 
     async def write(self, change: Callable[[Round], T]) -> T:
-        """Runs the change in a round, and returns or raises what it did once that round is in the log."""
+        """Run a change in the next batch. Return its result, or raise its error, once the batch is logged."""
         (result,) = await self.rounds.write_all([change])
         if isinstance(result, Exception):
             raise result
         return result
 
     def show(self, operation: Operation, key: Key | None = None) -> Operation:
-        """Makes a stored operation what its business gets."""
+        """Prepare a stored operation for its business, removing internal fields and whatever the key may not see."""
         operation.ClearField("content_hash")
         if key is not None and operation.transaction.HasField("balance_minor") and RIGHT_READ not in key.rights:
             operation.transaction.ClearField("balance_minor")
@@ -111,7 +111,10 @@ class Operations:
         return answer
 
     async def _prepare(self, key: Key, new: Operation) -> None:
-        """A refusal takes the order's place, so that it is stored or not by the same rules as any other."""
+        """Run the kind's `prepare` step.
+
+        A refusal replaces the order, so that the usual rules decide if it is stored.
+        """
         prepare = self._life.kind_of(new).prepare
         if prepare is not None and stored.read(self._store, new.operation_id) is None:
             try:
@@ -127,7 +130,7 @@ class Operations:
             if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):
                 raise RefusedError(common.REASON_DUPLICATE, "idempotency_key", "it was used for another request")
             return key, Answer(operation=first, duplicate=True)
-        if not is_keyed and has_secret(draft):  # a retry may have been given the keyed ID meanwhile
+        if not is_keyed and has_secret(draft):  # A retry may meanwhile have been given the keyed ID.
             sentence = "the cluster has just been upgraded; nothing was applied"
             raise RefusedError(common.REASON_UNAVAILABLE, "idempotency_key", sentence, retry_after_s=1)
         if submission.rights:
@@ -141,7 +144,7 @@ class Operations:
         return key, answer
 
     async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
-        """`operator`: the name in an operator's certificate, which stands for the credential."""
+        """Approve, reject or cancel an operation. `operator` is a certificate's name, which replaces the credential."""
         (result,) = await self.rounds.write_all([partial(self._decide, request, operator)])
         return self._answer(result)
 
@@ -162,13 +165,13 @@ class Operations:
         if operation.decision == decision:
             return Answer(operation=operation, duplicate=True)
         if not stored.is_final(operation) and not self.rounds.is_busy(draft, operation.operation_id):
-            self._life.advance(draft, operation)  # it may have been paid, or have expired, a moment ago
+            self._life.advance(draft, operation)  # It may just have been paid, or have expired.
             if not stored.is_final(operation):
                 self._life.decide(draft, operation, decision, person)
         if operation.decision == decision:
             return Answer(operation=operation)
         error = RefusedError(common.REASON_WRONG_STATE, "operation_id", "it does not wait for such a decision")
-        return Answer(refusal=error.refusal)  # raising it would undo the advance
+        return Answer(refusal=error.refusal)  # Raising the error would roll back the advance.
 
     def _answer(self, result: tuple[Key | None, Answer] | Exception) -> Answer:
         if isinstance(result, Exception):

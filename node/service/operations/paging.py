@@ -1,5 +1,7 @@
-"""Lists by offset and limit, with a count. They are walked in small steps on the event loop, so that payments go on
-between them, and never further than a fixed distance."""
+"""Pages lists by offset and limit, and counts their items.
+
+Lists are scanned in small steps on the event loop, so that payments continue in between, and only up to a fixed length.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ STEP_ITEMS = 16
 
 
 class Count(TypedDict):
-    """As the fields of a response."""
+    """The count fields of a list response."""
 
     available: int
     is_count_cut: bool
@@ -30,7 +32,7 @@ class Count(TypedDict):
 async def cut(
     items: Iterable[T | None], window: Window, counted_max: int = WINDOW_COUNTED_MAX
 ) -> tuple[list[T], Count]:
-    """Those in the window, and how many there are. None stands for an item that was looked at and does not match."""
+    """Return the items in the window, and the total count. A None in `items` is a scanned item that did not match."""
     if window.limit > WINDOW_MAX:
         raise RefusedError(REASON_INVALID, "limit", f"must be at most {WINDOW_MAX}")
     end = window.offset + (window.limit or WINDOW_DEFAULT)
@@ -39,7 +41,8 @@ async def cut(
         if walked == WINDOW_WALK_MAX and available < end:
             raise RefusedError(REASON_INVALID, "offset", f"lies beyond {WINDOW_WALK_MAX} records: name a shorter time")
         if walked == WINDOW_WALK_MAX or available == end + counted_max:
-            return inside, Count(available=max(available, end + 1), is_count_cut=True)  # so a caller asks on
+            # so that the caller requests another page
+            return inside, Count(available=max(available, end + 1), is_count_cut=True)
         if item is not None:
             if window.offset <= available < end:
                 inside.append(item)

@@ -1,4 +1,4 @@
-"""Which account a caller means, and what a key may do and see."""
+"""Resolves the accounts that an API caller names, and checks what an API key may do and see."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 
-CREDENTIAL = "credential"  # the field of every refusal that is about the key itself
+CREDENTIAL = "credential"  # the field of every refusal that concerns the API key itself
 _SHOWN = (*BUSINESS_KEYS, "msisdn", "walletid")
 _HANDLES = {"short_code": BUSINESS_KEYS, **{kind: (kind,) for kind in _SHOWN}}
 
@@ -28,21 +28,21 @@ def key_of(keys: Keys, credential: Credential) -> Key:
 
 
 def require(key: Key, right: Right.ValueType, *instead: Right.ValueType) -> None:
-    """One of these rights."""
+    """Raise RefusedError unless the key has at least one of these rights."""
     if right not in key.rights and not any(other in key.rights for other in instead):
         names = (Right.Name(one).removeprefix("RIGHT_").lower().replace("_", " ") for one in (right, *instead))
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"this key has no right to {' or '.join(names)}")
 
 
 def own_account(key: Key, account_number: int) -> KeyAccount | None:
-    for account in key.accounts[:]:  # protobuf is much quicker to slice than to iterate
+    for account in key.accounts[:]:  # Slicing a protobuf list is much faster than iterating over it.
         if account.account_number == account_number:
             return account
     return None
 
 
 def is_still_allowed(keys: Keys, operation: Operation) -> bool:
-    """Whether the key that has ordered a payment could order it now."""
+    """Return whether the key that ordered a payment is still valid and has the needed account and right."""
     key, right = keys.find(operation.key_id), RIGHT_PAY_OUT
     if operation.order.HasField("reverse"):
         right = RIGHT_REVERSE
@@ -64,7 +64,7 @@ def concerns(key: Key, operation: Operation) -> bool:
 
 
 def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
-    """The first of the key's accounts that fits; what is left empty fits all."""
+    """Return the first of the key's accounts that matches the party. An empty kind, number or currency matches any."""
     kind, number = party.kind, party.number
     if kind != "msisdn":
         for own in key.accounts[:]:
@@ -74,7 +74,7 @@ def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
 
 
 def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
-    """With its name and its account's number, which is 0 where there is no such account."""
+    """Resolve a party, adding its name and account number. The account number is 0 if there is no such account."""
     kind, number, account = party.kind, party.number, 0
     if (own := named_account(key, party, currency)) is not None:
         kind, number, account = own.kind, own.number, own.account_number
@@ -91,12 +91,12 @@ def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
 
 
 def agree(view: LedgerView, key: Key, party: Party, currency: str, account: int) -> bool:
-    """Whether all further names of a party are this account's."""
+    """Return whether all of the party's additional identifiers refer to this account."""
     return all(find(view, key, other, currency).account_number == account for other in party.also)
 
 
 def party_of(view: LedgerView, account: int) -> Party:
-    """A business goes by its short code, not by its phone. The operator's accounts have neither name nor number."""
+    """Describe an account as a party, preferring a short code to a phone number. Operator accounts have neither."""
     for kind in _SHOWN:
         if number := view.parties.handle_of(account, kind):
             return Party(kind=kind, number=number, name=view.parties.name_of(account), account_number=account)
@@ -104,7 +104,7 @@ def party_of(view: LedgerView, account: int) -> Party:
 
 
 def shown_to(key: Key, consent: Consent) -> Consent:
-    """A code is cash at any agent, so it is taken out for a key that could not redeem it itself."""
+    """Remove the one-time code unless the key may collect, because the code can be redeemed for cash at any agent."""
     if RIGHT_COLLECT not in key.rights:
         consent.code = ""
     return consent

@@ -1,5 +1,7 @@
-"""The payment of a business's operation, whether a key or the customer's PIN authorises it. Its first leg has the
-operation's id, so the ledger itself takes one payment for it, whoever tries and on whichever leader."""
+"""Builds the payment order of an API operation, whether an API key or the customer's PIN authorises it.
+
+The first leg has the operation's ID, so the ledger accepts at most one payment per operation, on any leader.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ from node.service.payments.view import LedgerView
 
 
 def content_hash_of(operation: Operation) -> int:
-    if operation.request_number:  # as any request's, by which the feed finds what a refused payment was for
+    if operation.request_number:  # the hash of any payment request, by which the feed links a refused payment to it
         return operation_hash(operation)
     return int.from_bytes(operation.operation_id[:8], "big")
 
@@ -33,7 +35,7 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
         if isinstance(order, PaymentStatus):
             return order
         if order.payer_account != payer_account:
-            return PaymentStatus.PAYER_NOT_FOUND  # its number has gone to somebody else meanwhile
+            return PaymentStatus.PAYER_NOT_FOUND  # The phone number has since moved to another account.
         return replace(order, content_hash=content_hash, posting=replace(order.posting, first_id=first_id))
     payee = transaction.payee
     return Order(
@@ -57,7 +59,7 @@ def terms_of_transaction(transaction: Transaction) -> KindTerms:
 
 
 def _remittance(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
-    """Without a quotation it takes the rate of the moment."""
+    """Build an international transfer's order. Without a quotation, it uses the current rate."""
     transaction = operation.transaction
     payment = Payment(
         payer=transaction.payer.number, payee=f"+{transaction.payee.number}", amount_minor=transaction.amount_minor,
@@ -72,7 +74,7 @@ def _remittance(view: LedgerView, operation: Operation, payment_id: int) -> Orde
 
 
 def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
-    """Who asks money back and names no amount gets as much as the receiver still has."""
+    """Build a reversal's order. A request without an amount claims as much as the receiver still has."""
     transaction = operation.transaction
     gives_back = transaction.payer.account_number == operation.account_number
     own = transaction.payer if gives_back else transaction.payee
@@ -87,7 +89,7 @@ def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order 
 
 
 def operation_hash(operation: Operation) -> int:
-    """Returns `payment_hash(request_of(operation), 0)` without building the request."""
+    """Return `payment_hash(request_of(operation), 0)` without building the request."""
     made = operation.transaction
     return request_payment_hash(operation.operation_id, made.payer.number, 0, made.currency, beginning(made.reference))
 

@@ -1,4 +1,7 @@
-"""What a key reads of operations. What it may not see is not found, so it learns nothing of other businesses."""
+"""Reads operations for an API key.
+
+An operation that the key may not see is reported as not found, so nothing about other businesses is revealed.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +34,12 @@ class Reading:
         if operation.key_id != key.key_id:
             parties.require(key, RIGHT_READ)
         if operation.state == pb.STATE_COMPLETED and (number := stored.number_of(operation.transaction.payment_id)):
-            ids = number, answered_id(number)  # after a question of the fraud check the ledger knows it by the second
+            ids = number, answered_id(number)  # after a step-up challenge, the ledger uses the second ID
             operation.transaction.returned_minor = sum(map(self._view.past.returned_minor, ids))
         return operation
 
     def find(self, key: Key, lookup: pb.Lookup) -> pb.Operation | None:
-        """Among all that concerns the key's accounts, whatever its rights."""
+        """Return the operation if it concerns the key's accounts, otherwise None. The key's rights are not checked."""
         if lookup.receipt:
             return self._by_receipt(key, lookup.receipt)
         operation_id = lookup.operation_id or self._ids.of(key.business, lookup.dialect, lookup.idempotency_key)
@@ -58,7 +61,7 @@ class Reading:
         return None
 
     def page(self, key: Key | None, request: pb.ListOperationsRequest) -> tuple[list[pb.Operation], int]:
-        """Newest first, and how many there are in all. An operator has no key."""
+        """Return a page of operations, newest first, and their total count. `key` is None for an operator."""
         if request.count > OPERATIONS_PAGE_MAX:
             raise RefusedError(common.REASON_INVALID, "count", f"it is at most {OPERATIONS_PAGE_MAX}")
         business = request.business if key is None else key.business

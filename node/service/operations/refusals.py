@@ -1,4 +1,4 @@
-"""Refusals in the vocabulary that edges translate, and what each status of a payment is in it."""
+"""Defines API refusals, which the edges translate into their dialects, and maps payment statuses to them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ class RefusedError(Exception):
         self.refusal = Refusal(reason=reason, field=field, sentence=sentence, retry_after_s=retry_after_s)
 
     def record(self, draft: Draft) -> None:
-        """Writes what must stay beside an operation that fails at once, such as the count of wrong guesses."""
+        """Write any records that must persist although the operation fails at once, such as a count of wrong
+        guesses.
+        """
 
 
 _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {
@@ -57,7 +59,7 @@ _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {
     (common.REASON_EXPIRED, ""): (P.REQUEST_EXPIRED,),
     (common.REASON_REFUSED, ""): (P.REFUSED_BY_FRAUD_CHECK, P.PROVIDER_REFUSED),
 }  # fmt: skip
-_SENTENCES: dict[int, str] = {  # where the name of the status does not say it to a business
+_SENTENCES: dict[int, str] = {  # for statuses whose name would be unclear to a business
     P.AMOUNT_OUTSIDE_TARIFF: "the tariff has no price for this amount",
     P.CURRENCY_DIFFERS: "this payment cannot be made in this currency",
     P.PIN_LOCKED: "the payer's PIN is locked, or its holder has blocked the account",
@@ -73,7 +75,10 @@ _REASONS = {int(status): reason for reason, statuses in _STATUSES.items() for st
 
 
 def refused_by(status: int) -> RefusedError:
-    """For a status of a payment. One that neither the business nor its customer can cause is the operator's fault."""
+    """Return the refusal for a payment status.
+
+    A status that no caller can cause is reported as the operator's fault.
+    """
     rule = P(status).name.lower()
     reason, field = _REASONS.get(status, (common.REASON_OPERATOR_FAULT, ""))
     error = RefusedError(reason, field, _SENTENCES.get(status) or rule.replace("_", " "))

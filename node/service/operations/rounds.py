@@ -1,5 +1,8 @@
-"""The one writer of operations. A round advances what is due, takes the changes that callers want, and puts all of it
-into one log entry; the next begins when that is applied. A round is proposed only in the term in which it was made."""
+"""The single writer of operations, which commits them in batches.
+
+A batch advances the operations that are due, runs the callers' queued changes, and becomes one log entry. The next
+batch begins once that entry is applied. A batch is proposed only in the Raft term in which it was built.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ class Rounds(Writer[Round]):
     def __init__(
         self, view: LedgerView, life: Life, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:
-        super().__init__(admission, term=0)  # the term of the agenda and the open operations; 0 until they are loaded
+        super().__init__(admission, term=0)  # the term for which the schedule was loaded, or 0
         self._view, self._life, self._claims = view, life, claims
         self._barrier, self._guard = barrier, guard
         self.agenda = Agenda(self._start, self._report)
@@ -46,7 +49,10 @@ class Rounds(Writer[Round]):
         self._task: asyncio.Task[None] | None = None
 
     async def write_all(self, changes: Sequence[Callable[[Round], T]]) -> list[T | Exception]:
-        """What each change returned, once it is in the log, or what it raised, which undid its writes."""
+        """Run the changes, and return each one's result or exception once logged.
+
+        An exception rolls back that change.
+        """
         if self._changes_added - self._changes_done + len(changes) > QUEUED_CHANGES_MAX:
             raise self._guard.queue_full("commands", "too many operations wait; nothing was applied")
         future = asyncio.get_running_loop().create_future()
@@ -56,7 +62,7 @@ class Rounds(Writer[Round]):
         return results
 
     def is_busy(self, draft: Round, operation_id: bytes) -> bool:
-        """Whether its work runs or its payment is being decided. Either wakes it when it is over."""
+        """Return whether the operation's work or payment is in progress. Either one wakes it when it ends."""
         return operation_id in self.agenda.working or draft.is_claimed_by_another(stored.number_of(operation_id))
 
     async def run(self) -> None:
@@ -74,7 +80,7 @@ class Rounds(Writer[Round]):
             self._start()
 
     async def settle(self) -> None:
-        """Looks, and waits until all that can be done now is done."""
+        """Check for due operations, and wait until all work that is possible now has finished."""
         await self.look()
         while tasks := [*self.agenda.working.values(), *filter(None, [self._task])]:
             await asyncio.wait(tasks)
@@ -86,7 +92,7 @@ class Rounds(Writer[Round]):
     async def _write_while_needed(self) -> None:
         try:
             await self._take_over()
-            # What falls due between two looks goes along with a round, and gets none of its own.
+            # Operations that fall due between two polls join a batch, but do not start one.
             while self._calls or self.agenda.has_due(self._look_ns):
                 await self._round(Round(self._view.store, self._view.time_ns(), self._claims, self._open))
                 await self._take_over()
@@ -140,7 +146,7 @@ class Rounds(Writer[Round]):
                 operation = draft.operation(operation_id)
                 if operation is not None and not stored.is_final(operation):
                     self._life.advance(draft, operation)
-            except Exception as error:  # one operation that this program cannot go on with must not stop the others
+            except Exception as error:  # One faulty operation must not block the others.
                 draft.rollback(savepoint)
                 self._report(error)
                 draft.steps[operation_id] = "", Next(draft.now_ns + _AFTER_FAULT_S * NS)
@@ -161,12 +167,12 @@ class Rounds(Writer[Round]):
             if not await self._submit(commands, (call for call in taken if call.has_written)):
                 raise UnknownOutcomeError("another change came between; ask again with the same id")
         elif taken:
-            await self._barrier()  # only a proven leader may answer from what it has
+            await self._barrier()  # Only a confirmed leader may respond from its own state.
         else:
             await asyncio.sleep(0)
 
     def _give_up(self, error: Exception) -> None:
-        """Callers ask again, and the next look goes on with the rest."""
+        """Fail all queued calls, so that their callers retry. The next poll resumes the remaining operations."""
         if not isinstance(error, ServiceError):
             self._report(error)
         if not isinstance(error, NotAppliedError):
@@ -174,7 +180,7 @@ class Rounds(Writer[Round]):
         self._fail_queued(error)
 
     def _report(self, error: Exception) -> None:
-        """Where it happened, never what the error says, which may quote a request."""
+        """Log an error's traceback but not its message, which may quote a request."""
         if isinstance(error, STORAGE_FAILURES):
             self._guard.on_storage_failure(error)
         where = "".join(traceback.format_tb(error.__traceback__))

@@ -1,5 +1,7 @@
-"""When the leader advances which open operation. It lives in memory alone: a new leader advances each one once, and so
-learns it again."""
+"""Schedules when the leader advances each open operation.
+
+The schedule is kept only in memory. A new leader rebuilds it by advancing every open operation once.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +19,12 @@ _STALE_TIMES_MIN = 1_024
 
 class Agenda:
     def __init__(self, on_due: Callable[[], None], on_error: Callable[[Exception], None]) -> None:
-        self.backlog: Counter[str] = Counter()  # running work, by business
+        self.backlog: Counter[str] = Counter()  # the number of running tasks, by business
         self.working: dict[bytes, asyncio.Task[None]] = {}
         self._on_due, self._on_error = on_due, on_error
         self._woken: OrderedDict[bytes, None] = OrderedDict()
         self._times_ns: dict[bytes, int] = {}
-        self._heap: list[tuple[int, bytes]] = []  # with times that no longer count
+        self._heap: list[tuple[int, bytes]] = []  # may contain outdated times
         self._conditions: OrderedDict[bytes, Callable[[], bool]] = OrderedDict()
 
     def wake(self, operation_id: bytes) -> None:
@@ -30,11 +32,11 @@ class Agenda:
         self._on_due()
 
     def retry(self, operation_id: bytes) -> None:
-        """At one of the next looks: what has just failed would fail again at once."""
+        """Retry the operation at a later poll, because an immediate retry would fail again."""
         self._conditions[operation_id] = lambda: True
 
     def plan(self, operation_id: bytes, business: str, step: Next) -> None:
-        """Replaces what was planned for it."""
+        """Schedule the operation's next step, replacing any earlier plan."""
         self._conditions.pop(operation_id, None)
         if step.until is not None:
             self._conditions[operation_id] = step.until
@@ -66,7 +68,7 @@ class Agenda:
             self.backlog[business] -= 1
 
     def check_conditions(self) -> None:
-        """Some of them, in turn."""
+        """Poll a limited number of conditions in rotation, and wake the operations whose condition is met."""
         for _ in range(min(len(self._conditions), CONDITIONS_IN_LOOK_MAX)):
             operation_id, is_met = self._conditions.popitem(last=False)
             if is_met():
@@ -78,7 +80,7 @@ class Agenda:
         return bool(self._woken or (self._heap and self._heap[0][0] <= now_ns))
 
     def take_due(self, now_ns: int) -> bytes | None:
-        """Those that were woken come first: somebody waits for them."""
+        """Return the next due operation, or None. Woken operations come first, because a caller may be waiting."""
         if self._woken:
             return self._woken.popitem(last=False)[0]
         while self.has_due(now_ns):

@@ -1,4 +1,4 @@
-"""OperationsService. An edge's certificate lets a call in; what it may do, the credential in each item says."""
+"""Implements OperationsService. The edge's certificate admits a call, and each item's credential authorises it."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
 
 
 def _operator(request: pb.ListOperationsRequest | pb.DecideOperationRequest, context: Any) -> str:
-    """The operator who calls in the own name; empty where a credential must say who calls."""
+    """Return the calling operator's name, or "" if the caller must be identified by a credential."""
     if request.HasField("credential") or role_of(context.auth_context()) != "operator":
         return ""
     return person_of(context.auth_context())

@@ -1,5 +1,7 @@
-"""A key's amount a day: a document for each key, currency and day of that currency's country. An operation counts from
-the moment at which it is accepted, in the same log entry, and what it does not move in the end is given back."""
+"""Enforces an API key's daily spending limit, with one record for each key, currency and local day.
+
+An operation is counted in the log entry that accepts it. Any amount that it does not finally move is credited back.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,8 @@ SPENDING = RecordType("api-key-spending", TEXT_KEY, DECIMAL)  # in minor units
 
 def _key_of(operation: Operation) -> str:
     currency = operation.spending.currency
-    short_id = hashlib.blake2b(operation.key_id.encode(), digest_size=16).hexdigest()  # the id may fill a whole key
+    # The key ID alone could fill a record key.
+    short_id = hashlib.blake2b(operation.key_id.encode(), digest_size=16).hexdigest()
     return f"{short_id}/{currency}/{clock_of(currency).day_number(operation.create_time_ns)}"
 
 
@@ -36,6 +39,6 @@ def count(draft: Draft, key: Key, operation: Operation) -> None:
 
 
 def give_back(draft: Draft, operation: Operation, amount_minor: int) -> None:
-    """To the day on which it was counted."""
+    """Credit an unspent amount back to the day on which it was counted."""
     name = _key_of(operation)
     draft.put(SPENDING, name, draft.read_or_empty(SPENDING, name) - amount_minor)

@@ -1,5 +1,8 @@
-"""An account's statement for a program: the lines of node/service/statements, each payment once and with both parties.
-As there, a payee sees no money that has not arrived, and phone numbers are shortened where the operator says so."""
+"""Builds an account's statement for the API, with one entry per payment that names both parties.
+
+It uses the lines of node/service/statements. A payee therefore sees no money that has not arrived, and phone numbers
+are masked if the operator has configured that.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class Line(NamedTuple):
 
 
 class Statement:
-    """Of one account, for a key that may read it."""
+    """One account's statement, as shown to an API key that may read it."""
 
     def __init__(self, view: LedgerView, key: Key, account: int) -> None:
         self._view, self._store, self._key, self._account = view, view.store, key, account
@@ -46,7 +49,10 @@ class Statement:
         self._lines = Lines(view.store, Names(view.store, style_in_force(view.store)(), account), account, 0)
 
     def walk(self, window: pb.Window) -> Iterator[Line | None]:
-        """Newest first. What was reserved and then paid or cancelled stands at the time of its end."""
+        """Yield the window's lines, newest first, and None for each skipped one.
+
+        An ended reservation appears at its end.
+        """
         store, account = self._store, self._account
         history = store.history(account, page_start(store, account, 0, max(window.to_time_ns, 0)))
         transfers = takewhile(lambda one: one.timestamp_ns >= window.from_time_ns, history)
@@ -59,7 +65,7 @@ class Statement:
                 yield Line(line, moves[-1])
 
     def of_moves(self, moves: list[Move]) -> Line | None:
-        """`moves`: all legs of one payment, oldest first."""
+        """Return the account's line for one payment, given all its legs oldest first, or None if it has no line."""
         own = [move for move in moves if self._account in _sides(move)]
         if not own:
             return None
@@ -70,7 +76,7 @@ class Statement:
         return Line(line, own[0]) if line is not None else None
 
     def kind_of(self, found: Line) -> PaymentKind.ValueType:
-        """To a business, a request that was paid is a payment to its till or paybill."""
+        """Return the line's payment kind. A paid request is reported as a till or paybill payment."""
         if found.line.kind != PaymentKind.PAYMENT_KIND_PAY_REQUEST:
             return PaymentKind.ValueType(found.line.kind)
         is_bill = self._view.parties.kind_of(_sides(found.first)[1]) == AccountKind.PAYBILL
@@ -100,7 +106,7 @@ class Statement:
         )
 
     def _other(self, line: StatementLine, account: int) -> Party:
-        """A former number is left out: a program would pay whoever has it now."""
+        """Return the counterparty, without a former number, because a program would pay that number's new owner."""
         if not line.other_number or line.other_number_is_former:
             return Party(name=line.other_name)
         party = parties.party_of(self._view, account)
@@ -111,7 +117,7 @@ class Statement:
 
 
 def moves_of(view: LedgerView, payment: StoredPayment) -> list[Move]:
-    """Empty for one that the ledger refused."""
+    """Return the payment's legs as moves, or an empty list if the ledger refused the payment."""
     if payment.legs["status"].any():
         return []
     first, moves = int(payment.record["first_transfer"]), Moves(view.store)

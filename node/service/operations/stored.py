@@ -18,13 +18,13 @@ ID_BYTES = 16
 
 
 def operation_id_of(business: str, dialect: str, idempotency_key: str, secret: bytes = b"") -> bytes:
-    """Callers use `OperationIds.of`, which chooses the secret."""
+    """Derive an operation's ID. Callers should use `OperationIds.of`, which chooses the secret."""
     name = f"{business}\x1f{len(dialect)}\x1f{dialect}{idempotency_key}"
     return hashlib.blake2b(name.encode(), digest_size=ID_BYTES, person=b"operation", key=secret).digest()
 
 
 def number_of(operation_id: bytes) -> int:
-    """The id as payments and transfers have it."""
+    """Return the operation's ID as an integer, the form that payments and transfers use."""
     return int.from_bytes(operation_id, "big")
 
 
@@ -46,7 +46,10 @@ def is_final(operation: Operation) -> bool:
 
 
 def of_payment(store: LedgerStore, payment: StoredPayment) -> Operation | None:
-    """What a key has authorised has the operation's id; what a customer has paid has it in its first leg."""
+    """Return the operation that caused a payment, or None.
+
+    A payment that a key authorised has the operation's ID itself. One that a customer approved has it in its first leg.
+    """
     for record in (*payment.transfers[:1], payment.record):
         operation = read(store, (int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(ID_BYTES, "big"))
         if operation is not None:

@@ -1,4 +1,4 @@
-"""Payments of the ledger as businesses see them."""
+"""Converts the ledger's payments into the transactions that the API shows to businesses."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Transactions:
         return next((one for one in made if receipt_text(self._view.store, one) == receipt.strip().upper()), None)
 
     def settle(self, operation: pb.Operation, payment: StoredPayment) -> None:
-        """Completes the operation, or has it wait while the money is reserved. Raises RefusedError if it has failed."""
+        """Complete the operation from its payment, or mark it as reserved. Raise RefusedError if the payment failed."""
         transaction = operation.transaction
         transaction.payment_id = asked_id(payment.record).to_bytes(16, "big")
         outcome, end = self._payments.outcome_in(payment), self._view.past.end(payment)
@@ -52,7 +52,7 @@ class Transactions:
             operation.state = pb.STATE_COMPLETED
 
     def balance_minor(self, payment: StoredPayment, account: int) -> int:
-        """What was available after it; after one that was reserved first, what is available now."""
+        """Return the account's available balance after the payment, or the current one if it was reserved first."""
         if int(payment.record["status"]) == PaymentStatus.OK:
             for at, sides in reversed([*enumerate(self._view.past.accounts(payment.transfers))]):
                 if account in sides:
@@ -60,7 +60,7 @@ class Transactions:
         return self._view.past.available_minor(account)
 
     def as_operation(self, payment: StoredPayment) -> pb.Operation:
-        """Of a payment that no operation of the reader's has made."""
+        """Present a payment as an operation, for a payment that none of the reader's operations made."""
         view, record, made = self._view, payment.record, self._payments.described(payment).payment
         transaction = pb.Transaction(
             kind=made.kind, payer=party_of(view, int(record["payer_account"])), currency=made.currency,

@@ -43,19 +43,19 @@ DECIMAL: Codec[int] = Codec(b"%d".__mod__, int, int)
 
 
 def plain_json(value_type: type[V]) -> Codec[V]:
-    """Compact JSON without a format version."""
+    """Return a codec for compact JSON without a format version."""
     return Codec(msgspec.json.encode, msgspec.json.Decoder(value_type).decode, value_type)
 
 
 def plain_proto(message_type: type[M]) -> Codec[M]:
-    """A protobuf message without a format version."""
+    """Return a codec for a protobuf message without a format version."""
     return Codec(message_type.SerializeToString, message_type.FromString, message_type)
 
 
 def versioned_json(
     record_type: type[J], format_version: int = 1, *, indented: bool = False, sorts_maps: bool = False
 ) -> Codec[J]:
-    """JSON with a `format` field. Indent a record if an approver has to compare two versions of it line by line."""
+    """Return a codec for JSON with a `format` field. Indent records that an approver compares line by line."""
     compact = msgspec.json.Encoder(order="deterministic" if sorts_maps else None).encode
     parse = msgspec.json.Decoder(record_type).decode
 
@@ -72,7 +72,7 @@ def versioned_json(
 
 
 def versioned_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
-    """A protobuf message with a `format` field, which encoding sets."""
+    """Return a codec for a protobuf message with a `format` field, which encoding sets."""
 
     def encode(message: Any) -> bytes:
         message.format = format_version
@@ -89,7 +89,7 @@ def versioned_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
 
 
 def prefixed_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
-    """One byte for the format version, followed by a protobuf message."""
+    """Return a codec that writes one byte for the format version, followed by a protobuf message."""
     prefix = bytes([format_version])
 
     def decode(body: bytes) -> M:

@@ -14,9 +14,10 @@ Setting = TypeVar("Setting")
 
 
 class InForce(Generic[Setting]):
-    """`parse` receives the newest document, and `default` applies while no document exists.
+    """A callable that returns a setting's current value, by calling `parse` on its newest document.
 
-    If `parse` raises ValueError, the previous setting stays in force, so that payments continue.
+    `default` applies while no document exists. If `parse` raises ValueError, the previous value stays in force, so that
+    payments continue.
     """
 
     def __init__(

@@ -16,10 +16,11 @@ _Version = tuple[int, bytes | None]  # the number and the body; (0, None) if the
 
 
 class Transaction:
-    """Reads see the transaction's own writes. The ledger refuses a write if the record has changed since it was read.
+    """A set of reads and writes for one log entry. Reads see the transaction's own writes.
 
-    The ledger checks each write separately, and still applies the others. Several writes are therefore atomic only if
-    nothing else writes those records meanwhile, which a `Writer` ensures.
+    The ledger refuses a write if the record has changed since it was read. It checks each write separately and still
+    applies the others. Several writes are therefore atomic only if nothing else writes those records meanwhile, which a
+    `Writer` ensures.
     """
 
     COMMAND_BYTES = 160  # the most that a command adds to its body

@@ -1,1 +1,1 @@
-"""Batches of pay-outs that a business submits with its key."""
+"""Payout batches that a business submits with its API key."""

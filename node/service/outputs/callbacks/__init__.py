@@ -1,1 +1,1 @@
-"""Which callbacks are owed, to whom, and when. The leader keeps them in the log; edges carry them out."""
+"""Callbacks (webhooks) to businesses. The leader schedules them in the log, and API edges send them."""

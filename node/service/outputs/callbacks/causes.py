@@ -1,5 +1,8 @@
-"""What in an entry of the log causes a callback: an operation that has ended, and money that has reached a till or
-paybill with a registered address. Offsets follow from the entry alone, so a new leader can go on in its middle."""
+"""Finds the events in a log entry that cause callbacks.
+
+These are ended operations, and payments to a till or paybill that has a registered URL. An event's offset depends only
+on the entry, so a new leader can resume in the middle of one.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,8 @@ from node.storage.books.replies import is_applied, stored_payment
 
 _OPERATION = OPERATION.wire_name
 _RELEASES = np.isin(np.arange(1 << 16), (TransferCode.VERDICT, TransferCode.STOP_END, TransferCode.REVERSAL_END))
-_WITHOUT_REFERENCE = (PaymentKind.REMITTANCE, PaymentKind.REDEEM_VOUCHER)  # their records hold something else there
+# these kinds use the reference field for other data
+_WITHOUT_REFERENCE = (PaymentKind.REMITTANCE, PaymentKind.REDEEM_VOUCHER)
 _TILL, _PAYBILL, _ABROAD = int(AccountKind.TILL), int(AccountKind.PAYBILL), int(PaymentKind.REMITTANCE)
 _LINKED = int(TransferFlag.LINKED)
 
@@ -53,7 +57,7 @@ class Causes:
     def _paid(self, opened: OpenBatch) -> Iterator[Cause]:
         payments = opened.entry.payments
         kinds = self._store.columns[payments["payee_account"], Column.KIND]
-        is_abroad = payments["kind"] == _ABROAD  # only its last leg names the payee
+        is_abroad = payments["kind"] == _ABROAD  # Only its last leg names the payee.
         payees = np.unique(payments["payee_account"][(kinds == _TILL) | (kinds == _PAYBILL)]).tolist()
         registered = [payee for payee in payees if self._registrations.of(payee, opened.batch.position)]
         may_confirm = np.isin(payments["payee_account"], registered) | is_abroad if registered else is_abroad
@@ -64,7 +68,7 @@ class Causes:
                 yield from self._confirmation(offset, stored_payment(opened, offset), opened, first)
 
     def _released(self, opened: OpenBatch) -> Iterator[Cause]:
-        """Each payment once: by the post of its first leg."""
+        """Yield a confirmation for each reserved payment that this entry posts. A payment is found by its first leg."""
         transfers, outcomes = opened.entry.transfers, opened.batch.outcomes
         for at in np.flatnonzero(_RELEASES[transfers["code"]]).tolist():
             if transfers["flags"][at] & TransferFlag.POST and is_applied(outcomes[at]):
@@ -74,7 +78,9 @@ class Causes:
                     yield from self._confirmation(len(opened.entry.payments) + at, stored, opened, at)
 
     def _confirmation(self, offset: int, stored: StoredPayment, opened: OpenBatch, first: int) -> Iterator[Cause]:
-        """`first`: where the transfers that moved its money begin."""
+        """Yield the payment's confirmation if its payee has a URL. `first` is the offset of the first posting
+        transfer.
+        """
         kind, batch = int(stored.record["kind"]), opened.batch
         account = int(stored.transfers["credit_account"][-1] if kind == _ABROAD else stored.record["payee_account"])
         registration = self._registrations.of(account, batch.position)
@@ -101,11 +107,11 @@ class Causes:
         return incoming
 
     def _balance_minor(self, account: int, opened: OpenBatch, first: int) -> int:
-        """After the last leg of the chain that the account is a party of: it may pay a share of the fee."""
+        """Return the account's balance after its last leg in the chain, which may be its share of the fee."""
         transfers, outcomes, balance_minor = opened.entry.transfers, opened.batch.outcomes, 0
         for at in range(first, len(transfers)):
             leg, pending = transfers[at], outcomes.item(at, O_ORIGINAL)
-            parties = self._store.transfer_at(pending).record if pending else leg  # a post need not name them
+            parties = self._store.transfer_at(pending).record if pending else leg  # A post need not name its accounts.
             if int(parties["credit_account"]) == account:
                 balance_minor = outcomes.item(at, O_CREDIT_BALANCE)
             elif int(parties["debit_account"]) == account:
@@ -121,7 +127,8 @@ class Causes:
             if (operation := OPERATION.written_by(command)) is None:
                 continue
             if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
-                # After a restore it may end once more and otherwise, which a receiver must not take for a repeat.
+                # The ID includes the end time. After a restore, the operation may end again with another result, and
+                # the receiver must not discard that as a duplicate.
                 delivery = Delivery()
                 delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
                 event, operation_id = delivery.event, operation.operation_id

@@ -1,4 +1,4 @@
-"""CourierService: edges claim what is due, and report their attempts."""
+"""Implements CourierService, through which API edges claim due callbacks and report their delivery attempts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The callbacks of one term of a leader: it hands out what is due, and notes what became of it."""
+"""Dispatches callbacks during one leadership term: hands due deliveries to edges, and records the results."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.errors import NotAppliedError
 
-IDLE_S = 1.0  # between two looks at the clock, for retries and leases
-GATHER_S = 0.02  # between two looks at a busy log
+IDLE_S = 1.0  # the polling interval for retries and expired leases
+GATHER_S = 0.02  # the polling interval for a busy log
 
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What outlives a term."""
+    """The dependencies of `Dispatch` that outlive a leadership term."""
 
     view: LedgerView
     admission: Admission
     applied: AppliedSignal
     causes: Causes
-    show: Callable[[Operation], object]  # fills in what is not stored
+    show: Callable[[Operation], object]  # adds an operation's fields that are not stored
     metrics: CallbackMetrics
-    has_news: asyncio.Event  # wakes the claims that wait
+    has_news: asyncio.Event  # wakes the waiting ClaimParcels calls
 
 
 class Dispatch:
@@ -55,7 +55,7 @@ class Dispatch:
         return self._around.admission.ready_term == self._term
 
     async def run(self) -> None:
-        """Ends with a group of ServiceErrors when the term does."""
+        """Dispatch until the term ends, and then raise an ExceptionGroup of ServiceErrors."""
         async with asyncio.TaskGroup() as group:
             for work in (self.writer.run(), self._load_outboxes(), self._follow()):
                 group.create_task(work)
@@ -113,7 +113,7 @@ class Dispatch:
 
     def _parcel(self, ticket: pb.Ticket, event: pb.Event, keys: Iterable[bytes]) -> pb.Parcel:
         parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=ATTEMPT_S * 1_000)
-        parcel.ticket.CopyFrom(ticket)  # a constructor would encode and decode them
+        parcel.ticket.CopyFrom(ticket)  # Passing these to the constructor would serialise and parse them.
         parcel.event.CopyFrom(event)
         if event.HasField("operation") and (operation := operations.read(self._store, event.operation.operation_id)):
             self._around.show(operation)
@@ -121,7 +121,10 @@ class Dispatch:
         return parcel
 
     def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item]:
-        """Slow receivers go first, or a busy hour would starve them; their windows and their room are small."""
+        """Yield the due deliveries, up to `room`.
+
+        Slow receivers go first, because heavy load would otherwise starve them. Their share and concurrency are small.
+        """
         while room > 0 and not self.writer.is_behind:
             item = self.schedule.take(now_ns, slow=True) if room_for_slow > 0 else None
             item = item or self.schedule.take(now_ns, slow=False)
@@ -134,8 +137,9 @@ class Dispatch:
         attempt = report.attempt
         is_slow = attempt.duration_ms > SLOW_MS or not (is_success(attempt) or is_skipped(attempt))
         item = self.schedule.release(report.ticket, is_slow=is_slow)
-        self.writer.add(partial(self._note, report, item), is_urgent=is_slow)  # nothing waits for a success
-        if not is_slow:  # after a 410, nothing more is to leave before the log has the switch
+        # Nothing depends on recording a success quickly.
+        self.writer.add(partial(self._note, report, item), is_urgent=is_slow)
+        if not is_slow:  # After a 410, send nothing more until the URL's deactivation is logged.
             self._announce()
 
     def _note(self, report: pb.Report, item: Item | None, draft: Draft) -> None:

@@ -1,5 +1,8 @@
-"""The life of a delivery: queued, tried, tried again, ended, resent. Changes gather in a draft, which becomes one log
-entry, so deliveries, queues and the mark in the log always agree."""
+"""Implements the life cycle of a callback delivery: queued, attempted, retried, ended and resent.
+
+The changes collect in a transaction that becomes one log entry, so the deliveries, the queues and the processed log
+position always agree.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ class Draft(Transaction):
         self._mark.position, self._mark.offset = position, offset
 
     def add(self, outbox: Outbox, delivery: pb.Delivery) -> None:
-        """One that has a state is over already, and is only kept to be shown."""
+        """Number and store a delivery, and queue it. One that already has a state has ended, and is only stored."""
         outbox.deliveries = delivery.number = outbox.deliveries + 1
         outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, self.now_ns)
         if not delivery.state:
@@ -94,7 +97,7 @@ class Draft(Transaction):
             self._enqueue(outbox, delivery, delivery.failures + 1)
 
     def withhold(self, item: Item) -> None:
-        """It is not sent: its address is switched off, or it has ended or been queued anew meanwhile."""
+        """Drop a queue item unsent, because its URL is switched off or its delivery has ended or been queued again."""
         outbox = item.queue.receiver.outbox
         delivery = self._delivery(outbox, item.number)
         if waits_for(delivery, item.turn):
@@ -138,7 +141,7 @@ class Draft(Transaction):
             self.size_bytes += self.COMMAND_BYTES + _RECEIVER_BYTES * len(outbox.receivers)
 
     def close(self) -> list[raft_pb2.Command]:
-        """The entry's commands. The new pages get their numbers here."""
+        """Number the new queue pages, and return the log entry's commands."""
         for queue, pages in self.pages.items():
             for page in pages:
                 self.overwrite(records.PAGE, queue.key_of(queue.end_page), page)

@@ -1,4 +1,4 @@
-"""A business's deliveries, as one of its keys may see them."""
+"""Reads a business's callback deliveries, limited to those that the caller's API key may see."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 class History:
     def __init__(self, store: LedgerStore, business: str, key: Key | None) -> None:
-        """Without a key it is an operator who looks."""
+        """`key` is None for an operator, who may see all deliveries."""
         self._store, self._business, self._key = store, business, key
         self._accounts = {one.account_number for one in key.accounts} if key and RIGHT_READ in key.rights else set()
 
@@ -28,7 +28,7 @@ class History:
         return delivery
 
     def attempts(self, number: int) -> list[pb.Attempt]:
-        """Newest first."""
+        """Return the delivery's attempts, newest first."""
         versions = DELIVERY.versions(self._store, delivery_key(self._business, number), limit=VERSIONS_SHOWN_MAX)
         deliveries = (version.value for version in versions)
         return list({one.attempts: one.last_attempt for one in deliveries if one.attempts}.values())
@@ -36,7 +36,9 @@ class History:
     def page(
         self, wanted: pb.ListDeliveriesRequest | pb.ResendDeliveriesRequest, size: int
     ) -> tuple[list[pb.Delivery], int]:
-        """Oldest first, and the number behind which the next page begins, 0 = there is none."""
+        """Return a page of deliveries, oldest first, and the number after which the next page starts, or 0 at the
+        end.
+        """
         last = OUTBOX.read_or_empty(self._store, self._business).deliveries
         numbers = range(wanted.after_number + 1, last + 1)
         first = bisect_left(numbers, wanted.since_time_ns, key=lambda number: self._read(number).queue_time_ns)

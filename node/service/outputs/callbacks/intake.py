@@ -1,5 +1,7 @@
-"""Follows the log and queues a delivery for each cause. How far it has come is written with those deliveries, so each
-cause gets exactly one, whoever leads."""
+"""Follows the log and queues a delivery for each event that causes a callback.
+
+The processed position is written together with those deliveries, so each event gets exactly one, on any leader.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ class Intake:
     def __init__(self, store: LedgerStore, causes: Causes, schedule: Schedule, writer: DeliveryWriter) -> None:
         self._store, self._causes, self._schedule, self._writer = store, causes, schedule, writer
         mark = MARK.read_or_empty(store, MARK_KEY)
-        self.position, self._offset = mark.position, mark.offset  # what is read next; 0 = there is no business yet
+        self.position, self._offset = mark.position, mark.offset  # where to read next; 0 until a business exists
         self._unmarked = 0
 
     def look(self) -> None:
@@ -46,7 +48,7 @@ class Intake:
         draft.mark(position, cause.offset + 1)
 
     def _first_position(self) -> int:
-        """Nothing before the first business can have caused a callback."""
+        """Return the position of the first API key or business account, or 0. No earlier entry can cause a callback."""
         accounts = (one for page in BUSINESS_ACCOUNT.pages(self._store) for one in page)
         firsts = (
             *(API_KEY.at(self._store, one.key, 1).position for page in API_KEY.pages(self._store) for one in page),

@@ -1,4 +1,4 @@
-"""Every maximum and every time of callbacks, by name."""
+"""Defines the limits and timings of callbacks."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ PAUSES_S = (
     5, 30, 2 * _MINUTE_S, 10 * _MINUTE_S, 30 * _MINUTE_S, _HOUR_S, 2 * _HOUR_S, 4 * _HOUR_S, 8 * _HOUR_S, 12 * _HOUR_S,
     20 * _HOUR_S, 25 * _HOUR_S,
 )  # fmt: skip
-"""After the first failure, the second and so on: a little over three days together."""
+"""The pause after the first failed attempt, the second, and so on. Together they last a little over three days."""
 ATTEMPT_S = 10
-LEASE_S = ATTEMPT_S + 5  # an edge that has not reported by then is taken for dead
+LEASE_S = ATTEMPT_S + 5  # an edge that has not reported by then is presumed dead
 CLAIM_WAIT_S = 2.0
 
-# What keeps one receiver from delaying the others.
-RECEIVERS_MAX = 16  # hosts of one business with queues of their own; more share one
-WINDOW_MIN, WINDOW_MAX = 8, 384  # attempts at once to one receiver
+# These keep one receiver from delaying the others.
+RECEIVERS_MAX = 16  # hosts per business with their own queues; any others share one
+WINDOW_MIN, WINDOW_MAX = 8, 384  # concurrent attempts to one receiver
 BUSINESS_IN_FLIGHT_MAX = 512
 SLOW_MS = 2_000
 
-# What bounds the leader's memory, and each turn of its loop.
+# These bound the leader's memory and the work in each iteration of its event loop.
 PAGE_DELIVERIES_MAX = 256
 CLAIM_PARCELS_MAX, CLAIM_BYTES_MAX = 256, 1 << 20
 UNWRITTEN_CHANGES_MAX = 8_192
 WRITE_BYTES_MAX = 256 * 1_024
 LOOK_ENTRIES_MAX, LOOK_BYTES_MAX = 256, 4 << 20
-UNMARKED_ENTRIES_MAX = 5_000  # that a new leader reads again, where none of them caused a callback
+UNMARKED_ENTRIES_MAX = 5_000  # the most entries without callbacks that a new leader must read again
 
-# What is kept and shown.
+# These bound what is stored and shown.
 BODY_KEPT_BYTES_MAX, ANSWER_KEPT_BYTES_MAX, TEXT_KEPT_CHARACTERS_MAX = 16_384, 1_024, 200
 URL_BYTES_MAX, CONTEXT_BYTES_MAX, DIALECT_BYTES_MAX = 2_048, 2_048, 32
 LIST_DEFAULT, LIST_MAX, LIST_WALK_MAX = 50, 100, 1_000
@@ -34,5 +34,5 @@ VERSIONS_SHOWN_MAX = 100
 OVERLAP_S_DEFAULT, OVERLAP_S_MAX = 24 * _HOUR_S, 7 * 24 * _HOUR_S
 
 VALIDATION_S = 8.0
-VALIDATION_CLAIM_S = 2.0  # without an edge the default decides so soon that the phone still shows the outcome
+VALIDATION_CLAIM_S = 2.0  # if no edge claims it, the default applies soon enough for the phone to show the outcome
 VALIDATIONS_MAX, VALIDATIONS_OF_BUSINESS_MAX = 2_048, 256

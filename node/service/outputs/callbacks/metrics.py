@@ -1,4 +1,4 @@
-"""What the leader counts of callbacks. No business and no address is named."""
+"""Defines the leader's callback metrics. Their labels name no business and no URL."""
 
 from __future__ import annotations
 

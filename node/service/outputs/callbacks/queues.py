@@ -1,5 +1,8 @@
-"""A business's queues. Each receiver has one for each number of failures: all in it have the same pause, so they are
-due in the order in which they came. A queue is a run of numbered pages on disk, and only its head is in memory."""
+"""Implements the queues of a business's callbacks.
+
+Each receiver has one queue per number of failed attempts. All items in a queue share the same retry delay, so they fall
+due in order of arrival. A queue is a sequence of numbered pages on disk, and only its head is in memory.
+"""
 
 from __future__ import annotations
 
@@ -37,18 +40,18 @@ class Item(NamedTuple):
 class Queue:
     def __init__(self, receiver: Receiver, failures: int, first_page: int = 0, end_page: int = 0) -> None:
         self.receiver, self.failures = receiver, failures
-        self.first_page = first_page  # the oldest that is not done
-        self.end_page = self.stored_end_page = end_page  # pages between these two are on their way into the log
+        self.first_page = first_page  # the oldest unfinished page
+        self.end_page = self.stored_end_page = end_page  # the pages between these two are still being logged
         self.due: deque[Item] = deque()
-        self.is_asleep = False  # until its next page is due
+        self.is_asleep = False  # true until its next page is due
         self._next_page = first_page
-        self._unsettled: dict[int, int] = {}  # how many items, by page
+        self._unsettled: dict[int, int] = {}  # the number of unfinished items, by page
 
     def key_of(self, page: int) -> str:
         return f"{self.receiver.outbox.business}/{self.receiver.name}/{self.failures}/{page}"
 
     def refill(self, store: LedgerStore, now_ns: int) -> int:
-        """Reads the next page if it is needed and due. Returns the time until which to sleep, or 0."""
+        """Load the next page if it is needed and due. Return its due time if that is in the future, otherwise 0."""
         if self.due or self.is_asleep or self._next_page >= self.stored_end_page:
             return 0
         page = PAGE.read_or_empty(store, self.key_of(self._next_page))
@@ -68,11 +71,11 @@ class Queue:
 
 @dataclass(eq=False, slots=True)
 class Receiver:
-    """One host and port of one business."""
+    """One host and port to which a business's callbacks are sent, with its queues and concurrency limit."""
 
     outbox: Outbox
     name: str
-    queues: dict[int, Queue] = field(default_factory=dict)  # by failures
+    queues: dict[int, Queue] = field(default_factory=dict)  # by number of failed attempts
     in_flight: int = 0
     in_flight_peak: int = 0
     window: int = WINDOW_MIN
@@ -83,7 +86,7 @@ class Receiver:
         return self.in_flight < self.window and self.outbox.in_flight < BUSINESS_IN_FLIGHT_MAX
 
     def adapt(self, *, is_slow: bool) -> None:
-        """A receiver earns attempts at once by taking them quickly."""
+        """Raise the receiver's concurrency limit by one after a fast response, and halve it after a slow one."""
         self.is_slow = is_slow
         self.window = max(self.window // 2, WINDOW_MIN) if is_slow else min(self.window + 1, WINDOW_MAX)
 
@@ -94,7 +97,7 @@ class Outbox:
         self.deliveries, self.pending, self.queue_time_ns = record.deliveries, record.pending, record.queue_time_ns
         self.in_flight = 0
         self.receivers: dict[str, Receiver] = {}
-        self._idle_windows: dict[str, int] = {}  # of receivers whose queues are empty, by name, oldest first
+        self._idle_windows: dict[str, int] = {}  # the limits of idle receivers, by name, oldest first
         for span in record.spans:
             receiver = self._receiver(span.receiver)
             receiver.queues[span.failures] = Queue(receiver, span.failures, span.first_page, span.end_page)
@@ -113,7 +116,7 @@ class Outbox:
         return receiver.queues[failures]
 
     def drop_empty_queues(self) -> None:
-        """One that is needed again begins at page 0, with new versions of the same documents."""
+        """Remove empty queues. One that is needed again restarts at page 0, as new versions of the same records."""
         for receiver in self.receivers.values():
             receiver.queues = {key: one for key, one in receiver.queues.items() if one.first_page < one.end_page}
             if not receiver.queues:
@@ -121,8 +124,10 @@ class Outbox:
         self.receivers = {name: one for name, one in self.receivers.items() if one.queues}
 
     def _keep_window(self, receiver: Receiver) -> None:
-        """A quick receiver empties its queue many times a second, and would otherwise start from the smallest window
-        each time. It keeps at most twice what it has really taken at once."""
+        """Remember an idle receiver's concurrency limit, capped at twice its actual peak.
+
+        A fast receiver empties its queue many times a second, and would otherwise restart from the minimum each time.
+        """
         self._idle_windows[receiver.name] = max(min(receiver.window, 2 * receiver.in_flight_peak), WINDOW_MIN)
         if len(self._idle_windows) > RECEIVERS_MAX:
             del self._idle_windows[next(iter(self._idle_windows))]

@@ -1,4 +1,4 @@
-"""The addresses that a business has registered for a till or paybill, and what it learns there of a payment."""
+"""Looks up the callback URLs registered for a till or paybill, and describes the payments reported to them."""
 
 from __future__ import annotations
 
@@ -15,18 +15,22 @@ from node.service.payments.view import LedgerView
 from node.service.records.record_type import RecordVersion
 
 MERCHANTS = {int(AccountKind.TILL): "till", int(AccountKind.PAYBILL): "paybill"}
-RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would take its own money, coming back, for a sale
+RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would mistake its own returned money for a sale
 ONE_URL_FOR_BOTH = "must differ from the confirmation URL while validation is on"
 
 
 class Registrations:
     def __init__(self, view: LedgerView, keys: Keys) -> None:
         self._store, self._keys = view.store, keys
-        self._newest: dict[int, tuple[int, Registration | None]] = {}  # since which position, by account
+        # each account's registration, with its log position
+        self._newest: dict[int, tuple[int, Registration | None]] = {}
         self._versions = (-1, -1)
 
     def of(self, account: int, position: int = 0) -> Registration | None:
-        """The one in force at a position of the log, 0 = now. Every payment to a shop asks, so it is remembered."""
+        """Return the registration in force at a log position, or now for 0.
+
+        It is cached, as every shop payment reads it.
+        """
         versions = self._store.kind_version(REGISTRATION.name), self._store.kind_version(BUSINESS_ACCOUNT.name)
         if versions != self._versions or len(self._newest) >= NAMES_REMEMBERED_MAX:
             self._versions, self._newest = versions, {}
@@ -43,7 +47,7 @@ class Registrations:
         return self._if_of_owner(versions[0]) if versions else None
 
     def _if_of_owner(self, record: RecordVersion[Registration]) -> Registration | None:
-        """A registration ends when its account goes to another business."""
+        """Return the registration, or None if its account has since moved to another business."""
         registration = record.value
         owned = self._keys.business_account(int(record.key))
         if owned is None or owned.business != registration.business:
@@ -53,7 +57,9 @@ class Registrations:
 
 
 def has_one_url(registration: Registration) -> bool:
-    """A receiver that gets validation and confirmation at one URL would book each payment twice."""
+    """Return whether validation and confirmation share a URL, in which case a receiver would book each payment
+    twice.
+    """
     return bool(registration.validation_url) and registration.validation_url == registration.confirmation_url
 
 

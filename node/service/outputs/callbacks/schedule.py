@@ -1,5 +1,7 @@
-"""Whose turn it is. Receivers with something due take turns, one delivery each, within their windows. Leases are only
-in memory: a new leader hands out again whatever has no report in the log."""
+"""Chooses the next callback to send, round-robin among the receivers and within their concurrency limits.
+
+Leases are kept only in memory, so a new leader hands out again every delivery that has no report in the log.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ class Schedule:
 
     @property
     def pending(self) -> int:
-        """From any thread."""
+        """The number of pending deliveries. Any thread may read this."""
         return sum(outbox.pending for outbox in list(self._outboxes.values()))
 
     @property
@@ -48,7 +50,7 @@ class Schedule:
         (self._slow if receiver.is_slow else self._quick)[receiver] = None
 
     def take(self, now_ns: int, *, slow: bool) -> Item | None:
-        """The caller leases or settles it."""
+        """Return the next due item of a slow or a fast receiver, or None. The caller must lease or settle it."""
         line = self._slow if slow else self._quick
         while line:
             receiver = next(iter(line))
@@ -60,7 +62,10 @@ class Schedule:
         return None
 
     def _next_of(self, receiver: Receiver, now_ns: int) -> Item | None:
-        """First attempts go first: a customer may be waiting at the counter."""
+        """Return the receiver's next due item.
+
+        First attempts precede retries, as a customer may be waiting at a counter.
+        """
         for _, queue in sorted(receiver.queues.items()):
             if due_ns := queue.refill(self._store, now_ns):
                 queue.is_asleep = True
@@ -78,7 +83,7 @@ class Schedule:
         return callbacks_pb2.Ticket(business=receiver.outbox.business, number=item.number, turn=item.turn)
 
     def release(self, ticket: callbacks_pb2.Ticket, *, is_slow: bool) -> Item | None:
-        """None = its lease has ended, or was another leader's."""
+        """End a lease and return its item. Return None if the lease has expired or was granted by another leader."""
         _, item = self._leases.pop((ticket.business, ticket.number, ticket.turn), (0, None))
         if item is not None:
             item.queue.receiver.adapt(is_slow=is_slow)

@@ -1,4 +1,4 @@
-"""CallbacksService: a business's deliveries, addresses and signing secrets."""
+"""Implements CallbacksService, which manages a business's callback deliveries, URLs and signing secrets."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.roles import STAFF
 
-_MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # whoever has the secret can forge a callback: reading is not enough
+_MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # The secret can forge callbacks, so the right to read is not enough.
 
 
 class _Caller(NamedTuple):
     business: str
     author: str
-    key: Key | None = None  # None = an operator
+    key: Key | None = None  # None for an operator
 
 
 class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
@@ -96,7 +96,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     ) -> pb.RegisterAddressesResponse:
         async with self._answering(response := pb.RegisterAddressesResponse(), context):
             caller, registration = self._caller(request, context, RIGHT_COLLECT), request.registration
-            self._caller(request, context, RIGHT_READ)  # confirmations show every payment, and the balance
+            self._caller(request, context, RIGHT_READ)  # Confirmations reveal every payment and the balance.
             self._check_account(caller, request.account_number)
             _check_registration(registration)
             registration.DiscardUnknownFields()
@@ -105,7 +105,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
                 raise RefusedError(common.REASON_INVALID, "validation_url", ONE_URL_FOR_BOTH)
             registration.business, registration.is_validation_off = caller.business, has_validation is False
             commands = self._switching_on(caller, registration.confirmation_url)
-            if registration != self._registrations.of(request.account_number):  # some clients register at each start
+            if registration != self._registrations.of(request.account_number):  # Some clients register at every start.
                 account, request_id = request.account_number, _request_id(caller, request)
                 commands.append(
                     records.REGISTRATION.put(account, registration, request_id=request_id, author=caller.author)
@@ -135,7 +135,8 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             caller = self._caller(request, context, *_MOVES_MONEY)
             overlap_s = request.overlap_s if request.HasField("overlap_s") else limits.OVERLAP_S_DEFAULT
             _check_at_most("overlap_s", overlap_s, limits.OVERLAP_S_MAX)
-            request_id = _request_id(caller, request)  # the ledger takes it once, so a retry keeps the old secret
+            # The ledger applies an ID once, so a retry does not rotate the secret twice.
+            request_id = _request_id(caller, request)
             salts = next_salts(self._view, caller.business, request_id, overlap_s)
             command = records.SALTS.put(caller.business, salts, request_id=request_id, author=caller.author)
             await self._admission.submit(commands=[command])
@@ -152,7 +153,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
                 response.refusal.CopyFrom(error.refusal)
 
     def _caller(self, request: Any, context: Any, *rights: Right.ValueType) -> _Caller:
-        """A key needs one of the `rights`."""
+        """Identify the caller as staff acting for a business, or by an API key, which needs one of the `rights`."""
         if request.business and role_of(context.auth_context()) in ("operator", *STAFF):
             if not BUSINESS_FORM.fullmatch(request.business):
                 raise RefusedError(common.REASON_INVALID, "business", "must be 2 to 32 small letters, digits and -")
@@ -177,7 +178,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             raise RefusedError(common.REASON_INVALID, "account", "must be a till or paybill")
 
     def _obstacle(self, caller: _Caller, delivery: pb.Delivery) -> str:
-        """Why it cannot be sent again, "" = it can."""
+        """Return why the delivery cannot be resent, or "" if it can."""
         if delivery.event.HasField("validation"):
             return "a validation is not sent again: its payment is decided"
         if records.is_switched_off(self._store, caller.business, self._url_now(caller, delivery)):
@@ -185,7 +186,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         return ""
 
     def _url_now(self, caller: _Caller, delivery: pb.Delivery) -> str:
-        """A confirmation follows its business to the address that is registered now."""
+        """Return the URL to resend to. A confirmation goes to the URL that the business has registered now."""
         event = delivery.event
         now = self._registrations.of(delivery.account_number) if event.HasField("confirmation") else None
         if now is None or (now.business, now.dialect) != (caller.business, event.dialect):
@@ -199,7 +200,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
 
 
 def _request_id(caller: _Caller, request: pb.RegisterAddressesRequest | pb.ChangeSigningSecretRequest) -> bytes:
-    """Hashed, so that a caller cannot use up an id that the ledger needs for something else."""
+    """Return a hash of the caller's request ID, so that a caller cannot use up an ID that the ledger needs."""
     if not request.request_id:
         raise InvalidRequestError("request_id: must not be empty")
     name = f"{request.DESCRIPTOR.name}\0{caller.business}\0".encode() + request.request_id
@@ -207,7 +208,7 @@ def _request_id(caller: _Caller, request: pb.RegisterAddressesRequest | pb.Chang
 
 
 def _check_registration(registration: pb.Registration) -> None:
-    """Only sizes: which addresses may be called is each edge's setting."""
+    """Check the sizes of a registration's fields. Each edge's own settings decide which URLs it may call."""
     _check_at_most("dialect", len(registration.dialect.encode()), limits.DIALECT_BYTES_MAX, " bytes")
     _check_at_most("context", len(registration.context), limits.CONTEXT_BYTES_MAX, " bytes")
     for field in ("confirmation_url", "validation_url"):

@@ -1,6 +1,6 @@
-"""A business's signing secrets. They are derived from the nodes' PIN key, so neither the log nor a backup holds one.
+"""Derives a business's callback signing secrets from the PIN key, so that no log or backup contains one.
 
-A secret follows from the key that was in force when its salt was written: a successor changes none of them.
+A secret uses the PIN key that was in force when its salt was written, so rotating the PIN key changes no secret.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from node.service.payments.view import LedgerView
 from node.service.settings.key_ring import KeyRing
 from node.storage.books.ledger_store import LedgerStore
 
-_PURPOSE = b"kibubu: signs callbacks\0"  # nothing else that is made with the key begins so
+_PURPOSE = b"kibubu: signs callbacks\0"  # No other use of the PIN key has this prefix.
 
 
 def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
-    """The keys that sign now, each with its end. The current one is first, and ends at 0."""
+    """Return the active signing keys with their expiry times. The current key comes first, with 0 for no expiry."""
     versions = SALTS.versions(view.store, business, limit=2)
     salts = versions[0].value if versions else callbacks_pb2.SigningSalts()
     current_ns, previous_ns, *_ = *(one.timestamp_ns for one in versions), 0, 0
@@ -34,8 +34,11 @@ def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
 
 
 def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[raft_pb2.Command]:
-    """What to write before a business is first named. Without salts its secret would follow from the first PIN key,
-    which may have been replaced because it was stolen."""
+    """Return the commands to log before a new business is first stored.
+
+    Without a salt record, its secret would be derived from the first PIN key, which may have been rotated because it
+    was stolen.
+    """
     if ring.current == ring.all[0] or SALTS.version(store, business) or _is_known(store, business):
         return []
     return [SALTS.put(business, callbacks_pb2.SigningSalts())]

@@ -1,5 +1,7 @@
-"""A business is asked, through an edge, whether it takes a payment. Nothing has moved or is logged meanwhile: if the
-leader dies, the payer's retry asks again."""
+"""Asks a business, through an API edge, whether it accepts an incoming payment.
+
+Nothing moves and nothing is logged while the answer is awaited. If the leader fails, the payer's retry asks again.
+"""
 
 from __future__ import annotations
 
@@ -29,15 +31,15 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 
 _KIND = int(Column.KIND)
-_NOT_VALIDATED = frozenset({*RETURNS, PaymentKind.REDEEM_VOUCHER})  # that money has left its payer already
-_REPORT_S = 0.25  # for the edge's report of a receiver that was too slow
+_NOT_VALIDATED = frozenset({*RETURNS, PaymentKind.REDEEM_VOUCHER})  # This money has already left its payer.
+_REPORT_S = 0.25  # extra time for the edge to report a receiver's timeout
 
 
 @dataclass(frozen=True, slots=True)
 class _Question:
     parcel: pb.Parcel
     report: asyncio.Future[pb.Report]
-    end_s: float  # by the loop's clock
+    end_s: float  # the deadline, by the event loop's clock
 
 
 class Validations:
@@ -59,12 +61,18 @@ class Validations:
         return registration is not None and bool(registration.validation_url) and not registration.is_validation_off
 
     def is_needed(self, order: Order) -> bool:
-        """A payment that answers a question of the fraud check was validated before that question."""
+        """Return whether the payee must validate the order.
+
+        One that answers a step-up challenge was validated earlier.
+        """
         return self.may_ask(_payee(order)) and order.terms.kind not in _NOT_VALIDATED and not order.signing.answer
 
     async def accepts(self, order: Order) -> bool:
-        """Raises a ServiceError."""
-        await self._barrier()  # the question shows that the PIN was right, which a deposed leader must not reveal
+        """Ask the payee and return whether it accepts, using its default if it gives no verdict.
+
+        Raises a ServiceError.
+        """
+        await self._barrier()  # The request reveals that the PIN was correct, which a deposed leader must not do.
         registration = self._registrations.of(_payee(order))
         if registration is None or not registration.validation_url or registration.is_validation_off:
             return True
@@ -92,7 +100,10 @@ class Validations:
         )  # fmt: skip
 
     def _whole_reference(self, order: Order) -> str:
-        """An order has only the beginning of an operation's. A payer chooses ids, so they prove nothing alone."""
+        """Return the full reference from the order's API operation, if it has one. The order holds only its beginning.
+
+        A payer can choose any ID, so the content hash must match too.
+        """
         number = order.posting.first_id or order.payment_id
         operation = operations.read(self._view.store, number.to_bytes(16, "big"))
         if operation is not None and content_hash_of(operation) == order.content_hash:
@@ -100,7 +111,7 @@ class Validations:
         return order.reference.decode(errors="ignore")
 
     async def _ask(self, business: str, event: pb.Event) -> pb.Report:
-        # Refused rather than left to the default, or a flood would get payments past the business.
+        # Refuse instead of applying the default, or a flood of payments could bypass the business's validation.
         if len(self._open) >= limits.VALIDATIONS_MAX or self._open_of[business] >= limits.VALIDATIONS_OF_BUSINESS_MAX:
             raise self._guard.queue_full("validations", "too many payments wait for their payee; nothing was applied")
         ticket = pb.Ticket(business=business, validation_id=os.urandom(16))
@@ -128,12 +139,12 @@ class Validations:
             delivery.state, outcome = pb.DELIVERY_STATE_FAILED, "no_verdict" if report.HasField("ticket") else "no_edge"
         delivery.attempts = 1
         delivery.last_attempt.CopyFrom(shortened(report.attempt))
-        with suppress(NotAppliedError):  # a leader of a moment ago takes payments before it keeps callbacks
+        with suppress(NotAppliedError):  # A new leader accepts payments before it starts dispatching callbacks.
             self._dispatch().keep(business, delivery)
         self._around.metrics.validations.labels(outcome).inc()
 
     def parcels(self) -> list[pb.Parcel]:
-        """Whatever room an edge has: a payer is waiting."""
+        """Return the unclaimed validation requests, regardless of the edge's capacity, because payers are waiting."""
         questions = [self._unclaimed.pop(key) for key in list(islice(self._unclaimed, limits.CLAIM_PARCELS_MAX))]
         for question in questions:
             question.parcel.timeout_ms = max(int((question.end_s - self._loop.time()) * 1_000), 0)
@@ -146,5 +157,5 @@ class Validations:
 
 
 def _payee(order: Order) -> int:
-    """A remittance names the operator's account, and its receiver only in the quote."""
+    """Return the account that receives the money. A remittance names its receiver only in the quote."""
     return (order.promise.quote or order).payee_account

@@ -1,4 +1,4 @@
-"""Puts a node's part of callbacks together, and runs it while the node leads."""
+"""Builds a node's callback components, and runs the dispatcher while the node is the leader."""
 
 from __future__ import annotations
 
@@ -49,7 +49,10 @@ class Callbacks:
         callbacks_pb2_grpc.add_CallbacksServiceServicer_to_server(self.servicer, server)
 
     def dispatch(self) -> Dispatch:
-        """That of this term. Raises NotAppliedError."""
+        """Return the current term's dispatcher.
+
+        Raise NotAppliedError if this node is not the leader or has none yet.
+        """
         self._guard.check_leader()
         if self._dispatch is None or not self._dispatch.leads():
             raise NotAppliedError("the lead is changing; nothing was applied")
@@ -68,7 +71,7 @@ class Callbacks:
         except ExceptionGroup as group:
             _, others = group.split((NotAppliedError, UnknownOutcomeError))
             if others is not None:
-                raise others.exceptions[0] from None  # the node tells damaged storage by the error's class
+                raise others.exceptions[0] from None  # The node recognises damaged storage by the error's class.
         finally:
             self._dispatch = None
             self._around.has_news.set()

@@ -1,1 +1,1 @@
-"""Pays many people from one business account, in batches that a second person approves."""
+"""Pays many people from one business account, in batches that need maker-checker approval."""

@@ -1,4 +1,4 @@
-"""The API orders that submit and decide a batch. Every batch needs approval, and is then paid one part at a time."""
+"""Carries out the API orders that submit and decide a batch. Every batch needs approval, and is paid in parts."""
 
 from __future__ import annotations
 
@@ -58,7 +58,10 @@ class SubmitBatchKind(OrderKind):
         api_rows.RepeatedRows,
         draft: Draft,
     ) -> StoredBatchPart:  # fmt: skip
-        """What an earlier try has stored stays: its operation may be on the way."""
+        """Validate and store one part.
+
+        A part from an earlier attempt is kept, because its operation may be in flight.
+        """
         part = api_rows.read_part(draft, operation, number)
         if part is None:
             part = api_rows.judged(self._view, key, submitted, operation.account_number, repeated)
@@ -91,7 +94,7 @@ class SubmitBatchKind(OrderKind):
         return None
 
     def may_cancel(self, operation: pb.Operation) -> bool:
-        """While it waits for its start."""
+        """Return whether the batch can be cancelled, which it can while it waits for its start time."""
         return bool(operation.expire_time_ns)
 
     def show(self, operation: pb.Operation) -> None:
@@ -111,7 +114,7 @@ def _check(order: SubmitBatch, now_ns: int) -> None:
 
 
 class DecideBatchKind(OrderKind):
-    """DecideOperation as an order, for dialects in which a decision has an idempotency key and a callback."""
+    """Decides a batch through an order, for API dialects in which a decision has an idempotency key and a callback."""
 
     def __init__(self, operations: Operations) -> None:
         self._operations = operations

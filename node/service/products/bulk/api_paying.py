@@ -73,7 +73,10 @@ class PartPayer:
 
 
 def _payout(place: str, row: BatchRow) -> Payout:
-    """No caller knows the hash in `place`, so no caller can use up the ID. The payee is fixed at submission."""
+    """Return a row's payout. Its ID is derived from a secret hash in `place`, so that no caller can use it up.
+
+    The payee's account was fixed when the batch was submitted.
+    """
     return Payout(
         derived_id(0, f"batch row {place}"), row.payer.account_number, row.payee.account_number, row.payee.name,
         row.amount_minor, row.reference, _content_hash(row),

@@ -1,4 +1,4 @@
-"""How far a batch is, and what became of its rows."""
+"""Reports an API batch's progress and the outcomes of its rows."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from node.service.products.bulk.repeats import repeats_of
 
 
 def submitting(draft: Draft, key: Key, batch_id: str) -> Operation:
-    """The operation that submitted it. Raises RefusedError."""
+    """Return the operation that submitted the batch. Raise RefusedError if the key has no such batch."""
     operation = draft.operation(id_in(batch_id))
     if operation is None or not operation.order.HasField("submit_batch") or not parties.concerns(key, operation):
         raise RefusedError(REASON_NOT_FOUND, "batch_id", "this key has no such batch")

@@ -24,11 +24,15 @@ from node.service.records.record_type import RecordType
 API_BATCH = RecordType("payout-batch", BYTES_KEY, versioned_proto(StoredBatch))  # by operation ID
 API_BATCH_PART = RecordType("payout-batch-part", TEXT_KEY, versioned_proto(StoredBatchPart))  # by part_key
 PART_ROWS_MAX = 100
-_OUTCOME_BYTES = 500  # that a row gains at most: the parties' names, and a receipt or a refusal
+_OUTCOME_BYTES = 500  # the most that a row grows by: the parties' names, and a receipt or a refusal
 
 
 def part_key(operation: Operation, number: int) -> str:
-    """Parts are written before their operation, so the content is in their key: another may come with the same id."""
+    """Return the key of a batch's part.
+
+    It includes the content hash, because parts are stored before their operation, and a different batch may reuse the
+    ID.
+    """
     return f"{operation.operation_id.hex()}/{operation.content_hash[:12].hex()}/{number}"
 
 
@@ -47,7 +51,7 @@ def rows_of(draft: Draft, operation: Operation) -> Iterator[BatchRow]:
 
 
 def in_parts(rows: Iterable[BatchRow]) -> Iterator[list[BatchRow]]:
-    """By the rows as they were submitted, so that a repeat is cut alike."""
+    """Split the rows into parts by their submitted size, so that a retry is split in the same way."""
     part, size_bytes = list[BatchRow](), 0
     for row in rows:
         row_bytes = row.ByteSize() + _OUTCOME_BYTES
@@ -68,7 +72,7 @@ class RepeatedRows:
         self._rows_before = 0
 
     def check(self, row: BatchRow, index: int) -> None:
-        """Marks a repeated row for the approver, or raises RefusedError. `index` counts within the current part."""
+        """Mark a repeated row for the approver, or raise RefusedError. `index` counts within the current part."""
         first = self._first_rows.setdefault(_likeness(row), self._rows_before + index + 1)
         if first <= self._rows_before + index:
             # Without a reference two equal rows may both be intended, and keys of release 0.2.0 could rely on that.
@@ -78,7 +82,7 @@ class RepeatedRows:
             row.repeats_row = first
 
     def add_part(self, part: StoredBatchPart) -> None:
-        """Also takes a part that an earlier try of the same submission has stored."""
+        """Remember a stored part's accepted rows. The part may come from an earlier attempt of the same submission."""
         for number, row in enumerate(part.rows, self._rows_before + 1):
             if not row.HasField("refusal"):
                 self._first_rows.setdefault(_likeness(row), number)
@@ -90,7 +94,7 @@ def _likeness(row: BatchRow) -> tuple[int, int, str]:
 
 
 def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int, repeated: RepeatedRows) -> StoredBatchPart:
-    """`payer`: that of the rows accepted so far, 0 = there are none."""
+    """Validate one part's rows, and mark the invalid ones. `payer` is the account of earlier accepted rows, or 0."""
     part = StoredBatchPart(rows=rows)
     for index, row in enumerate(part.rows):
         row.repeats_row = 0

@@ -38,7 +38,7 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
 _STATES = {"approve": bulk_pb2.BATCH_STATE_APPROVED, "reject": bulk_pb2.BATCH_STATE_REJECTED}
-# A till and a paybill may have the same number: a batch is paid by the one that it names.
+# A till and a paybill may have the same number, so a batch names which of them pays.
 _TERMS_BY_KEY = {key: dataclasses.replace(TERMS, payer_keys=(key,)) for key in TERMS.payer_keys}
 _LISTED_AT_ONCE = 32
 
@@ -46,7 +46,7 @@ _LISTED_AT_ONCE = 32
 @dataclass(frozen=True, slots=True)
 class Stored:
     batch: bulk_pb2.Batch
-    payer: str  # the handle's value
+    payer: str  # the till or paybill number
     parts: int
     decision: RecordVersion[bytes] | None
 
@@ -84,14 +84,14 @@ def row_id(batch_id: str, row: int | str, refused: int = 0) -> int:
 
 
 class Tries(Struct, frozen=True, gc=False):
-    """Of one row."""
+    """The state of the attempts to pay one row."""
 
-    payment_id: int  # of the payment that has moved its money, or else of the next one
-    first_id: int  # of that payment's first leg
-    refused: payments_pb2.Outcome | None  # the last one, where nothing has moved
+    payment_id: int  # the payment that paid the row, or else the ID of the next attempt
+    first_id: int  # the ID of that payment's first leg
+    refused: payments_pb2.Outcome | None  # the last refusal, if the row is unpaid
     is_paid: bool
-    is_paid_elsewhere: bool = False  # by a correction of it, or by what it corrects
-    payment: StoredPayment | None = None  # that has paid it, where that was read already
+    is_paid_elsewhere: bool = False  # paid by its correction, or by the row that it corrects
+    payment: StoredPayment | None = None  # the payment that paid it, if that has been read already
 
 
 class Batches:
@@ -99,7 +99,7 @@ class Batches:
         self.store = store
         self._view = view
         self._payments = StoredPayments(view)
-        self._rows: dict[str, list[StoredRow]] = {}  # of batches that were asked for lately
+        self._rows: dict[str, list[StoredRow]] = {}  # a cache of recently used batches
 
     def find(self, batch_id: str) -> Stored | None:
         return find_batch(self.store, batch_id)
@@ -109,7 +109,7 @@ class Batches:
         return self._view.parties.account(self._view.tariffs.ledger_of(batch.currency), key, value)
 
     def parts(self, batch_id: str, count: int) -> Iterator[RecordVersion[bytes]]:
-        """Up to the first that is missing."""
+        """Yield the batch's stored parts, stopping at the first missing one."""
         for number in range(count):
             part = BATCH.newest(self.store, part_key(batch_id, number))
             if part is None:
@@ -117,7 +117,7 @@ class Batches:
             yield part
 
     def rows(self, stored: Stored) -> Sequence[StoredRow]:
-        """From any thread: what is remembered is replaced, never changed."""
+        """Return the batch's rows. Any thread may call this, because the cache is replaced and never modified."""
         rows = self._rows.get(stored.batch.batch_id)
         if rows is None:
             rows = rows_in(part.body for part in self.parts(stored.batch.batch_id, stored.parts))
@@ -125,7 +125,7 @@ class Batches:
         return rows
 
     async def read_rows(self, stored: Stored, turns: Turns) -> None:
-        """So that `rows` has them at once: reading a large batch in one go would hold up other calls."""
+        """Load the batch's rows into the cache in small steps, so that a large batch does not delay other calls."""
         if stored.batch.batch_id not in self._rows:
             bodies = [part.body for part in self.parts(stored.batch.batch_id, stored.parts)]
             rows = [row async for body in turns.slices(bodies, 1) for row in rows_in(body)]
@@ -142,12 +142,14 @@ class Batches:
         return bulk_pb2.Row(row=number, payee=payee, amount_minor=amount_minor, reference=reference, corrects=corrects)
 
     def origin(self, stored: Stored, number: int) -> str:
-        """The same for a row and all that correct it."""
+        """Return a name that a row shares with all its corrections."""
         return self.rows(stored)[number - 1].corrects or f"{stored.batch.batch_id}/row-{number}"
 
     def order(self, stored: Stored, number: int, tries: Tries) -> Order | PaymentStatus:
-        """Without a PIN: two persons stand for it. The payee's account takes its turn, so that rows do not wait for
-        each other."""
+        """Return the order that pays a row. The batch's approval replaces the PIN.
+
+        The order locks the payee's account instead of the payer's, so that rows do not wait for each other.
+        """
         row, currency = self.rows(stored)[number - 1], stored.batch.currency
         request = payments_pb2.Payment(
             kind=payments_pb2.PAYMENT_KIND_BULK_PAYOUT, payer=stored.payer, payee=f"+{row.payee}",
@@ -194,7 +196,7 @@ class Batches:
         }
 
     def reference_commands(self, stored: Stored, orders: Mapping[int, Order]) -> list[raft_pb2.Command]:
-        """For the references that a record cannot hold, unless they are stored already."""
+        """Return the commands that store any references that are too long for a payment record and not yet stored."""
         rows = self.rows(stored)
         by_hash = {
             order.content_hash: reference for number, order in orders.items()
@@ -207,7 +209,7 @@ class Batches:
         ]
 
     def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
-        """Those that correct nothing and whose first id is unused: of a new batch all."""
+        """Return the rows that correct no other row and have never been attempted."""
         batch_id, rows = stored.batch.batch_id, self.rows(stored)
         ids = {number: row_id(batch_id, number) for number in numbers if not rows[number - 1].corrects}
         return {number: Tries(one, one, None, is_paid=False) for number, one in unused(self.store, ids).items()}
@@ -226,7 +228,8 @@ class Batches:
         while (tried := past.payment(own_id := row_id(batch_id, number, refused))) is not None:
             if moved is not None and payment_id_of(moved) == own_id:
                 return Tries(own_id, first_id, None, is_paid=True)
-            last = tried if int(tried.record["kind"]) == TERMS.kind else last  # else somebody else has taken the id
+            # Otherwise an unrelated payment has taken the ID.
+            last = tried if int(tried.record["kind"]) == TERMS.kind else last
             refused += 1
         if moved is not None:
             return Tries(payment_id_of(moved), first_id, None, is_paid=True, is_paid_elsewhere=True)
@@ -234,7 +237,7 @@ class Batches:
         return Tries(own_id, first_id, outcome, is_paid=False)
 
     def _paid_at_first_try(self, stored: Stored, number: int) -> Tries | None:
-        """Nearly every row of an earlier batch was, and its one record says so."""
+        """Return the row's state if its first attempt paid it, else None. This common case needs only one record."""
         own_id = row_id(stored.batch.batch_id, number)
         found = None if self.rows(stored)[number - 1].corrects else self._view.past.payment(own_id)
         if found is None or int(found.record["kind"]) != TERMS.kind or not self._view.past.moved(found):
@@ -248,7 +251,7 @@ class Batches:
         return row_id(batch_id, row, self._view.past.tries(lambda refused: row_id(batch_id, row, refused), TERMS.kind))
 
     def shown(self, stored: Stored, number: int, tries: Tries | None = None) -> bulk_pb2.RowOutcome:
-        """With the payment, or why there is none yet; not `decided` = it was not tried."""
+        """Return a row with its payment or its last refusal. `decided` is false if it has not been attempted."""
         tries = tries or self.tries(stored, number)
         paid = (tries.payment or self._view.past.payment(tries.payment_id)) if tries.is_paid else None
         outcome = self._payments.described(paid).outcome if paid is not None else tries.refused

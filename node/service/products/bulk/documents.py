@@ -1,12 +1,13 @@
-"""Batches of payments as documents: the rows in parts, a header that stands for all of them, and one decision.
+"""Stores a batch as records of the type `bulk`: its rows in parts, a header, and one decision.
 
-    bulk  ID/rows/0 ...   rows in JSON, at most BODY_BYTES_MAX a part       written first
-    bulk  ID              payer, currency, how many, sum, digest; the maker   then the batch exists
-    bulk  ID/decision     approve or reject, of which digest; the checker     once
+The records are written in this order:
+- `ID/rows/N` holds one part's rows as JSON, in at most BODY_BYTES_MAX bytes.
+- `ID` is the header, with the payer, currency, row count, total and digest. Its author is the maker, and the batch
+  exists once it is written.
+- `ID/decision` holds approve or reject, with the digest. Its author is the checker, and it is written only once.
 
-Documents are never taken back, so neither is any of this. A batch that corrects others is of version 2: its rows have a
-fourth value, on which release 0.1.0 fails instead of paying them under other ids. Any other is written as it always
-was, without a version.
+None of these is ever changed or deleted. A batch that corrects others has version 2. Its rows have a fourth value, on
+which release 0.1.0 fails instead of paying them under other IDs. Other batches are written without a version.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from node.service.records.record_type import RecordType
 
 BATCH = RecordType("bulk", TEXT_KEY, BYTES)
 WITH_CORRECTIONS = 2
-_PART_BYTES = BODY_BYTES_MAX - 2_048  # a row is smaller than what is left
+_PART_BYTES = BODY_BYTES_MAX - 2_048  # leaves space for one more row
 
 
 class StoredRow(NamedTuple):
@@ -43,7 +44,7 @@ def part_key(batch_id: str, number: int) -> str:
 
 
 def lines_of(rows: Iterable[bulk_pb2.Row], currency: str) -> list[bytes]:
-    """What json.dumps makes of each, in a third of its time."""
+    """Encode each row exactly as `json.dumps` would, in a third of the time."""
     return [
         f"[{_quoted(normalised(row.payee, currency))}, {row.amount_minor}, {_quoted(row.reference)}"
         f"{f', {_quoted(row.corrects)}' if row.corrects else ''}]".encode()
@@ -68,7 +69,7 @@ def rows_in(parts: Iterable[bytes]) -> list[StoredRow]:
 
 
 def header_of(request: bulk_pb2.SubmitBatchRequest, parts: Sequence[bytes], rows: Sequence[StoredRow]) -> bytes:
-    """The digest is that of [payer, currency, rows] in JSON, however the rows were cut into pages and parts."""
+    """Return a batch's header. Its digest covers [payer, currency, rows] as JSON, however the rows were split."""
     payer, currency = (json.dumps(text).encode() for text in (request.payer, request.currency))
     content = b"[%b, %b, [%b]]" % (payer, currency, b", ".join(part.replace(b"\n", b", ") for part in parts))
     header = {

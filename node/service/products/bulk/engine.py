@@ -37,7 +37,7 @@ TERMS = KindTerms(
     not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=NOT_AGENTS, signer=Signer.NOBODY,
     only_in_batch=True, stays_as_money=True,
 )  # fmt: skip
-_TABLE = 0  # the index of the only price table in a round of bulk rows
+_TABLE = 0  # the index of the only price table in a micro-batch of bulk rows
 _NO_REQUEST = payments_pb2.Payment()
 _APPROVED = Signing(is_authorised=True)  # the batch's approval replaces the PIN
 
@@ -54,7 +54,10 @@ class Payout(Struct, frozen=True, gc=False):
     content_hash: int
 
     def order(self, ledger: int, first_id: int = 0) -> Order:
-        """The order locks the payee's account instead of the payer's, so that rows do not wait for each other."""
+        """Return the payment order.
+
+        It locks the payee's account, not the payer's, so rows do not wait for each other.
+        """
         return Order(
             payment_id=self.payment_id, terms=TERMS, ledger=ledger, content_hash=self.content_hash,
             signer_account=self.payee_account, payer_account=self.payer_account, payee_account=self.payee_account,

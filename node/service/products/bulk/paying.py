@@ -23,7 +23,7 @@ from node.service.products.bulk.engine import TERMS, Engine, Result
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 
-_PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # only money can hinder these
+_PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # These rows can fail only for lack of funds.
 _NOT_TRIED = "an earlier row has no outcome; ask again"
 
 
@@ -48,7 +48,7 @@ class Paying:
         return response
 
     async def _has_enough(self, stored: Stored, numbers: Sequence[int]) -> bool:
-        """Validate the rows only if the balance would not cover all of them at the highest fee."""
+        """Return whether the payer can afford the rows. They are validated only if the balance might be too low."""
         payer, rows = self._bulk.payer_account(stored.batch), self._bulk.rows(stored)
         most_minor = sum([rows[number - 1].amount_minor for number in numbers])
         if most_minor + len(numbers) * self._fee_minor_max(stored) <= self._view.past.available_minor(payer):
@@ -100,7 +100,7 @@ class Paying:
         if isinstance(result, ServiceError):
             return bulk_pb2.RowOutcome(row=row, error_code=result.code.value[0], error_message=str(result))
         if result.transfer_status and (shown := self._bulk.shown(stored, number)).decided:
-            return shown  # another leader's try, or a correction, may have been the one that paid it
+            return shown  # Another leader's attempt, or a correction, may have paid it.
         return bulk_pb2.RowOutcome(row=row, decided=True, outcome=result)
 
     def _judged(self, orders: Mapping[int, Order | PaymentStatus]) -> dict[int, StagedPayment]:
@@ -108,6 +108,6 @@ class Paying:
 
 
 def judged(view: LedgerView, orders: Mapping[int, Order | PaymentStatus], now_ns: int) -> dict[int, StagedPayment]:
-    """What would become of each row that has an order."""
+    """Return what would happen to each row that has an order, without paying anything."""
     made = {number: order for number, order in orders.items() if isinstance(order, Order)}
     return dict(zip(made, dry_run(view, list(made.values()), now_ns), strict=True))

@@ -37,7 +37,7 @@ def row_faults(amount_minor: int, reference: str) -> Iterator[tuple[str, str, Pa
 async def of_page(
     view: LedgerView, bulk: Batches, turns: Turns, request: SubmitBatchRequest, rows_before: int, *, is_stored: bool
 ) -> list[Problem]:
-    """`is_stored`: the batch is there already, and was held against the tariff then."""
+    """Return the problems of one page of rows. If `is_stored`, the batch exists and passed the tariff check already."""
     rows, found = request.rows[:BULK_ROWS_MAX], [*_of_batch(request, rows_before)]
     async for places in turns.slices(range(len(rows)), BULK_CHECKED_ROWS_MAX):
         found += _of_rows(rows[places[0] : places[-1] + 1], request.currency, rows_before + places[0])
@@ -96,7 +96,7 @@ def _of_payer(view: LedgerView, bulk: Batches, request: SubmitBatchRequest) -> I
 
 
 def _unpriced(tariff: Tariff, ledger: int, rows: Sequence[Row]) -> Iterator[Problem]:
-    """What could not be paid, whoever approved it."""
+    """Yield a problem for each row whose amount has no price in the tariff, and could therefore never be paid."""
     money = BY_NUMBER[ledger].plain
     for row in rows:
         if tariff.fee(TERMS.kind, row.amount_minor) is None:
@@ -106,7 +106,7 @@ def _unpriced(tariff: Tariff, ledger: int, rows: Sequence[Row]) -> Iterator[Prob
 
 
 def _of_corrections(bulk: Batches, request: SubmitBatchRequest, rows: Sequence[Row]) -> Iterator[Problem]:
-    """A correction uses up the row that it names, so nobody may name another payer's."""
+    """Check the rows that are corrections. A correction uses up the row it names, so that must be the same payer's."""
     find, payer = cache(bulk.find), bulk.payer_account(request)
     for row in rows:
         if (named := _CORRECTS.fullmatch(row.corrects)) is None:

@@ -97,7 +97,10 @@ def _likeness(batch: _Batch, other: _Batch) -> Callable[[StoredRow], Hashable] |
 
 
 def _in_both(batch: _Batch, other: _Batch) -> Iterator[Repeat]:
-    """A refused row may be sent again, and a row and its correction are paid only once, so neither is a repeat."""
+    """Yield the rows that both batches pay.
+
+    A refused row may be sent again, and a row and its correction are paid only once, so neither counts as a repeat.
+    """
     if (likeness := _likeness(batch, other)) is None:
         return
     ours, origins = defaultdict[Hashable, list[int]](list), set[str]()

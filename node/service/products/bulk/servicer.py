@@ -1,4 +1,4 @@
-"""BulkService: batches are submitted, decided by another person, and paid row by row, each row once."""
+"""Implements BulkService: a maker submits a batch, a checker decides it, and each row is paid at most once."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _STATES = {bulk_pb2.BATCH_STATE_APPROVED: State.APPROVED, bulk_pb2.BATCH_STATE_R
 
 
 class BulkPolicy(Policy):
-    """A batch does not expire. Batches that arrive through the HTTP API follow the payout policy instead."""
+    """The maker-checker policy of CLI and console batches, which never expire. API batches use the payout policy."""
 
     name, roles = "bulk", APPROVERS
 
@@ -102,7 +102,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self, request: bulk_pb2.SubmitBatchPageRequest, context: Any
     ) -> bulk_pb2.SubmitBatchPageResponse:
         async with self._guard.call("SubmitBatchPage", context, leader_only=True):
-            await self._barrier()  # the pages before may have gone to another leader
+            await self._barrier()  # Earlier pages may have gone to another leader.
             return await self._submissions.take(request, person_of(context.auth_context()))
 
     async def _put(self, command: raft_pb2.Command) -> bool:

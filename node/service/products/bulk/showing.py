@@ -1,4 +1,4 @@
-"""What became of rows, and what would become of them if they were paid now."""
+"""Reports the outcomes of a batch's rows, and previews what would happen if they were paid now."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Showing:
             tries = self._bulk.untried(stored, some)
             if len(tries) == len(some):
                 shown = [bulk_pb2.RowOutcome(row=self._bulk.message(stored, number)) for number in some]
-            else:  # their payments may have to be read from an archive
+            else:  # Their payments may have to be read from the archive.
                 tries, shown = await asyncio.to_thread(self._tried, stored, some)
             rows.update(zip(some, shown, strict=True))
             if with_prospects:

@@ -1,5 +1,8 @@
-"""Takes a batch in, page by page. The leader remembers nothing between pages: the header is made from the parts that
-are in the log, so a change of leader, or the same page again, changes nothing."""
+"""Accepts a batch page by page.
+
+The leader keeps no state between pages. The header is built from the parts in the log, so neither a change of leader
+nor a repeated page has any effect.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from node.service.products.bulk.documents import header_of, lines_of, part_comma
 from node.service.products.bulk.time_slices import Turns
 from node.service.rpc.errors import InvalidRequestError
 
-_TOKEN = re.compile(r"([0-9]{1,6})-([0-9]{1,6})", re.ASCII)  # parts and rows of the pages before
+_TOKEN = re.compile(r"([0-9]{1,6})-([0-9]{1,6})", re.ASCII)  # the number of parts and rows in earlier pages
 _NOT_OURS = "page_token: not one that this service gave to this person for this batch"
 
 
@@ -26,14 +29,17 @@ class Submissions:
     def __init__(
         self, view: LedgerView, bulk: Batches, store: Callable[[raft_pb2.Command], Awaitable[bool]], turns: Turns
     ) -> None:
-        """`store`: False = another document has that key."""
+        """`store` logs a command, and returns False if a different record already has its key."""
         self._view = view
         self._bulk = bulk
         self._store = store
         self._turns = turns
 
     async def take(self, request: bulk_pb2.SubmitBatchPageRequest, maker: str) -> bulk_pb2.SubmitBatchPageResponse:
-        """Raises InvalidRequestError."""
+        """Validate and store one page, and the header after the last.
+
+        Raise InvalidRequestError for a bad page token.
+        """
         token, page = _TOKEN.fullmatch(request.page_token or "0-0"), request.page
         if token is None:
             raise InvalidRequestError(_NOT_OURS)
@@ -62,7 +68,7 @@ class Submissions:
     async def _header(
         self, page: bulk_pb2.SubmitBatchRequest, parts_before: int, last_parts: list[bytes], maker: str
     ) -> tuple[raft_pb2.Command, list[bulk_pb2.Problem]]:
-        # All parts must be the maker's: who wrote some of the rows could otherwise approve them.
+        # All parts must be the maker's. Otherwise a person who wrote some of the rows could approve them.
         earlier = [part.body for part in self._bulk.parts(page.batch_id, parts_before) if part.author == maker]
         parts = earlier + last_parts
         rows = [row async for part in self._turns.slices(parts, 1) for row in rows_in(part)]

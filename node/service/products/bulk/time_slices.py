@@ -1,7 +1,7 @@
-"""A batch is worked on a slice at a time, and between two slices everybody else has the event loop.
+"""Processes a batch in slices, and yields the event loop to other work between them.
 
-A payment needs about ten turns of the loop, and the engine's thread needs the interpreter. So while payments of others
-are being decided, a batch does not only yield after a slice: it rests for as long as that slice has taken.
+A payment needs about ten iterations of the loop, and the Raft thread needs the GIL. While other payments are in
+progress, a batch therefore sleeps after each slice for as long as the slice took.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _Item = TypeVar("_Item")
 
 class Turns:
     def __init__(self, queue_length: Callable[[], int], cpu_s: Callable[[], float] = time.thread_time) -> None:
-        """`queue_length`: of all payments that are being decided, rows of batches included."""
+        """`queue_length` returns the number of payments in progress, including the rows of batches."""
         self._queue_length = queue_length
         self._cpu_s = cpu_s
         self._rows_under_way = 0

@@ -1,8 +1,8 @@
-"""What payments turned out to be: an analyst's verdict, a customer's report, a confirmed loss, a reversal for fraud.
+"""Lists fraud labels, which record whether a payment turned out to be fraud.
 
-Verdicts are in the ledger already; anything else is a document of the kind `fraud_label` under the payment's id, which
-stands above the verdict. A label is worth something once it is old enough to have been taken back: whoever reads them
-says how old.
+A label comes from an analyst's verdict, a customer's report, a confirmed loss or a reversal for fraud. Verdicts are
+already in the ledger. Any other label is a `fraud_label` document under the payment's ID, and overrides the verdict. A
+label is reliable only once there has been time to dispute it, so the reader specifies a cut-off time.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _KEY = re.compile(r"[0-9a-f]{32}", re.ASCII)
 
 
 def check_document(key: str, body: bytes) -> str:
-    """The rule of this kind of document: its key. Raises ValueError with field and rule."""
+    """Validate a `fraud_label` document and return its key. Raise ValueError if it is invalid."""
     if not _KEY.fullmatch(key):
         raise ValueError(f"key: must be a payment's id, 32 hexadecimal digits, is {key[:40]!r}")
     _parse(body)
@@ -56,8 +56,11 @@ class Labels:
         self._queue = queue
 
     def page(self, token: str, size: int, until_ns: int) -> tuple[list[review_pb2.Label], str]:
-        """Labels given until then (0 = all), and the token of the next page, "" = there is none. `token`: kind:key.
-        Raises ValueError. A page looks at `size` documents, so it may hold fewer labels, even none."""
+        """Return the labels given up to `until_ns` (0 for all), and the next page's token, or "" at the end.
+
+        A page scans `size` records, so it may hold fewer labels, or none. Raises ValueError unless the token is
+        kind:key.
+        """
         kind, colon, after = token.partition(":")
         if token and (kind not in _KINDS or not colon or not _KEY.fullmatch(after)):
             raise ValueError("page_token: is not one of this call")
@@ -100,7 +103,7 @@ class Labels:
         yield label
 
     def _is_overruled(self, document: Document, number: int) -> bool:
-        """An analyst who has spoken with the customer knows better than the answer on the phone."""
+        """Return whether an analyst's verdict overrides this label from a customer's answer on the phone."""
         held = self._queue.held(number) if document.author == CUSTOMER_AUTHOR else None
         return held is not None and self._queue.state(held) in _DECIDED
 

@@ -1,5 +1,7 @@
-"""Who paid whom around a held payment: its two accounts, whom they dealt with lately, and these among each other. So an
-analyst sees that a payee collects from strangers, or that payer and payee have long shared a shop."""
+"""Builds the graph of who paid whom around a held payment: its two parties and their recent counterparties.
+
+It lets an analyst see, for example, that a payee collects from strangers, or that both parties use the same shop.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ _THE_OPERATORS = (AccountKind.ISSUANCE, AccountKind.FEE_REVENUE, AccountKind.EXC
 
 
 def links_around(store: LedgerStore, payer: int, payee: int) -> list[review_pb2.Link]:
-    """Each pair once in each direction, the largest sums first."""
+    """Return the total paid between each pair of accounts in each direction, largest first."""
     transfers = _transfers(store, (payer, payee), REVIEW_HISTORY_MAX)
     shown = {payer, payee}
     for account in (payer, payee):
@@ -42,7 +44,7 @@ def links_around(store: LedgerStore, payer: int, payee: int) -> list[review_pb2.
 
 
 def _transfers(store: LedgerStore, accounts: Iterable[int], limit: int) -> dict[tuple[int, int], StoredTransfer]:
-    """Of people, by their ids; what two accounts share is there once."""
+    """Return the accounts' recent transfers by ID, without fees, duties, commissions, posts and voids."""
     return {
         (int(stored.record["id_hi"]), int(stored.record["id_lo"])): stored
         for account in accounts
@@ -53,7 +55,7 @@ def _transfers(store: LedgerStore, accounts: Iterable[int], limit: int) -> dict[
 
 
 def _neighbours(store: LedgerStore, transfers: Iterable[StoredTransfer], account: int, limit: int) -> set[int]:
-    """The latest first; the operator's own accounts know everybody and say nothing."""
+    """Return the account's latest counterparties, except the operator's own accounts, which everyone deals with."""
     found: list[int] = []
     for stored in sorted(transfers, key=lambda one: -one.timestamp_ns):
         pair = int(stored.record["debit_account"]), int(stored.record["credit_account"])

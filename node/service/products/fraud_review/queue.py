@@ -69,7 +69,7 @@ class ReviewQueue:
 
     @staticmethod
     def parties(stored: StoredPayment | HeldChain) -> tuple[int, int]:
-        """Account numbers of who pays and who is paid."""
+        """Return the account numbers of the payer and the payee."""
         if isinstance(stored, HeldChain):
             record = stored.records[_riskiest(stored)]
             return int(record["debit_account"]), int(record["credit_account"])
@@ -79,7 +79,10 @@ class ReviewQueue:
         return self._describe_chain(stored) if isinstance(stored, HeldChain) else self._describe_payment(stored)
 
     def _describe_chain(self, chain: HeldChain) -> review_pb2.HeldPayment:
-        """By its riskiest member; what else the payer sends with it counts as fee. It has no kind of payment."""
+        """Describe a held chain of raw transfers by its riskiest member.
+
+        The payer's other transfers count as the fee.
+        """
         record, ids = chain.records[_riskiest(chain)], chain.ids
         payer, payee = self.parties(chain)
         scoring, amount_minor = int(record["scoring"]), int(record["amount_minor"])
@@ -142,9 +145,8 @@ class ReviewQueue:
         return links_around(self._store, *self.parties(stored))
 
     def history(self, account: int) -> list[review_pb2.HistoryItem]:
-        """What a person did, newest first: without fees and duties. What was reserved and then posted counts from when
-        its money moved."""
-        moved: dict[tuple[int, int], StoredTransfer] = {}  # by id of the pending transfer
+        """Return an account's recent payments, newest first, without fees. A posted reservation has the post's time."""
+        moved: dict[tuple[int, int], StoredTransfer] = {}  # by the ID of the pending transfer
         rows: list[tuple[StoredTransfer, StoredTransfer]] = []
         for stored in self._store.statement(account, 0, REVIEW_HISTORY_MAX):
             record = stored.record
@@ -157,13 +159,13 @@ class ReviewQueue:
         return [self._item(stored, end, account) for stored, end in rows]
 
     def _item(self, stored: StoredTransfer, end: StoredTransfer, account: int) -> review_pb2.HistoryItem:
-        """`end`: what posted it, or itself."""
+        """Describe one transfer. `end` is the transfer that posted it, or the transfer itself."""
         record = stored.record
         is_debit = int(record["debit_account"]) == account
         other = int(record["credit_account" if is_debit else "debit_account"])
         profile = self._store.profile(other)
         is_reserved = end is stored and bool(int(record["flags"]) & TransferFlag.PENDING)
-        # It may have been posted since the page was read: then it neither waits nor came back.
+        # It may have been posted since the page was read, and is then neither pending nor returned.
         ended = self._store.pending_end(stored.position << OFFSET_BITS | stored.offset) if is_reserved else 0
         return review_pb2.HistoryItem(
             timestamp_ns=end.timestamp_ns,
@@ -178,7 +180,7 @@ class ReviewQueue:
 
 
 class FraudPolicy(Policy):
-    """A held payment has no maker. The thresholds say how many analysts must agree, to release and to refuse alike."""
+    """The approval policy of held payments, which have no maker. The thresholds set how many analysts must agree."""
 
     name, roles = "fraud", frozenset({ANALYST})
 
@@ -222,7 +224,7 @@ def _held(store: LedgerStore, number: int) -> StoredPayment | HeldChain | None:
 
 
 def _held_at(store: LedgerStore, reference: int) -> StoredPayment | HeldChain | None:
-    """Return None for a reservation that the fraud check did not make, and for later members of a held chain."""
+    """Return the held payment or chain that starts at this transfer, or None if the fraud check did not hold one."""
     if (chain := store.held_chain(reference)) is not None:
         return chain if reference == chain.first_reference else None
     leg = store.transfer_at(reference).record
@@ -248,7 +250,7 @@ def _riskiest(chain: HeldChain) -> int:
 
 
 def _reason(number: int) -> str:
-    """The name of a feature or of a rule."""
+    """Return the name of the model feature or fraud rule that a reason code stands for."""
     if number >= RULE_REASON_FIRST:
         known = number - RULE_REASON_FIRST < len(Rule)
         return "rule_" + (Rule(number - RULE_REASON_FIRST).name.lower() if known else str(number))
