@@ -20,8 +20,6 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class BeginRequest(_message.Message):
-    """The request of Begin."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     NODE_IDS_FIELD_NUMBER: _builtins.int
@@ -48,8 +46,6 @@ Global___BeginRequest: _TypeAlias = BeginRequest  # noqa: Y015
 
 @_typing.final
 class BeginResponse(_message.Message):
-    """The response of Begin."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TICKET_FIELD_NUMBER: _builtins.int
@@ -70,8 +66,6 @@ Global___BeginResponse: _TypeAlias = BeginResponse  # noqa: Y015
 
 @_typing.final
 class GetStatusRequest(_message.Message):
-    """The request of GetStatus."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -87,8 +81,6 @@ Global___GetStatusRequest: _TypeAlias = GetStatusRequest  # noqa: Y015
 
 @_typing.final
 class GetStatusResponse(_message.Message):
-    """The response of GetStatus."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -221,8 +213,6 @@ Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
 
 @_typing.final
 class GetStateHashRequest(_message.Message):
-    """The request of GetStateHash."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     POSITION_FIELD_NUMBER: _builtins.int
@@ -242,8 +232,6 @@ Global___GetStateHashRequest: _TypeAlias = GetStateHashRequest  # noqa: Y015
 
 @_typing.final
 class GetStateHashResponse(_message.Message):
-    """The response of GetStateHash."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     POSITION_FIELD_NUMBER: _builtins.int
@@ -305,8 +293,6 @@ Global___ExportLogRequest: _TypeAlias = ExportLogRequest  # noqa: Y015
 
 @_typing.final
 class ExportLogResponse(_message.Message):
-    """The response of ExportLog."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PREVIOUS_CHAIN_HASH_FIELD_NUMBER: _builtins.int
@@ -374,8 +360,6 @@ Global___ExportedEntry: _TypeAlias = ExportedEntry  # noqa: Y015
 
 @_typing.final
 class TransferLeadershipRequest(_message.Message):
-    """The request of TransferLeadership."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TARGET_NODE_ID_FIELD_NUMBER: _builtins.int
@@ -396,8 +380,6 @@ Global___TransferLeadershipRequest: _TypeAlias = TransferLeadershipRequest  # no
 
 @_typing.final
 class TransferLeadershipResponse(_message.Message):
-    """The response of TransferLeadership."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERRED_FIELD_NUMBER: _builtins.int
@@ -478,8 +460,6 @@ Global___Archive: _TypeAlias = Archive  # noqa: Y015
 
 @_typing.final
 class GetArchiveRequest(_message.Message):
-    """The request of GetArchive."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CHECK_FIELD_NUMBER: _builtins.int
@@ -500,8 +480,6 @@ Global___GetArchiveRequest: _TypeAlias = GetArchiveRequest  # noqa: Y015
 
 @_typing.final
 class GetArchiveResponse(_message.Message):
-    """The response of GetArchive."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ARCHIVE_FIELD_NUMBER: _builtins.int
@@ -547,8 +525,6 @@ Global___MoveToArchiveRequest: _TypeAlias = MoveToArchiveRequest  # noqa: Y015
 
 @_typing.final
 class MoveToArchiveResponse(_message.Message):
-    """The response of MoveToArchive."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ARCHIVE_FIELD_NUMBER: _builtins.int
@@ -576,8 +552,6 @@ Global___MoveToArchiveResponse: _TypeAlias = MoveToArchiveResponse  # noqa: Y015
 
 @_typing.final
 class VerifyRequest(_message.Message):
-    """The request of Verify."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -593,8 +567,6 @@ Global___VerifyRequest: _TypeAlias = VerifyRequest  # noqa: Y015
 
 @_typing.final
 class VerifyResponse(_message.Message):
-    """The response of Verify."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     OK_FIELD_NUMBER: _builtins.int

@@ -273,8 +273,6 @@ Global___Problem: _TypeAlias = Problem  # noqa: Y015
 
 @_typing.final
 class SubmitBatchRequest(_message.Message):
-    """The request of SubmitBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -307,8 +305,6 @@ Global___SubmitBatchRequest: _TypeAlias = SubmitBatchRequest  # noqa: Y015
 
 @_typing.final
 class SubmitBatchResponse(_message.Message):
-    """The response of SubmitBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -338,8 +334,6 @@ Global___SubmitBatchResponse: _TypeAlias = SubmitBatchResponse  # noqa: Y015
 
 @_typing.final
 class SubmitBatchPageRequest(_message.Message):
-    """The request of SubmitBatchPage."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_FIELD_NUMBER: _builtins.int
@@ -373,8 +367,6 @@ Global___SubmitBatchPageRequest: _TypeAlias = SubmitBatchPageRequest  # noqa: Y0
 
 @_typing.final
 class SubmitBatchPageResponse(_message.Message):
-    """The response of SubmitBatchPage."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -409,8 +401,6 @@ Global___SubmitBatchPageResponse: _TypeAlias = SubmitBatchPageResponse  # noqa: 
 
 @_typing.final
 class DecideBatchRequest(_message.Message):
-    """The request of DecideBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -441,8 +431,6 @@ Global___DecideBatchRequest: _TypeAlias = DecideBatchRequest  # noqa: Y015
 
 @_typing.final
 class DecideBatchResponse(_message.Message):
-    """The response of DecideBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -472,8 +460,6 @@ Global___DecideBatchResponse: _TypeAlias = DecideBatchResponse  # noqa: Y015
 
 @_typing.final
 class PayRowsRequest(_message.Message):
-    """The request of PayRows."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -545,8 +531,6 @@ Global___RowOutcome: _TypeAlias = RowOutcome  # noqa: Y015
 
 @_typing.final
 class PayRowsResponse(_message.Message):
-    """The response of PayRows."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -570,8 +554,6 @@ Global___PayRowsResponse: _TypeAlias = PayRowsResponse  # noqa: Y015
 
 @_typing.final
 class GetBatchRequest(_message.Message):
-    """The request of GetBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
@@ -606,8 +588,6 @@ Global___GetBatchRequest: _TypeAlias = GetBatchRequest  # noqa: Y015
 
 @_typing.final
 class GetBatchResponse(_message.Message):
-    """The response of GetBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -641,8 +621,6 @@ Global___GetBatchResponse: _TypeAlias = GetBatchResponse  # noqa: Y015
 
 @_typing.final
 class ListBatchesRequest(_message.Message):
-    """The request of ListBatches."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
@@ -666,8 +644,6 @@ Global___ListBatchesRequest: _TypeAlias = ListBatchesRequest  # noqa: Y015
 
 @_typing.final
 class ListBatchesResponse(_message.Message):
-    """The response of ListBatches."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCHES_FIELD_NUMBER: _builtins.int

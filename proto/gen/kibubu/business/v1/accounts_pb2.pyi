@@ -242,8 +242,6 @@ Global___Account: _TypeAlias = Account  # noqa: Y015
 
 @_typing.final
 class GetAccountRequest(_message.Message):
-    """The request of GetAccount."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -278,8 +276,6 @@ Global___GetAccountRequest: _TypeAlias = GetAccountRequest  # noqa: Y015
 
 @_typing.final
 class GetAccountResponse(_message.Message):
-    """The response of GetAccount."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -461,8 +457,6 @@ Global___Entry: _TypeAlias = Entry  # noqa: Y015
 
 @_typing.final
 class ListEntriesRequest(_message.Message):
-    """The request of ListEntries."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -536,8 +530,6 @@ Global___ListEntriesResponse: _TypeAlias = ListEntriesResponse  # noqa: Y015
 
 @_typing.final
 class GetEntryRequest(_message.Message):
-    """The request of GetEntry."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -561,8 +553,6 @@ Global___GetEntryRequest: _TypeAlias = GetEntryRequest  # noqa: Y015
 
 @_typing.final
 class GetEntryResponse(_message.Message):
-    """The response of GetEntry."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -756,8 +746,6 @@ Global___Consent: _TypeAlias = Consent  # noqa: Y015
 
 @_typing.final
 class GetConsentRequest(_message.Message):
-    """The request of GetConsent."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -791,8 +779,6 @@ Global___GetConsentRequest: _TypeAlias = GetConsentRequest  # noqa: Y015
 
 @_typing.final
 class GetConsentResponse(_message.Message):
-    """The response of GetConsent."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -817,8 +803,6 @@ Global___GetConsentResponse: _TypeAlias = GetConsentResponse  # noqa: Y015
 
 @_typing.final
 class ListConsentsRequest(_message.Message):
-    """The request of ListConsents."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -857,8 +841,6 @@ Global___ListConsentsRequest: _TypeAlias = ListConsentsRequest  # noqa: Y015
 
 @_typing.final
 class ListConsentsResponse(_message.Message):
-    """The response of ListConsents."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -889,8 +871,6 @@ Global___ListConsentsResponse: _TypeAlias = ListConsentsResponse  # noqa: Y015
 
 @_typing.final
 class ListBusinessConsentsRequest(_message.Message):
-    """The request of ListBusinessConsents."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -928,8 +908,6 @@ Global___ListBusinessConsentsRequest: _TypeAlias = ListBusinessConsentsRequest  
 
 @_typing.final
 class ListBusinessConsentsResponse(_message.Message):
-    """The response of ListBusinessConsents."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -960,8 +938,6 @@ Global___ListBusinessConsentsResponse: _TypeAlias = ListBusinessConsentsResponse
 
 @_typing.final
 class CancelConsentRequest(_message.Message):
-    """The request of CancelConsent."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -989,8 +965,6 @@ Global___CancelConsentRequest: _TypeAlias = CancelConsentRequest  # noqa: Y015
 
 @_typing.final
 class CancelConsentResponse(_message.Message):
-    """The response of CancelConsent."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -1120,8 +1094,6 @@ Global___Bill: _TypeAlias = Bill  # noqa: Y015
 
 @_typing.final
 class ListBillersRequest(_message.Message):
-    """The request of ListBillers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -1156,8 +1128,6 @@ Global___ListBillersRequest: _TypeAlias = ListBillersRequest  # noqa: Y015
 
 @_typing.final
 class ListBillersResponse(_message.Message):
-    """The response of ListBillers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -1224,8 +1194,6 @@ Global___ListBillsRequest: _TypeAlias = ListBillsRequest  # noqa: Y015
 
 @_typing.final
 class ListBillsResponse(_message.Message):
-    """The response of ListBills."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -1435,8 +1403,6 @@ Global___PayoutBatch: _TypeAlias = PayoutBatch  # noqa: Y015
 
 @_typing.final
 class GetPayoutBatchRequest(_message.Message):
-    """The request of GetPayoutBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -1476,8 +1442,6 @@ Global___GetPayoutBatchRequest: _TypeAlias = GetPayoutBatchRequest  # noqa: Y015
 
 @_typing.final
 class GetPayoutBatchResponse(_message.Message):
-    """The response of GetPayoutBatch."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final

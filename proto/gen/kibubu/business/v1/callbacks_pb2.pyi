@@ -376,8 +376,6 @@ Global___SigningSecret: _TypeAlias = SigningSecret  # noqa: Y015
 
 @_typing.final
 class ListDeliveriesRequest(_message.Message):
-    """The request of ListDeliveries."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -418,8 +416,6 @@ Global___ListDeliveriesRequest: _TypeAlias = ListDeliveriesRequest  # noqa: Y015
 
 @_typing.final
 class ListDeliveriesResponse(_message.Message):
-    """The response of ListDeliveries."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -450,8 +446,6 @@ Global___ListDeliveriesResponse: _TypeAlias = ListDeliveriesResponse  # noqa: Y0
 
 @_typing.final
 class GetDeliveryRequest(_message.Message):
-    """The request of GetDelivery."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -478,8 +472,6 @@ Global___GetDeliveryRequest: _TypeAlias = GetDeliveryRequest  # noqa: Y015
 
 @_typing.final
 class GetDeliveryResponse(_message.Message):
-    """The response of GetDelivery."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -510,8 +502,6 @@ Global___GetDeliveryResponse: _TypeAlias = GetDeliveryResponse  # noqa: Y015
 
 @_typing.final
 class ResendDeliveriesRequest(_message.Message):
-    """The request of ResendDeliveries."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -550,8 +540,6 @@ Global___ResendDeliveriesRequest: _TypeAlias = ResendDeliveriesRequest  # noqa: 
 
 @_typing.final
 class ResendDeliveriesResponse(_message.Message):
-    """The response of ResendDeliveries."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -578,8 +566,6 @@ Global___ResendDeliveriesResponse: _TypeAlias = ResendDeliveriesResponse  # noqa
 
 @_typing.final
 class SwitchAddressOnRequest(_message.Message):
-    """The request of SwitchAddressOn."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -606,8 +592,6 @@ Global___SwitchAddressOnRequest: _TypeAlias = SwitchAddressOnRequest  # noqa: Y0
 
 @_typing.final
 class SwitchAddressOnResponse(_message.Message):
-    """The response of SwitchAddressOn."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -628,8 +612,6 @@ Global___SwitchAddressOnResponse: _TypeAlias = SwitchAddressOnResponse  # noqa: 
 
 @_typing.final
 class RegisterAddressesRequest(_message.Message):
-    """The request of RegisterAddresses."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -665,8 +647,6 @@ Global___RegisterAddressesRequest: _TypeAlias = RegisterAddressesRequest  # noqa
 
 @_typing.final
 class RegisterAddressesResponse(_message.Message):
-    """The response of RegisterAddresses."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -687,8 +667,6 @@ Global___RegisterAddressesResponse: _TypeAlias = RegisterAddressesResponse  # no
 
 @_typing.final
 class GetAddressesRequest(_message.Message):
-    """The request of GetAddresses."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -715,8 +693,6 @@ Global___GetAddressesRequest: _TypeAlias = GetAddressesRequest  # noqa: Y015
 
 @_typing.final
 class GetAddressesResponse(_message.Message):
-    """The response of GetAddresses."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -741,8 +717,6 @@ Global___GetAddressesResponse: _TypeAlias = GetAddressesResponse  # noqa: Y015
 
 @_typing.final
 class GetSigningSecretsRequest(_message.Message):
-    """The request of GetSigningSecrets."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -766,8 +740,6 @@ Global___GetSigningSecretsRequest: _TypeAlias = GetSigningSecretsRequest  # noqa
 
 @_typing.final
 class GetSigningSecretsResponse(_message.Message):
-    """The response of GetSigningSecrets."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -794,8 +766,6 @@ Global___GetSigningSecretsResponse: _TypeAlias = GetSigningSecretsResponse  # no
 
 @_typing.final
 class ChangeSigningSecretRequest(_message.Message):
-    """The request of ChangeSigningSecret."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -828,8 +798,6 @@ Global___ChangeSigningSecretRequest: _TypeAlias = ChangeSigningSecretRequest  # 
 
 @_typing.final
 class ChangeSigningSecretResponse(_message.Message):
-    """The response of ChangeSigningSecret."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -948,8 +916,6 @@ Global___Report: _TypeAlias = Report  # noqa: Y015
 
 @_typing.final
 class ClaimParcelsRequest(_message.Message):
-    """The request of ClaimParcels."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ROOM_FIELD_NUMBER: _builtins.int
@@ -973,8 +939,6 @@ Global___ClaimParcelsRequest: _TypeAlias = ClaimParcelsRequest  # noqa: Y015
 
 @_typing.final
 class ClaimParcelsResponse(_message.Message):
-    """The response of ClaimParcels."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PARCELS_FIELD_NUMBER: _builtins.int
@@ -995,8 +959,6 @@ Global___ClaimParcelsResponse: _TypeAlias = ClaimParcelsResponse  # noqa: Y015
 
 @_typing.final
 class ReportAttemptsRequest(_message.Message):
-    """The request of ReportAttempts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REPORTS_FIELD_NUMBER: _builtins.int
@@ -1017,8 +979,6 @@ Global___ReportAttemptsRequest: _TypeAlias = ReportAttemptsRequest  # noqa: Y015
 
 @_typing.final
 class ReportAttemptsResponse(_message.Message):
-    """The response of ReportAttempts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(

@@ -210,8 +210,6 @@ Global___Key: _TypeAlias = Key  # noqa: Y015
 
 @_typing.final
 class CheckCredentialRequest(_message.Message):
-    """The request of CheckCredential."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -236,8 +234,6 @@ Global___CheckCredentialRequest: _TypeAlias = CheckCredentialRequest  # noqa: Y0
 
 @_typing.final
 class CheckCredentialResponse(_message.Message):
-    """The response of CheckCredential."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -266,8 +262,6 @@ Global___CheckCredentialResponse: _TypeAlias = CheckCredentialResponse  # noqa: 
 
 @_typing.final
 class PutKeyRequest(_message.Message):
-    """The request of PutKey."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -304,8 +298,6 @@ Global___PutKeyRequest: _TypeAlias = PutKeyRequest  # noqa: Y015
 
 @_typing.final
 class PutKeyResponse(_message.Message):
-    """The response of PutKey."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -332,8 +324,6 @@ Global___PutKeyResponse: _TypeAlias = PutKeyResponse  # noqa: Y015
 
 @_typing.final
 class GetKeyRequest(_message.Message):
-    """The request of GetKey."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_ID_FIELD_NUMBER: _builtins.int
@@ -353,8 +343,6 @@ Global___GetKeyRequest: _TypeAlias = GetKeyRequest  # noqa: Y015
 
 @_typing.final
 class GetKeyResponse(_message.Message):
-    """The response of GetKey."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -377,8 +365,6 @@ Global___GetKeyResponse: _TypeAlias = GetKeyResponse  # noqa: Y015
 
 @_typing.final
 class ListKeysRequest(_message.Message):
-    """The request of ListKeys."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int
@@ -408,8 +394,6 @@ Global___ListKeysRequest: _TypeAlias = ListKeysRequest  # noqa: Y015
 
 @_typing.final
 class ListKeysResponse(_message.Message):
-    """The response of ListKeys."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEYS_FIELD_NUMBER: _builtins.int
@@ -436,8 +420,6 @@ Global___ListKeysResponse: _TypeAlias = ListKeysResponse  # noqa: Y015
 
 @_typing.final
 class PutBusinessAccountRequest(_message.Message):
-    """The request of PutBusinessAccount."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_FIELD_NUMBER: _builtins.int
@@ -462,8 +444,6 @@ Global___PutBusinessAccountRequest: _TypeAlias = PutBusinessAccountRequest  # no
 
 @_typing.final
 class PutBusinessAccountResponse(_message.Message):
-    """The response of PutBusinessAccount."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int
@@ -487,8 +467,6 @@ Global___PutBusinessAccountResponse: _TypeAlias = PutBusinessAccountResponse  # 
 
 @_typing.final
 class GetBusinessAccountRequest(_message.Message):
-    """The request of GetBusinessAccount."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -508,8 +486,6 @@ Global___GetBusinessAccountRequest: _TypeAlias = GetBusinessAccountRequest  # no
 
 @_typing.final
 class GetBusinessAccountResponse(_message.Message):
-    """The response of GetBusinessAccount."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int
@@ -530,8 +506,6 @@ Global___GetBusinessAccountResponse: _TypeAlias = GetBusinessAccountResponse  # 
 
 @_typing.final
 class SetValidationRequest(_message.Message):
-    """The request of SetValidation."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_FIELD_NUMBER: _builtins.int
@@ -555,8 +529,6 @@ Global___SetValidationRequest: _TypeAlias = SetValidationRequest  # noqa: Y015
 
 @_typing.final
 class SetValidationResponse(_message.Message):
-    """The response of SetValidation."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BUSINESS_FIELD_NUMBER: _builtins.int

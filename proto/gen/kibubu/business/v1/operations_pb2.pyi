@@ -689,8 +689,6 @@ Global___Answer: _TypeAlias = Answer  # noqa: Y015
 
 @_typing.final
 class SubmitOperationsRequest(_message.Message):
-    """The request of SubmitOperations."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     SUBMISSIONS_FIELD_NUMBER: _builtins.int
@@ -711,8 +709,6 @@ Global___SubmitOperationsRequest: _TypeAlias = SubmitOperationsRequest  # noqa: 
 
 @_typing.final
 class SubmitOperationsResponse(_message.Message):
-    """The response of SubmitOperations."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ANSWERS_FIELD_NUMBER: _builtins.int
@@ -770,8 +766,6 @@ Global___Lookup: _TypeAlias = Lookup  # noqa: Y015
 
 @_typing.final
 class GetOperationsRequest(_message.Message):
-    """The request of GetOperations."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     LOOKUPS_FIELD_NUMBER: _builtins.int
@@ -792,8 +786,6 @@ Global___GetOperationsRequest: _TypeAlias = GetOperationsRequest  # noqa: Y015
 
 @_typing.final
 class GetOperationsResponse(_message.Message):
-    """The response of GetOperations."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ANSWERS_FIELD_NUMBER: _builtins.int
@@ -814,8 +806,6 @@ Global___GetOperationsResponse: _TypeAlias = GetOperationsResponse  # noqa: Y015
 
 @_typing.final
 class ListOperationsRequest(_message.Message):
-    """The request of ListOperations."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -868,8 +858,6 @@ Global___ListOperationsRequest: _TypeAlias = ListOperationsRequest  # noqa: Y015
 
 @_typing.final
 class ListOperationsResponse(_message.Message):
-    """The response of ListOperations."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REFUSAL_FIELD_NUMBER: _builtins.int
@@ -900,8 +888,6 @@ Global___ListOperationsResponse: _TypeAlias = ListOperationsResponse  # noqa: Y0
 
 @_typing.final
 class DecideOperationRequest(_message.Message):
-    """The request of DecideOperation."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CREDENTIAL_FIELD_NUMBER: _builtins.int
@@ -930,8 +916,6 @@ Global___DecideOperationRequest: _TypeAlias = DecideOperationRequest  # noqa: Y0
 
 @_typing.final
 class DecideOperationResponse(_message.Message):
-    """The response of DecideOperation."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ANSWER_FIELD_NUMBER: _builtins.int

@@ -90,8 +90,6 @@ Global___Document: _TypeAlias = Document  # noqa: Y015
 
 @_typing.final
 class PutDocumentRequest(_message.Message):
-    """The request of PutDocument."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -141,8 +139,6 @@ Global___PutDocumentRequest: _TypeAlias = PutDocumentRequest  # noqa: Y015
 
 @_typing.final
 class PutDocumentResponse(_message.Message):
-    """The response of PutDocument."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -194,8 +190,6 @@ Global___PutDocumentResponse: _TypeAlias = PutDocumentResponse  # noqa: Y015
 
 @_typing.final
 class PreviewDocumentRequest(_message.Message):
-    """The request of PreviewDocument."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -222,8 +216,6 @@ Global___PreviewDocumentRequest: _TypeAlias = PreviewDocumentRequest  # noqa: Y0
 
 @_typing.final
 class PreviewDocumentResponse(_message.Message):
-    """The response of PreviewDocument."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -265,8 +257,6 @@ Global___PreviewDocumentResponse: _TypeAlias = PreviewDocumentResponse  # noqa: 
 
 @_typing.final
 class GetDocumentRequest(_message.Message):
-    """The request of GetDocument."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -297,8 +287,6 @@ Global___GetDocumentRequest: _TypeAlias = GetDocumentRequest  # noqa: Y015
 
 @_typing.final
 class GetDocumentResponse(_message.Message):
-    """The response of GetDocument."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -322,8 +310,6 @@ Global___GetDocumentResponse: _TypeAlias = GetDocumentResponse  # noqa: Y015
 
 @_typing.final
 class ListDocumentsRequest(_message.Message):
-    """The request of ListDocuments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -356,8 +342,6 @@ Global___ListDocumentsRequest: _TypeAlias = ListDocumentsRequest  # noqa: Y015
 
 @_typing.final
 class ListDocumentsResponse(_message.Message):
-    """The response of ListDocuments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     DOCUMENTS_FIELD_NUMBER: _builtins.int
@@ -382,8 +366,6 @@ Global___ListDocumentsResponse: _TypeAlias = ListDocumentsResponse  # noqa: Y015
 
 @_typing.final
 class GetTariffRequest(_message.Message):
-    """The request of GetTariff."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CURRENCY_FIELD_NUMBER: _builtins.int
@@ -472,8 +454,6 @@ Global___TariffTable: _TypeAlias = TariffTable  # noqa: Y015
 
 @_typing.final
 class GetTariffResponse(_message.Message):
-    """The response of GetTariff."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -511,8 +491,6 @@ Global___GetTariffResponse: _TypeAlias = GetTariffResponse  # noqa: Y015
 
 @_typing.final
 class QuoteTariffRequest(_message.Message):
-    """The request of QuoteTariff."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -543,8 +521,6 @@ Global___QuoteTariffRequest: _TypeAlias = QuoteTariffRequest  # noqa: Y015
 
 @_typing.final
 class QuoteTariffResponse(_message.Message):
-    """The response of QuoteTariff."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -644,8 +620,6 @@ Global___Proposal: _TypeAlias = Proposal  # noqa: Y015
 
 @_typing.final
 class ListProposalsRequest(_message.Message):
-    """The request of ListProposals."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     DECIDED_FIELD_NUMBER: _builtins.int
@@ -666,8 +640,6 @@ Global___ListProposalsRequest: _TypeAlias = ListProposalsRequest  # noqa: Y015
 
 @_typing.final
 class ListProposalsResponse(_message.Message):
-    """The response of ListProposals."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSALS_FIELD_NUMBER: _builtins.int
@@ -690,8 +662,6 @@ Global___ListProposalsResponse: _TypeAlias = ListProposalsResponse  # noqa: Y015
 
 @_typing.final
 class GetProposalRequest(_message.Message):
-    """The request of GetProposal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
@@ -711,8 +681,6 @@ Global___GetProposalRequest: _TypeAlias = GetProposalRequest  # noqa: Y015
 
 @_typing.final
 class GetProposalResponse(_message.Message):
-    """The response of GetProposal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -736,8 +704,6 @@ Global___GetProposalResponse: _TypeAlias = GetProposalResponse  # noqa: Y015
 
 @_typing.final
 class DecideProposalRequest(_message.Message):
-    """The request of DecideProposal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
@@ -763,8 +729,6 @@ Global___DecideProposalRequest: _TypeAlias = DecideProposalRequest  # noqa: Y015
 
 @_typing.final
 class DecideProposalResponse(_message.Message):
-    """The response of DecideProposal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PROPOSAL_FIELD_NUMBER: _builtins.int
@@ -842,8 +806,6 @@ Global___Approval: _TypeAlias = Approval  # noqa: Y015
 
 @_typing.final
 class ListApprovalsRequest(_message.Message):
-    """The request of ListApprovals."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -859,8 +821,6 @@ Global___ListApprovalsRequest: _TypeAlias = ListApprovalsRequest  # noqa: Y015
 
 @_typing.final
 class ListApprovalsResponse(_message.Message):
-    """The response of ListApprovals."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     APPROVALS_FIELD_NUMBER: _builtins.int
@@ -887,8 +847,6 @@ Global___ListApprovalsResponse: _TypeAlias = ListApprovalsResponse  # noqa: Y015
 
 @_typing.final
 class GetApprovalRequest(_message.Message):
-    """The request of GetApproval."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -908,8 +866,6 @@ Global___GetApprovalRequest: _TypeAlias = GetApprovalRequest  # noqa: Y015
 
 @_typing.final
 class GetApprovalResponse(_message.Message):
-    """The response of GetApproval."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     APPROVALS_FIELD_NUMBER: _builtins.int

@@ -248,8 +248,6 @@ Global___PhoneConsent: _TypeAlias = PhoneConsent  # noqa: Y015
 
 @_typing.final
 class ListPhoneConsentsRequest(_message.Message):
-    """The request of ListPhoneConsents."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -272,8 +270,6 @@ Global___ListPhoneConsentsRequest: _TypeAlias = ListPhoneConsentsRequest  # noqa
 
 @_typing.final
 class ListPhoneConsentsResponse(_message.Message):
-    """The response of ListPhoneConsents."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CONSENTS_FIELD_NUMBER: _builtins.int
@@ -294,8 +290,6 @@ Global___ListPhoneConsentsResponse: _TypeAlias = ListPhoneConsentsResponse  # no
 
 @_typing.final
 class ApproveConsentRequest(_message.Message):
-    """The request of ApproveConsent."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -328,8 +322,6 @@ Global___ApproveConsentRequest: _TypeAlias = ApproveConsentRequest  # noqa: Y015
 
 @_typing.final
 class EndConsentRequest(_message.Message):
-    """The request of EndConsent."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int

@@ -57,8 +57,6 @@ Global___PinState: _TypeAlias = PinState  # noqa: Y015
 
 @_typing.final
 class GetStandingRequest(_message.Message):
-    """The request of GetStanding."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -153,8 +151,6 @@ Global___Identity: _TypeAlias = Identity  # noqa: Y015
 
 @_typing.final
 class RegisterRequest(_message.Message):
-    """The request of Register."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -207,8 +203,6 @@ Global___RegisterRequest: _TypeAlias = RegisterRequest  # noqa: Y015
 
 @_typing.final
 class CheckPinRequest(_message.Message):
-    """The request of CheckPin."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -237,8 +231,6 @@ Global___CheckPinRequest: _TypeAlias = CheckPinRequest  # noqa: Y015
 
 @_typing.final
 class CheckIdNumberRequest(_message.Message):
-    """The request of CheckIdNumber."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -267,8 +259,6 @@ Global___CheckIdNumberRequest: _TypeAlias = CheckIdNumberRequest  # noqa: Y015
 
 @_typing.final
 class SetPinRequest(_message.Message):
-    """The request of SetPin."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -305,8 +295,6 @@ Global___SetPinRequest: _TypeAlias = SetPinRequest  # noqa: Y015
 
 @_typing.final
 class CancelRequest(_message.Message):
-    """The request of Cancel."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -446,8 +434,6 @@ Global___Registration: _TypeAlias = Registration  # noqa: Y015
 
 @_typing.final
 class GetRegistrationRequest(_message.Message):
-    """The request of GetRegistration."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -474,8 +460,6 @@ Global___GetRegistrationRequest: _TypeAlias = GetRegistrationRequest  # noqa: Y0
 
 @_typing.final
 class GetRegistrationResponse(_message.Message):
-    """The response of GetRegistration."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -507,8 +491,6 @@ Global___GetRegistrationResponse: _TypeAlias = GetRegistrationResponse  # noqa: 
 
 @_typing.final
 class RecordIdRequest(_message.Message):
-    """The request of RecordId."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int

@@ -138,8 +138,6 @@ Global___Shard: _TypeAlias = Shard  # noqa: Y015
 
 @_typing.final
 class HoldLeaseRequest(_message.Message):
-    """The request of HoldLease."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     HOLDER_ID_FIELD_NUMBER: _builtins.int
@@ -187,8 +185,6 @@ Global___HoldLeaseRequest: _TypeAlias = HoldLeaseRequest  # noqa: Y015
 
 @_typing.final
 class HoldLeaseResponse(_message.Message):
-    """The response of HoldLease."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     LEASE_MS_FIELD_NUMBER: _builtins.int
@@ -229,8 +225,6 @@ Global___HoldLeaseResponse: _TypeAlias = HoldLeaseResponse  # noqa: Y015
 
 @_typing.final
 class GetProgressRequest(_message.Message):
-    """The request of GetProgress."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     SHARD_FIELD_NUMBER: _builtins.int
@@ -251,8 +245,6 @@ Global___GetProgressRequest: _TypeAlias = GetProgressRequest  # noqa: Y015
 
 @_typing.final
 class GetProgressResponse(_message.Message):
-    """The response of GetProgress."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PROGRESS_FIELD_NUMBER: _builtins.int
@@ -305,8 +297,6 @@ Global___OutboxProgress: _TypeAlias = OutboxProgress  # noqa: Y015
 
 @_typing.final
 class FollowRequest(_message.Message):
-    """The request of Follow."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FROM_POSITION_FIELD_NUMBER: _builtins.int
@@ -365,8 +355,6 @@ Global___FollowRequest: _TypeAlias = FollowRequest  # noqa: Y015
 
 @_typing.final
 class FollowResponse(_message.Message):
-    """The response of Follow."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     EVENTS_FIELD_NUMBER: _builtins.int

@@ -154,8 +154,6 @@ Global___ScoreResponse: _TypeAlias = ScoreResponse  # noqa: Y015
 
 @_typing.final
 class GetModelRequest(_message.Message):
-    """The request of GetModel."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -171,8 +169,6 @@ Global___GetModelRequest: _TypeAlias = GetModelRequest  # noqa: Y015
 
 @_typing.final
 class GetModelResponse(_message.Message):
-    """The response of GetModel."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_VERSION_FIELD_NUMBER: _builtins.int
@@ -224,8 +220,6 @@ Global___GetModelResponse: _TypeAlias = GetModelResponse  # noqa: Y015
 
 @_typing.final
 class LoadModelRequest(_message.Message):
-    """The request of LoadModel."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_DIR_FIELD_NUMBER: _builtins.int
@@ -249,8 +243,6 @@ Global___LoadModelRequest: _TypeAlias = LoadModelRequest  # noqa: Y015
 
 @_typing.final
 class LoadModelResponse(_message.Message):
-    """The response of LoadModel."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_SHA256_FIELD_NUMBER: _builtins.int
@@ -270,8 +262,6 @@ Global___LoadModelResponse: _TypeAlias = LoadModelResponse  # noqa: Y015
 
 @_typing.final
 class RollBackModelRequest(_message.Message):
-    """The request of RollBackModel."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -287,8 +277,6 @@ Global___RollBackModelRequest: _TypeAlias = RollBackModelRequest  # noqa: Y015
 
 @_typing.final
 class RollBackModelResponse(_message.Message):
-    """The response of RollBackModel."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MODEL_SHA256_FIELD_NUMBER: _builtins.int

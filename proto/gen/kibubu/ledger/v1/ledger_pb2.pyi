@@ -245,8 +245,6 @@ Global___NewAccount: _TypeAlias = NewAccount  # noqa: Y015
 
 @_typing.final
 class CreateAccountsRequest(_message.Message):
-    """The request of CreateAccounts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNTS_FIELD_NUMBER: _builtins.int
@@ -305,8 +303,6 @@ Global___CommandResult: _TypeAlias = CommandResult  # noqa: Y015
 
 @_typing.final
 class CreateAccountsResponse(_message.Message):
-    """The response of CreateAccounts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     RESULTS_FIELD_NUMBER: _builtins.int
@@ -419,8 +415,6 @@ Global___FlagChange: _TypeAlias = FlagChange  # noqa: Y015
 
 @_typing.final
 class UpdateAccountsRequest(_message.Message):
-    """The request of UpdateAccounts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     UPDATES_FIELD_NUMBER: _builtins.int
@@ -441,8 +435,6 @@ Global___UpdateAccountsRequest: _TypeAlias = UpdateAccountsRequest  # noqa: Y015
 
 @_typing.final
 class UpdateAccountsResponse(_message.Message):
-    """The response of UpdateAccounts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     RESULTS_FIELD_NUMBER: _builtins.int
@@ -574,8 +566,6 @@ Global___TransferResult: _TypeAlias = TransferResult  # noqa: Y015
 
 @_typing.final
 class CreateTransfersRequest(_message.Message):
-    """The request of CreateTransfers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -596,8 +586,6 @@ Global___CreateTransfersRequest: _TypeAlias = CreateTransfersRequest  # noqa: Y0
 
 @_typing.final
 class CreateTransfersResponse(_message.Message):
-    """The response of CreateTransfers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     RESULTS_FIELD_NUMBER: _builtins.int
@@ -628,8 +616,6 @@ Global___CreateTransfersResponse: _TypeAlias = CreateTransfersResponse  # noqa: 
 
 @_typing.final
 class CreateTransfersPackedRequest(_message.Message):
-    """The request of CreateTransfersPacked."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -649,8 +635,6 @@ Global___CreateTransfersPackedRequest: _TypeAlias = CreateTransfersPackedRequest
 
 @_typing.final
 class CreateTransfersPackedResponse(_message.Message):
-    """The response of CreateTransfersPacked."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REPLIES_FIELD_NUMBER: _builtins.int
@@ -674,8 +658,6 @@ Global___CreateTransfersPackedResponse: _TypeAlias = CreateTransfersPackedRespon
 
 @_typing.final
 class LookupAccountsRequest(_message.Message):
-    """The request of LookupAccounts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBERS_FIELD_NUMBER: _builtins.int
@@ -704,8 +686,6 @@ Global___LookupAccountsRequest: _TypeAlias = LookupAccountsRequest  # noqa: Y015
 
 @_typing.final
 class LookupAccountsResponse(_message.Message):
-    """The response of LookupAccounts."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNTS_FIELD_NUMBER: _builtins.int
@@ -738,8 +718,6 @@ Global___LookupAccountsResponse: _TypeAlias = LookupAccountsResponse  # noqa: Y0
 
 @_typing.final
 class LookupTransfersRequest(_message.Message):
-    """The request of LookupTransfers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     IDS_FIELD_NUMBER: _builtins.int
@@ -791,8 +769,6 @@ Global___StoredTransfer: _TypeAlias = StoredTransfer  # noqa: Y015
 
 @_typing.final
 class LookupTransfersResponse(_message.Message):
-    """The response of LookupTransfers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -823,8 +799,6 @@ Global___LookupTransfersResponse: _TypeAlias = LookupTransfersResponse  # noqa: 
 
 @_typing.final
 class GetStatementRequest(_message.Message):
-    """The request of GetStatement."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -862,8 +836,6 @@ Global___GetStatementRequest: _TypeAlias = GetStatementRequest  # noqa: Y015
 
 @_typing.final
 class GetStatementResponse(_message.Message):
-    """The response of GetStatement."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFERS_FIELD_NUMBER: _builtins.int
@@ -910,8 +882,6 @@ Global___GetStatementResponse: _TypeAlias = GetStatementResponse  # noqa: Y015
 
 @_typing.final
 class GetCustomerStatementRequest(_message.Message):
-    """The request of GetCustomerStatement."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -947,8 +917,6 @@ Global___GetCustomerStatementRequest: _TypeAlias = GetCustomerStatementRequest  
 
 @_typing.final
 class GetCustomerStatementResponse(_message.Message):
-    """The response of GetCustomerStatement."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     LINES_FIELD_NUMBER: _builtins.int
@@ -1063,8 +1031,6 @@ Global___StatementLine: _TypeAlias = StatementLine  # noqa: Y015
 
 @_typing.final
 class GetBalanceAtRequest(_message.Message):
-    """The request of GetBalanceAt."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
@@ -1091,8 +1057,6 @@ Global___GetBalanceAtRequest: _TypeAlias = GetBalanceAtRequest  # noqa: Y015
 
 @_typing.final
 class GetBalanceAtResponse(_message.Message):
-    """The response of GetBalanceAt."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     BALANCE_MINOR_FIELD_NUMBER: _builtins.int
@@ -1126,8 +1090,6 @@ Global___GetBalanceAtResponse: _TypeAlias = GetBalanceAtResponse  # noqa: Y015
 
 @_typing.final
 class GetTrialBalanceRequest(_message.Message):
-    """The request of GetTrialBalance."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FROM_TIME_NS_FIELD_NUMBER: _builtins.int

@@ -517,8 +517,6 @@ Global___EarlierPayment: _TypeAlias = EarlierPayment  # noqa: Y015
 
 @_typing.final
 class QuotePaymentRequest(_message.Message):
-    """The request of QuotePayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_FIELD_NUMBER: _builtins.int
@@ -539,8 +537,6 @@ Global___QuotePaymentRequest: _TypeAlias = QuotePaymentRequest  # noqa: Y015
 
 @_typing.final
 class QuotePaymentResponse(_message.Message):
-    """The response of QuotePayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -672,8 +668,6 @@ Global___QuotePaymentResponse: _TypeAlias = QuotePaymentResponse  # noqa: Y015
 
 @_typing.final
 class QuotePaymentsRequest(_message.Message):
-    """The request of QuotePayments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -694,8 +688,6 @@ Global___QuotePaymentsRequest: _TypeAlias = QuotePaymentsRequest  # noqa: Y015
 
 @_typing.final
 class QuotePaymentsResponse(_message.Message):
-    """The response of QuotePayments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     QUOTES_FIELD_NUMBER: _builtins.int
@@ -716,8 +708,6 @@ Global___QuotePaymentsResponse: _TypeAlias = QuotePaymentsResponse  # noqa: Y015
 
 @_typing.final
 class MakePaymentRequest(_message.Message):
-    """The request of MakePayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_FIELD_NUMBER: _builtins.int
@@ -753,8 +743,6 @@ Global___MakePaymentRequest: _TypeAlias = MakePaymentRequest  # noqa: Y015
 
 @_typing.final
 class MakePaymentResponse(_message.Message):
-    """The response of MakePayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     OUTCOME_FIELD_NUMBER: _builtins.int
@@ -775,8 +763,6 @@ Global___MakePaymentResponse: _TypeAlias = MakePaymentResponse  # noqa: Y015
 
 @_typing.final
 class MakePaymentsRequest(_message.Message):
-    """The request of MakePayments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -797,8 +783,6 @@ Global___MakePaymentsRequest: _TypeAlias = MakePaymentsRequest  # noqa: Y015
 
 @_typing.final
 class MakePaymentsResponse(_message.Message):
-    """The response of MakePayments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -847,8 +831,6 @@ Global___MakePaymentsResponse: _TypeAlias = MakePaymentsResponse  # noqa: Y015
 
 @_typing.final
 class LookupPaymentRequest(_message.Message):
-    """The request of LookupPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -878,8 +860,6 @@ Global___LookupPaymentRequest: _TypeAlias = LookupPaymentRequest  # noqa: Y015
 
 @_typing.final
 class LookupPaymentResponse(_message.Message):
-    """The response of LookupPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -925,8 +905,6 @@ Global___LookupPaymentResponse: _TypeAlias = LookupPaymentResponse  # noqa: Y015
 
 @_typing.final
 class StopPaymentRequest(_message.Message):
-    """The request of StopPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYER_MSISDN_FIELD_NUMBER: _builtins.int
@@ -961,8 +939,6 @@ Global___StopPaymentRequest: _TypeAlias = StopPaymentRequest  # noqa: Y015
 
 @_typing.final
 class StopPaymentResponse(_message.Message):
-    """The response of StopPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -1048,8 +1024,6 @@ Global___Stoppable: _TypeAlias = Stoppable  # noqa: Y015
 
 @_typing.final
 class ListStoppableRequest(_message.Message):
-    """The request of ListStoppable."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1072,8 +1046,6 @@ Global___ListStoppableRequest: _TypeAlias = ListStoppableRequest  # noqa: Y015
 
 @_typing.final
 class ListStoppableResponse(_message.Message):
-    """The response of ListStoppable."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -1094,8 +1066,6 @@ Global___ListStoppableResponse: _TypeAlias = ListStoppableResponse  # noqa: Y015
 
 @_typing.final
 class ListReturnableRequest(_message.Message):
-    """The request of ListReturnable."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1126,8 +1096,6 @@ Global___ListReturnableRequest: _TypeAlias = ListReturnableRequest  # noqa: Y015
 
 @_typing.final
 class ListReturnableResponse(_message.Message):
-    """The response of ListReturnable."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -1202,8 +1170,6 @@ Global___Returnable: _TypeAlias = Returnable  # noqa: Y015
 
 @_typing.final
 class CheckBalanceRequest(_message.Message):
-    """The request of CheckBalance."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1326,8 +1292,6 @@ Global___WaitingVoucher: _TypeAlias = WaitingVoucher  # noqa: Y015
 
 @_typing.final
 class CheckBalanceResponse(_message.Message):
-    """The response of CheckBalance."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -1378,8 +1342,6 @@ Global___CheckBalanceResponse: _TypeAlias = CheckBalanceResponse  # noqa: Y015
 
 @_typing.final
 class SetLanguageRequest(_message.Message):
-    """The request of SetLanguage."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1410,8 +1372,6 @@ Global___SetLanguageRequest: _TypeAlias = SetLanguageRequest  # noqa: Y015
 
 @_typing.final
 class SetLanguageResponse(_message.Message):
-    """The response of SetLanguage."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -1438,8 +1398,6 @@ Global___SetLanguageResponse: _TypeAlias = SetLanguageResponse  # noqa: Y015
 
 @_typing.final
 class GetLanguageRequest(_message.Message):
-    """The request of GetLanguage."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1462,8 +1420,6 @@ Global___GetLanguageRequest: _TypeAlias = GetLanguageRequest  # noqa: Y015
 
 @_typing.final
 class GetLanguageResponse(_message.Message):
-    """The response of GetLanguage."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     LANGUAGE_FIELD_NUMBER: _builtins.int
@@ -1580,8 +1536,6 @@ Global___OpenPayRequests: _TypeAlias = OpenPayRequests  # noqa: Y015
 
 @_typing.final
 class RequestPaymentRequest(_message.Message):
-    """The request of RequestPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1677,8 +1631,6 @@ Global___RequestPaymentResponse: _TypeAlias = RequestPaymentResponse  # noqa: Y0
 
 @_typing.final
 class DeclinePayRequestRequest(_message.Message):
-    """The request of DeclinePayRequest."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1708,8 +1660,6 @@ Global___DeclinePayRequestRequest: _TypeAlias = DeclinePayRequestRequest  # noqa
 
 @_typing.final
 class GetPayRequestRequest(_message.Message):
-    """The request of GetPayRequest."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1729,8 +1679,6 @@ Global___GetPayRequestRequest: _TypeAlias = GetPayRequestRequest  # noqa: Y015
 
 @_typing.final
 class ListWaitingRequest(_message.Message):
-    """The request of ListWaiting."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -1788,8 +1736,6 @@ Global___WaitingReversal: _TypeAlias = WaitingReversal  # noqa: Y015
 
 @_typing.final
 class ListWaitingResponse(_message.Message):
-    """The response of ListWaiting."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUESTS_FIELD_NUMBER: _builtins.int
@@ -1818,8 +1764,6 @@ Global___ListWaitingResponse: _TypeAlias = ListWaitingResponse  # noqa: Y015
 
 @_typing.final
 class GetLanguagesRequest(_message.Message):
-    """The request of GetLanguages."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     CUSTOMERS_FIELD_NUMBER: _builtins.int
@@ -1840,8 +1784,6 @@ Global___GetLanguagesRequest: _TypeAlias = GetLanguagesRequest  # noqa: Y015
 
 @_typing.final
 class GetLanguagesResponse(_message.Message):
-    """The response of GetLanguages."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     LANGUAGES_FIELD_NUMBER: _builtins.int
@@ -1862,8 +1804,6 @@ Global___GetLanguagesResponse: _TypeAlias = GetLanguagesResponse  # noqa: Y015
 
 @_typing.final
 class ChangePinRequest(_message.Message):
-    """The request of ChangePin."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1896,8 +1836,6 @@ Global___ChangePinRequest: _TypeAlias = ChangePinRequest  # noqa: Y015
 
 @_typing.final
 class BlockAccountRequest(_message.Message):
-    """The request of BlockAccount."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -1989,8 +1927,6 @@ Global___Phone: _TypeAlias = Phone  # noqa: Y015
 
 @_typing.final
 class GetProfilesRequest(_message.Message):
-    """The request of GetProfiles."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PHONES_FIELD_NUMBER: _builtins.int
@@ -2011,8 +1947,6 @@ Global___GetProfilesRequest: _TypeAlias = GetProfilesRequest  # noqa: Y015
 
 @_typing.final
 class GetProfilesResponse(_message.Message):
-    """The response of GetProfiles."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PROFILES_FIELD_NUMBER: _builtins.int
@@ -2121,8 +2055,6 @@ Global___HabitsQuery: _TypeAlias = HabitsQuery  # noqa: Y015
 
 @_typing.final
 class GetHabitsRequest(_message.Message):
-    """The request of GetHabits."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     QUERIES_FIELD_NUMBER: _builtins.int
@@ -2143,8 +2075,6 @@ Global___GetHabitsRequest: _TypeAlias = GetHabitsRequest  # noqa: Y015
 
 @_typing.final
 class GetHabitsResponse(_message.Message):
-    """The response of GetHabits."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     HABITS_FIELD_NUMBER: _builtins.int
@@ -2296,8 +2226,6 @@ Global___SavedBillers: _TypeAlias = SavedBillers  # noqa: Y015
 
 @_typing.final
 class ForgetBillerRequest(_message.Message):
-    """The request of ForgetBiller."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -2352,8 +2280,6 @@ Global___TypedNumber: _TypeAlias = TypedNumber  # noqa: Y015
 
 @_typing.final
 class IdentifyNumbersRequest(_message.Message):
-    """The request of IdentifyNumbers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     NUMBERS_FIELD_NUMBER: _builtins.int
@@ -2374,8 +2300,6 @@ Global___IdentifyNumbersRequest: _TypeAlias = IdentifyNumbersRequest  # noqa: Y0
 
 @_typing.final
 class IdentifyNumbersResponse(_message.Message):
-    """The response of IdentifyNumbers."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     IDENTITIES_FIELD_NUMBER: _builtins.int
@@ -2442,8 +2366,6 @@ Global___NumberIdentity: _TypeAlias = NumberIdentity  # noqa: Y015
 
 @_typing.final
 class DisputeReversalRequest(_message.Message):
-    """The request of DisputeReversal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     MSISDN_FIELD_NUMBER: _builtins.int
@@ -2478,8 +2400,6 @@ Global___DisputeReversalRequest: _TypeAlias = DisputeReversalRequest  # noqa: Y0
 
 @_typing.final
 class DisputeReversalResponse(_message.Message):
-    """The response of DisputeReversal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -2507,8 +2427,6 @@ Global___DisputeReversalResponse: _TypeAlias = DisputeReversalResponse  # noqa: 
 
 @_typing.final
 class SetRepeatRuleRequest(_message.Message):
-    """The request of SetRepeatRule."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int

@@ -371,8 +371,6 @@ Global___Label: _TypeAlias = Label  # noqa: Y015
 
 @_typing.final
 class ListLabelsRequest(_message.Message):
-    """The request of ListLabels."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
@@ -400,8 +398,6 @@ Global___ListLabelsRequest: _TypeAlias = ListLabelsRequest  # noqa: Y015
 
 @_typing.final
 class ListLabelsResponse(_message.Message):
-    """The response of ListLabels."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     LABELS_FIELD_NUMBER: _builtins.int
@@ -425,8 +421,6 @@ Global___ListLabelsResponse: _TypeAlias = ListLabelsResponse  # noqa: Y015
 
 @_typing.final
 class ListHeldPaymentsRequest(_message.Message):
-    """The request of ListHeldPayments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
@@ -446,8 +440,6 @@ Global___ListHeldPaymentsRequest: _TypeAlias = ListHeldPaymentsRequest  # noqa: 
 
 @_typing.final
 class ListHeldPaymentsResponse(_message.Message):
-    """The response of ListHeldPayments."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
@@ -471,8 +463,6 @@ Global___ListHeldPaymentsResponse: _TypeAlias = ListHeldPaymentsResponse  # noqa
 
 @_typing.final
 class GetHeldPaymentRequest(_message.Message):
-    """The request of GetHeldPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -492,8 +482,6 @@ Global___GetHeldPaymentRequest: _TypeAlias = GetHeldPaymentRequest  # noqa: Y015
 
 @_typing.final
 class GetHeldPaymentResponse(_message.Message):
-    """The response of GetHeldPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
@@ -531,8 +519,6 @@ Global___GetHeldPaymentResponse: _TypeAlias = GetHeldPaymentResponse  # noqa: Y0
 
 @_typing.final
 class DecideHeldPaymentRequest(_message.Message):
-    """The request of DecideHeldPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -563,8 +549,6 @@ Global___DecideHeldPaymentRequest: _TypeAlias = DecideHeldPaymentRequest  # noqa
 
 @_typing.final
 class DecideHeldPaymentResponse(_message.Message):
-    """The response of DecideHeldPayment."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int
@@ -720,8 +704,6 @@ Global___EarlierReversal: _TypeAlias = EarlierReversal  # noqa: Y015
 
 @_typing.final
 class ListReversalsRequest(_message.Message):
-    """The request of ListReversals."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
@@ -746,8 +728,6 @@ Global___ListReversalsRequest: _TypeAlias = ListReversalsRequest  # noqa: Y015
 
 @_typing.final
 class ListReversalsResponse(_message.Message):
-    """The response of ListReversals."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REVERSALS_FIELD_NUMBER: _builtins.int
@@ -771,8 +751,6 @@ Global___ListReversalsResponse: _TypeAlias = ListReversalsResponse  # noqa: Y015
 
 @_typing.final
 class ProposeReversalRequest(_message.Message):
-    """The request of ProposeReversal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -808,8 +786,6 @@ Global___ProposeReversalRequest: _TypeAlias = ProposeReversalRequest  # noqa: Y0
 
 @_typing.final
 class ProposeReversalResponse(_message.Message):
-    """The response of ProposeReversal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     OUTCOME_FIELD_NUMBER: _builtins.int
@@ -830,8 +806,6 @@ Global___ProposeReversalResponse: _TypeAlias = ProposeReversalResponse  # noqa: 
 
 @_typing.final
 class DecideReversalRequest(_message.Message):
-    """The request of DecideReversal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
@@ -860,8 +834,6 @@ Global___DecideReversalRequest: _TypeAlias = DecideReversalRequest  # noqa: Y015
 
 @_typing.final
 class DecideReversalResponse(_message.Message):
-    """The response of DecideReversal."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_FIELD_NUMBER: _builtins.int

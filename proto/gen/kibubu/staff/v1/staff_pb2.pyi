@@ -20,8 +20,6 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class MoveFloatRequest(_message.Message):
-    """The request of MoveFloat."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     TRANSFER_ID_FIELD_NUMBER: _builtins.int
@@ -54,8 +52,6 @@ Global___MoveFloatRequest: _TypeAlias = MoveFloatRequest  # noqa: Y015
 
 @_typing.final
 class MoveFloatResponse(_message.Message):
-    """The response of MoveFloat."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     STATUS_NAME_FIELD_NUMBER: _builtins.int
@@ -79,8 +75,6 @@ Global___MoveFloatResponse: _TypeAlias = MoveFloatResponse  # noqa: Y015
 
 @_typing.final
 class PayInterestRequest(_message.Message):
-    """The request of PayInterest."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     KEY_FIELD_NUMBER: _builtins.int
@@ -107,8 +101,6 @@ Global___PayInterestRequest: _TypeAlias = PayInterestRequest  # noqa: Y015
 
 @_typing.final
 class PayInterestResponse(_message.Message):
-    """The response of PayInterest."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -155,8 +147,6 @@ Global___PayInterestResponse: _TypeAlias = PayInterestResponse  # noqa: Y015
 
 @_typing.final
 class TextAgainRequest(_message.Message):
-    """The request of TextAgain."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -188,8 +178,6 @@ Global___TextAgainRequest: _TypeAlias = TextAgainRequest  # noqa: Y015
 
 @_typing.final
 class TextAgainResponse(_message.Message):
-    """The response of TextAgain."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
