@@ -16,7 +16,7 @@ from kibubu_client.errors import (
 from kibubu_client.ids import id_bytes, new_id
 from kibubu_client.reasons import reason
 
-# These bring gRPC, numpy and every service's messages, so they are imported at their first use.
+# These names import gRPC, numpy and the messages of every service, so they are loaded on first use.
 if TYPE_CHECKING:
     from kibubu_client.channels import TlsFiles
     from kibubu_client.client import Client

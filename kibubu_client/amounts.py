@@ -34,10 +34,10 @@ _NUMBERS = {".": _number(".", ","), ",": _number(",", ".")}
 
 
 def read_minor(text: str, currency: Currency) -> int | None:
-    """Reads a typed amount into minor units. Returns None if the text is not an amount of this currency.
+    """Parse a typed amount into minor units. Return None if the text is not a valid amount in this currency.
 
-    A comma before three digits groups them, as on our own screens. A point before three digits may be meant either
-    way, so that is no amount.
+    A comma before three digits is a thousands separator, as on Kibubu's own screens. A point before three digits is
+    ambiguous, so such an amount is rejected.
     """
     found = readings(without_currency(text, currency.letters))
     units = found.get(".", found.get(","))
@@ -45,7 +45,10 @@ def read_minor(text: str, currency: Currency) -> int | None:
 
 
 def typed_minor(text: str, currency: Currency) -> int:
-    """Reads an amount that was typed on a phone. Returns 0 if it is invalid or above TYPED_UNITS_MAX."""
+    """Parse an amount that was typed on a phone into minor units.
+
+    Return 0 if it is invalid or above TYPED_UNITS_MAX.
+    """
     if _PLAIN.fullmatch(text):
         return int(text) * currency.minor_per_unit
     number = without_currency(text, currency.letters)

@@ -1,7 +1,7 @@
-"""The one definition of local time: a currency's country has a clock, and every day of that money ends by it.
+"""Defines local time for each currency. A currency's business day ends at midnight in its country.
 
-The offsets stand here and not in the host's time-zone database, so that all replicas, and a replay years later, agree
-on every midnight. None of these countries has summer time. Nothing here reads a clock.
+The UTC offsets are fixed here instead of read from the host's time-zone database, so that all replicas, and a replay
+years later, agree on every midnight. None of these countries has daylight saving time. This module reads no clock.
 """
 
 from __future__ import annotations
@@ -27,45 +27,48 @@ class Clock:
         return timezone(timedelta(minutes=self.offset_minutes))
 
     def __str__(self) -> str:
-        """`UTC+03:00`."""
+        """Return the offset in the form `UTC+03:00`."""
         return str(self.zone)
 
     def local(self, timestamp_ns: int) -> datetime:
-        """What the clock shows, cut to the second: rounding would carry 23:59:59.9 into the next day."""
+        """Return the local time, truncated to seconds. Rounding would carry 23:59:59.9 into the next day."""
         return datetime.fromtimestamp(timestamp_ns // _NS, self.zone)
 
     def date_of(self, timestamp_ns: int) -> date:
         return date.fromordinal(_EPOCH + self.day_number(timestamp_ns))
 
     def day_number(self, timestamp_ns: int) -> int:
-        """Days since 1 January 1970."""
+        """Return the local day of a timestamp, counted in days since 1 January 1970."""
         return (timestamp_ns // _NS + self.offset_s) // _DAY_S
 
     def day_start_ns(self, day_number: int) -> int:
         return (day_number * _DAY_S - self.offset_s) * _NS
 
     def midnight_ns(self, timestamp_ns: int, days_later: int = 0) -> int:
-        """The beginning of that moment's day, or of a later one."""
+        """Return the start of the local day that contains `timestamp_ns`, or of the day `days_later` after it."""
         return self.day_start_ns(self.day_number(timestamp_ns) + days_later)
 
     def start_ns(self, day: date) -> int:
         return self.day_start_ns(day.toordinal() - _EPOCH)
 
     def end_ns(self, day: date) -> int:
-        """The first moment that is no longer of that day."""
+        """Return the exclusive end of a local day, which is the next midnight."""
         return self.start_ns(day) + _DAY_S * _NS
 
     def timestamp_ns(self, moment: datetime) -> int:
-        """To the second. A moment that names no zone is read on this clock, never on the host's."""
+        """Convert a datetime to Unix nanoseconds, in whole seconds.
+
+        A naive one uses this clock's zone, not the host's.
+        """
         return int(moment.replace(tzinfo=moment.tzinfo or self.zone).timestamp()) * _NS
 
 
 _GHANA, _WEST_AFRICA, _CENTRAL_AFRICA, _EAST_AFRICA = Clock(0), Clock(60), Clock(120), Clock(180)
 
 HOME = _EAST_AFRICA
-"""Of money that belongs to none of the countries here, such as USD and EUR."""
+"""The clock for currencies that belong to none of these countries, such as USD and EUR."""
 
-# A currency's clock is never changed: the closed days that nodes have stored ended by it.
+# Never change a currency's offset: the closed days that nodes have stored were calculated with it.
 COUNTRY_CLOCKS = {
     "GHS": _GHANA,
     "NGN": _WEST_AFRICA,
@@ -75,5 +78,5 @@ COUNTRY_CLOCKS = {
 
 
 def clock_of(currency: str) -> Clock:
-    """By the currency's ISO 4217 letters."""
+    """Return the clock of the currency with this ISO 4217 code."""
     return COUNTRY_CLOCKS.get(currency, HOME)

@@ -1,7 +1,7 @@
-"""The currencies that Kibubu keeps books in, with their ISO 4217 letters, number and exponent. Pure.
+"""Defines the supported currencies by ISO 4217 code, number and exponent, and formats their amounts.
 
-The number is also the number of the currency's ledger. The methods here read only the strict forms of APIs and
-configuration. amounts.py reads what people type.
+A currency's number also identifies its ledger. The methods here parse only the strict forms used by APIs and
+configuration; amounts.py parses what people type.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _API_DIGITS_MAX = 9
 _AMOUNT = re.compile(r"(-?[0-9]{1,15})(?:\.([0-9]{1,4}))?", re.ASCII)
 
 
-@lru_cache(maxsize=4_096)  # fees and usual amounts come again and again
+@lru_cache(maxsize=4_096)  # the same fees and amounts recur often
 def _plain(minor: int, exponent: int) -> str:
     unit = 10**exponent
     whole, part = divmod(abs(minor), unit)
@@ -27,7 +27,7 @@ def _plain(minor: int, exponent: int) -> str:
 @dataclass(frozen=True, slots=True)
 class Currency:
     letters: str
-    exponent: int  # a shilling of Uganda has no cents
+    exponent: int  # the number of decimals; 0 for the Ugandan shilling
     number: int = 0  # 0 for a currency that this release does not know
 
     @property
@@ -39,7 +39,7 @@ class Currency:
         return int(10**self.exponent)
 
     def minor_of(self, text: str) -> int:
-        """Reads an amount of an API request, such as `500` or `500.50`. Returns minor units, or 0 if it is invalid."""
+        """Parse an API amount such as `500` or `500.50` into minor units. Return 0 if it is invalid."""
         found = _AMOUNT.fullmatch(text)
         decimals = (found[2] or "") if found else ""
         if found is None or len(decimals) > self.exponent or len(found[1]) > _API_DIGITS_MAX or text[0] == "-":
@@ -47,7 +47,7 @@ class Currency:
         return int(found[1] + decimals.ljust(self.exponent, "0"))
 
     def minor(self, amount: object) -> int:
-        """Reads an amount of a configuration: whole units, or a text such as "0.50". Raises ValueError."""
+        """Convert a configured amount (whole units, or text such as "0.50") to minor units, or raise ValueError."""
         if isinstance(amount, bool) or not isinstance(amount, int | str):
             raise ValueError(f'must be whole {self.letters} or a text such as "0.50", is {amount!r}')
         form = _AMOUNT.fullmatch(str(amount))
@@ -59,11 +59,11 @@ class Currency:
         return int(whole + decimals.ljust(self.exponent, "0"))
 
     def plain(self, minor: int) -> str:
-        """`1,234.50`."""
+        """Format minor units without the currency code, as in `1,234.50`."""
         return _plain(minor, self.exponent)
 
     def text(self, minor: int) -> str:
-        """`KES 1,234.50`."""
+        """Format minor units with the currency code, as in `KES 1,234.50`."""
         return f"{self.letters} {_plain(minor, self.exponent)}"
 
 
@@ -79,12 +79,12 @@ BY_NUMBER = {currency.number: currency for currency in CURRENCIES.values()}
 
 
 def currency_of(letters: str) -> Currency:
-    """A currency that only newer nodes know is assumed to have two decimals, as nearly all do."""
+    """Return the currency with this code. An unknown code, which a newer node may send, gets two decimals."""
     return CURRENCIES.get(letters) or Currency(letters, 2)
 
 
 def currency_of_ledger(ledger: int) -> Currency:
-    """The currency of a ledger number. An unknown one has its number in place of letters."""
+    """Return the currency of a ledger number. An unknown currency has its number in place of a code."""
     return BY_NUMBER.get(ledger) or Currency(str(ledger), 2, ledger)
 
 

@@ -98,7 +98,7 @@ class Feed:
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
 
     def _log_interruption(self, reason: str) -> None:
-        """Logs once for an outage, however many nodes are tried."""
+        """Log an outage once, however many nodes are tried."""
         if not self._is_interrupted:
             self._is_interrupted = True
             _log.info("the feed is interrupted (%s): trying the nodes in turn", reason)

@@ -1,4 +1,4 @@
-"""Sends calls to the leader. `attempts.py` decides on retries, and `rescue.py` handles a node that does not respond."""
+"""Sends calls to the leader. `attempts.py` decides on retries, and `rescue.py` handles an unresponsive node."""
 
 from __future__ import annotations
 

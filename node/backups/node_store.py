@@ -1,4 +1,4 @@
-"""The store settings and the expected errors that `python -m node.backup` and `python -m node.backups` share."""
+"""Defines the store settings and expected errors that `python -m node.backup` and `node.backups` share."""
 
 from __future__ import annotations
 

@@ -242,7 +242,7 @@ class RaftEngine:
         return ""
 
     def outdated(self, reason: str) -> None:
-        """Stop at once, without sending anything more."""
+        """Stop at once, without sending anything more, because a peer found this node's data folder outdated."""
         with self._lock:
             self._stopped = True
         self._on_fatal(reason)

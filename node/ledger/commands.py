@@ -1,5 +1,8 @@
-"""The commands that are not transfers: accounts, handles, flags, limits, PIN verifiers, names, languages, documents.
-Pure, deterministic."""
+"""Applies the ledger commands other than transfers. All functions here are deterministic and do no I/O.
+
+The commands create accounts, change their handles, flags, limits, PIN verifiers, names and languages, and store
+documents.
+"""
 
 from __future__ import annotations
 
@@ -21,28 +24,28 @@ from node.ledger.statuses import CommandStatus as C
 from node.ledger.tiers import Tiers
 from node.ledger.usage import BELOW_SIM, SIM_SHIFT, TIER_MASK
 
-HANDLES_MAX = 8  # that an account has at once
+HANDLES_MAX = 8  # the most handles that an account has at once
 PHONE = "msisdn"
-FORMER = "former-"  # before a handle's key in the profile of the account that had it
+FORMER = "former-"  # prefixes a removed handle's key in the account's profile
 NAME_BYTES_MAX = 64
 ACCOUNTS_MAX = 100_000_000
 LEDGER_MAX = 999  # ISO 4217 numbers
 _LANGUAGE = re.compile(r"[a-z]{2,3}", re.ASCII)
 PIN_VERIFIER_BYTES = 16
 _HANDLE_VALUE = re.compile(r"[0-9A-Za-z/_.-]{1,32}", re.ASCII)
-# An int, since the complement of an IntFlag keeps to its known members: no unknown flag would ever be found.
+# A plain int, because the complement of an IntFlag contains only known members and would hide unknown flags.
 _SETTABLE_FLAGS = int(
     AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.FROZEN | AccountFlag.CLOSED | AccountFlag.PIN_LOCKED
 )
 _FLAGS_AT_FIRST = _SETTABLE_FLAGS & ~int(AccountFlag.CLOSED)
 _KINDS = frozenset(map(int, AccountKind))
-# Plain numbers: a country's accounts are made, and made again by every `verify`, and enums would be a fifth of that.
+# Plain ints, because enums would take a fifth of the time to create accounts, which every `verify` repeats.
 _LEDGER, _TIER, _FLAGS, _KIND = map(int, (Column.LEDGER, Column.TIER, Column.FLAGS, Column.KIND))
 _OVERDRAFT_LIMIT, _CREATED_NS, _OK = int(Column.OVERDRAFT_LIMIT), int(Column.CREATED_NS), C.OK
 
 
 class Accounts(Protocol):
-    """The part of the state that commands change."""
+    """The part of the ledger state that commands change."""
 
     tiers: Tiers
 
@@ -52,15 +55,18 @@ class Accounts(Protocol):
     def row(self, account_number: int) -> Any: ...
 
     def new_row(self) -> int:
-        """The account's number. Its row counts as touched."""
+        """Add an account row, mark it as changed, and return the account number."""
         ...
 
     def touch(self, account_number: int) -> None: ...
 
 
 def content_of(written: bytes) -> bytes:
-    """What a retry must have in common with the first try: the command's bytes in the log, which all nodes have. What a
-    library would make of them may differ with its version."""
+    """Return the hash by which a retry is matched with the original command.
+
+    It covers the command's bytes in the log, which are the same on all nodes. A re-encoding could differ between
+    protobuf versions.
+    """
     return hashlib.blake2b(written, digest_size=16).digest()
 
 
@@ -71,7 +77,10 @@ def is_request_id(request_id: bytes) -> bool:
 def apply_command(
     accounts: Accounts, history: History, facts: Facts, written: bytes, position: int, timestamp_ns: int
 ) -> CommandOutcome:
-    """Once per request id; a retry gets the first account number, a reused id is refused."""
+    """Apply one encoded command, at most once for each request ID, and return its outcome.
+
+    A retry receives the original result and account number. Reusing an ID for a different command is refused.
+    """
     command = raft_pb2.Command.FromString(written)
     request_id = command.request_id
     if not is_request_id(request_id):
@@ -99,7 +108,7 @@ def _apply(
     if kind == "put_document":
         return put_document(accounts, history, facts, command.put_document, position, timestamp_ns)
     if kind in ("note_wrong_secret", "note_declined"):
-        return C.OK, 0  # being remembered is all that it does
+        return C.OK, 0  # their only effect is that the request ID is stored
     if kind is None:
         if len(UnknownFieldSet(command)):
             raise UnknownRulesError("the log has a command that this program does not know: install a newer release")
@@ -146,7 +155,7 @@ def _create(
             return problem, 0
         if handle in handles[:at]:
             return C.HANDLE_USED_BY_ANOTHER_ACCOUNT, 0
-    # After this point the account must come into being.
+    # Nothing may fail after this point.
     number = accounts.new_row()
     row = accounts.row(number)
     row[_LEDGER], row[_KIND], row[_FLAGS], row[_TIER] = ledger, new.kind, new.flags, new.tier
@@ -169,7 +178,7 @@ def _tier_problem(accounts: Accounts, number: int, ledger: int) -> C:
 
 
 def _set_tier(accounts: Accounts, _h: History, _f: Facts, action: raft_pb2.SetTier, _: int) -> C:
-    """What was used of the old tier's limits counts against the new one's."""
+    """Change an account's KYC tier. Usage under the old tier's limits counts against the new tier's."""
     row = accounts.row(action.account_number)
     problem = _tier_problem(accounts, action.tier, int(row[Column.LEDGER]))
     if problem is C.OK:
@@ -214,7 +223,7 @@ def _remove_handle(accounts: Accounts, history: History, facts: Facts, action: r
 def _drop_handles(
     accounts: Accounts, facts: Facts, number: int, profile: Profile, dropped: Sequence[tuple[str, str]]
 ) -> None:
-    """The profile keeps them as what they were, for whoever asks later whose number it had been."""
+    """Remove handles from an account. Its profile keeps them as `former-` handles, to show who had a number."""
     ledger = int(accounts.row(number)[Column.LEDGER])
     kept = tuple((FORMER + key, value) if (key, value) in dropped else (key, value) for key, value in profile.handles)
     for key, value in dropped:
@@ -237,7 +246,11 @@ def _change_flags(accounts: Accounts, history: History, facts: Facts, action: ra
 
 
 def _write_flags(accounts: Accounts, history: History, facts: Facts, number: int, flags: int) -> C:
-    """Wrong PINs are forgotten only where the account is unlocked by this."""
+    """Set an account's flags, and return the status. Closing requires a zero balance and releases the phone numbers.
+
+    The wrong-PIN count is reset only if this unlocks the account. Under the first rules version, it is reset whenever
+    the account ends up unlocked, and closing keeps the phone numbers.
+    """
     row = accounts.row(number)
     before, has_new_rules = int(row[Column.FLAGS]), accounts.tiers.rules >= RETURNS_AND_NUMBERS
     if flags & AccountFlag.CLOSED:

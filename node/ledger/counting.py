@@ -1,4 +1,4 @@
-"""How many transfers of which kind ended how: what the metrics show, counted where the batch is still warm."""
+"""Counts transfers by kind and outcome for the metrics, while their batch is still in the CPU cache."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.ledger.history import Int64s
 from node.ledger.layout import flags_of
 from node.ledger.records import OutcomeFlag, TransferFlag
 
-KINDS = ("single", "pending", "post", "void")  # by the flag that the transfer carries
+KINDS = ("single", "pending", "post", "void")  # chosen by the transfer's flags
 OUTCOMES = ("ok", "refused", "duplicate")
 _PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(TransferFlag.VOID)
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
@@ -23,7 +23,7 @@ def new_counts() -> Int64s:
 
 @njit
 def count_transfers(words: Any, outcomes: Any, counts: Any) -> None:
-    """Adds a batch to counts[kind, outcome]."""
+    """Add a batch's transfers to `counts[kind, outcome]`."""
     for i in range(words.shape[0]):
         flags, outcome = flags_of(words, i), outcomes[i, 0]
         kind = 0

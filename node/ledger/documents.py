@@ -1,5 +1,8 @@
-"""Documents: configuration that is agreed on like money. Tariffs, tiers, rates and lists come through the log as
-versions of a (kind, key); the newest is in force on every node from the same position on, every older one is kept."""
+"""Applies documents: versioned values that are replicated through the log, such as tariffs, tiers and records.
+
+Each document is identified by (kind, key). A new version takes effect on every node at the same log position, and all
+older versions are kept.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ KEY_FORM = re.compile(r"[0-9A-Za-z_.:/-]{1,64}", re.ASCII)
 
 
 class Readers(Protocol):
-    """What the state machine itself makes of documents."""
+    """The part of the ledger state that is derived from documents."""
 
     tiers: Tiers
 
@@ -29,8 +32,11 @@ class Readers(Protocol):
 def put_document(
     readers: Readers, history: History, facts: Facts, put: raft_pb2.PutDocument, position: int, timestamp_ns: int
 ) -> tuple[C, int]:
-    """(status, version in force afterwards; 0 = the document was refused by its form)."""
-    kind, key, body, author = put.kind, put.key, put.body, put.author  # each reading makes a copy
+    """Store a new version of a document. Return the status and the version that is current afterwards.
+
+    The version is 0 if the kind, key, size or author is invalid.
+    """
+    kind, key, body, author = put.kind, put.key, put.body, put.author  # each field access makes a copy
     if not KIND_FORM.fullmatch(kind):
         return C.DOCUMENT_KIND_MALFORMED, 0
     if not KEY_FORM.fullmatch(key):
@@ -43,7 +49,7 @@ def put_document(
     version = before.version if before else 0
     if put.replaces_version != version and put.HasField("replaces_version"):
         return C.DOCUMENT_VERSION_DIFFERS, version
-    if kind == ruleset.KIND and key != ruleset.KEY:  # a start would not find it
+    if kind == ruleset.KIND and key != ruleset.KEY:  # a restart would not find it under another key
         return C.DOCUMENT_BREAKS_ITS_RULES, version
     try:
         readers.tiers = tiers_after(kind, key, body, readers.tiers)
@@ -54,7 +60,10 @@ def put_document(
 
 
 def tiers_after(kind: str, key: str, body: bytes, before: Tiers) -> Tiers:
-    """Returns the tiers and rules in force after this document. Raises TierError or UnknownRulesError."""
+    """Return the tiers and rules in force after this document.
+
+    Raise TierError or UnknownRulesError if it is invalid.
+    """
     if kind == tiers.KIND:
         return tiers_in(key, body, before)
     if kind == ruleset.KIND:
@@ -63,7 +72,7 @@ def tiers_after(kind: str, key: str, body: bytes, before: Tiers) -> Tiers:
 
 
 def tiers_in(key: str, body: bytes, before: Tiers) -> Tiers:
-    """Raises TierError."""
+    """Parse the tiers document. Raise TierError if its key or content is invalid."""
     if key != tiers.KEY:
         raise TierError(f"key: all tiers are in one document, {tiers.KEY!r}, not {key!r}")
     return parse_tiers(body, before)

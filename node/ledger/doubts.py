@@ -1,7 +1,10 @@
-"""What the fraud check lately did to an account's payments, and how its owner answered. It is in the account's row, so
-neither a new session nor a new leader forgets that a question is open or was answered wrongly.
+"""Tracks an account's recent fraud stops and the state of its step-up challenge.
 
-The field (relations.DOUBT): 2 bits count the stops, 2 hold the Standing, 36 the second of the last change.
+A stop is a payment that the fraud check challenged, held or refused. The state is in the account's row, so that an open
+or failed challenge survives a new session and a new leader.
+
+The field (`relations.DOUBT`) has 2 bits for the number of stops, 2 for the `Standing`, and 36 for the time of the last
+change in seconds.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from node.ledger.relations import DOUBT, IN_WORD, is_packed, pack
 from node.ledger.statuses import Answer, FraudDecision, Question, TransferCode
 
 REMEMBERED_S = 72 * 3_600
-FAILED_S = 24 * 3_600  # after a wrong answer; then the question is open again
+FAILED_S = 24 * 3_600  # how long a wrong answer blocks the challenge, which is then open again
 STOPS_MAX = 3
 PROOFS = frozenset({Question.RECENT_DIGITS, Question.ID_DIGITS})
 _NS, _MASK = 1_000_000_000, (1 << 40) - 1
@@ -29,9 +32,9 @@ _QUIET = bytes((_D.NOT_SCORED, _D.ALLOW, _D.ALLOW_UNSCORED, _D.HOLD_UNSCORED))
 
 class Standing(IntEnum):
     NONE = 0
-    PROVEN = 1  # the payer knew what only the owner knows
-    OPEN = 2  # was asked for it, and has not given it
-    FAILED = 3  # gave something else
+    PROVEN = 1  # the payer gave information that only the owner knows
+    OPEN = 2  # the payer was challenged and has not answered
+    FAILED = 3  # the payer answered wrongly
     OVERDUE = 4  # open for longer than REMEMBERED_S; never stored
 
 
@@ -50,7 +53,7 @@ def _remembered(row: Any, now_ns: int) -> int:
 
 @njit
 def stops(row: Any, now_ns: int) -> int:
-    """Payments that were questioned, held or refused, up to STOPS_MAX."""
+    """Return how many recent payments were challenged, held or refused, up to `STOPS_MAX`."""
     return _remembered(row, now_ns) & 3
 
 
@@ -81,7 +84,11 @@ def _put(row: Any, count: int, new_standing: int, now_ns: int) -> None:
 
 @njit
 def note_stop(row: Any, asks_proof: bool, now_ns: int) -> None:
-    """Stops that follow from the doubt itself must not keep it alive for ever."""
+    """Record that the fraud check stopped a payment, and open a challenge if `asks_proof` is set.
+
+    Nothing is recorded after a failed challenge, or at the maximum count without a new challenge. Otherwise the stops
+    that this state causes would keep it from ever expiring.
+    """
     before, count = standing(row, now_ns), stops(row, now_ns)
     if before != _FAILED and (asks_proof or count < STOPS_MAX):
         _put(row, count + 1, _OPEN if asks_proof or before >= _OPEN else _NONE, now_ns)
@@ -89,8 +96,11 @@ def note_stop(row: Any, asks_proof: bool, now_ns: int) -> None:
 
 @njit
 def note_answer(row: Any, is_proof: bool, is_right: bool, now_ns: int) -> None:
-    """After a wrong proof no answer counts, and what anybody can answer settles no open proof. A right proof takes
-    back only its own question's stop: the owner has not vouched for what somebody else tried before."""
+    """Record the answer to a challenge. `is_proof` means that only the owner could know the answer.
+
+    After a wrong proof, no answer counts. A question that anybody can answer does not close an open proof. A correct
+    proof removes only the stop of its own challenge, because the owner has not vouched for earlier attempts.
+    """
     before, count = standing(row, now_ns), stops(row, now_ns)
     if is_proof and before != _FAILED:
         _put(row, max(count - 1, 0) if is_right else count, _PROVEN if is_right else _FAILED, now_ns)
@@ -100,13 +110,13 @@ def note_answer(row: Any, is_proof: bool, is_right: bool, now_ns: int) -> None:
 
 @njit
 def note_end(row: Any, code: int, flags: int) -> None:
-    """Of a reservation of this account's money: an analyst who releases a payment vouches for its payer."""
+    """Clear the account's stops and challenge if an analyst has released one of its held payments."""
     if code == _VERDICT and flags & _POST:
         _put(row, 0, _NONE, 0)
 
 
 def eventful(payments: Records, accounts_total: int) -> Iterator[tuple[int, Any]]:
-    """Payer and record of those payments of an entry that `note_payment` must see; most entries have none."""
+    """Yield (payer, record) for the entry's payments that `note_payment` must process. Most entries have none."""
     decisions = payments["decision"]
     if decisions.tobytes().translate(None, _QUIET):
         for record in payments[~np.isin(decisions, list(_QUIET))]:

@@ -1,14 +1,15 @@
-"""One log entry: everything that waited at the leader, in one frame. Only ever extended.
+"""Encodes and decodes a log entry, which holds everything that was queued at the leader. The format is only extended.
 
-    header, 64 bytes: magic u32 'KBE1', version u16, flags u16 (HeaderFlag), timestamp_ns i64,
-                      commands_bytes u32, payments u32, transfers u32, model_version u32,
-                      thresholds_version u32, reserved ... zero
-    commands   protobuf kibubu.raft.v1.Commands (accounts, handles, flags, PIN verifiers)
-    payments   packed PAYMENT records
-    transfers  packed TRANSFER records
+An entry has four sections:
 
-Applied in this order: pending transfers whose time is up, commands, payments' PIN verdicts, transfers. The empty log
-entry (b"") is a new leader's no-op and changes nothing but the position.
+- Header, 64 bytes: magic u32 'KBE1', version u16, flags u16 (HeaderFlag), timestamp_ns i64, commands_bytes u32,
+  payments u32, transfers u32, model_version u32, thresholds_version u32, and reserved zero bytes.
+- Commands: a protobuf kibubu.raft.v1.Commands (accounts, handles, flags, PIN verifiers).
+- Payments: packed PAYMENT records.
+- Transfers: packed TRANSFER records.
+
+Applying an entry first expires timed-out pending transfers. It then applies the commands, the payments' PIN verdicts
+and the transfers, in that order. The empty entry (b"") is a new leader's no-op, and changes only the position.
 """
 
 from __future__ import annotations
@@ -27,19 +28,19 @@ VERSION = 1
 HEADER = struct.Struct("<IHHqIIIII28x")
 COMMANDS_BYTES_MAX = 1 << 20
 BATCH_PAYMENTS_MAX = 2_048
-PAYMENT_TICK_NS = 2_500  # of the ledger's time, which each payment has to itself; receipts are made of it
+PAYMENT_TICK_NS = 2_500  # the slice of ledger time that each payment gets; receipt codes are derived from it
 ENTRY_BYTES_MAX = HEADER.size + COMMANDS_BYTES_MAX + BATCH_PAYMENTS_MAX * 128 + BATCH_TRANSFERS_MAX * 128
 
 
 class HeaderFlag(IntFlag):
-    SCORED = 1  # the transfers' `scoring` words are the leader's; without it they are the clients', and must be zero
+    SCORED = 1  # the leader wrote the transfers' `scoring` words; otherwise the clients did, and they must be zero
 
 
 _FLAGS_KNOWN = _SCORED = int(HeaderFlag.SCORED)
 
 
 class MalformedEntryError(Exception):
-    """The frame breaks its own format: it was never written by a leader, so the node must stop."""
+    """A log entry violates the entry format. No leader could have written it, so the node must stop."""
 
 
 class Entry(Struct, frozen=True, gc=False):
@@ -48,8 +49,8 @@ class Entry(Struct, frozen=True, gc=False):
     payments: Records
     transfers: Records
     scored: bool = False  # HeaderFlag.SCORED
-    model_version: int = 0  # of the model that scored the transfers, 0 = none did
-    thresholds_version: int = 0  # of the document whose costs decided, 0 = the model's card
+    model_version: int = 0  # the model that scored the transfers; 0 if none did
+    thresholds_version: int = 0  # the version of the thresholds document that was used; 0 for the model's defaults
 
 
 def encode_entry(
@@ -62,7 +63,7 @@ def encode_entry(
     model_version: int = 0,
     thresholds_version: int = 0,
 ) -> bytes:
-    """Join packed sections into one frame; raises ValueError beyond a section's maximum."""
+    """Join packed sections into one log entry. Raise ValueError if a section exceeds its maximum."""
     n_payments, odd_payment = divmod(len(payments), PAYMENT.itemsize)
     n_transfers, odd_transfer = divmod(len(transfers), TRANSFER.itemsize)
     if odd_payment or odd_transfer:
@@ -75,19 +76,19 @@ def encode_entry(
 
 
 def payments_in(data: bytes | memoryview) -> int:
-    """How many there are in a frame that decode_entry has taken."""
+    """Return the number of payments in an entry that is known to be well formed."""
     return int(HEADER.unpack_from(data)[5])
 
 
 def timestamp_of(data: bytes | memoryview, previous_ns: int, rules: int) -> int:
-    """Return an entry's time in the ledger: the leader's stamp, unless that is too close to the entry before."""
+    """Return an entry's ledger time: the leader's timestamp, raised if it is too close to the previous entry's."""
     _, _, _, stamp_ns, _, payments, *_ = HEADER.unpack_from(data)
     ticks_ns = payments * PAYMENT_TICK_NS if rules >= ruleset.SAFEGUARDS else 0
     return int(max(stamp_ns, previous_ns + (ticks_ns or 1)))
 
 
 def decode_entry(data: bytes | memoryview) -> Entry:
-    """View a frame's sections without copying the records. Raises MalformedEntryError."""
+    """Return views of an entry's sections, without copying the records. Raise MalformedEntryError if it is invalid."""
     if len(data) < HEADER.size:
         raise MalformedEntryError(f"entry of {len(data)} bytes is shorter than its header")
     magic, version, flags, timestamp_ns, commands_bytes, n_payments, n_transfers, *by = HEADER.unpack_from(data)

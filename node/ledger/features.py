@@ -1,10 +1,12 @@
-"""Fraud features: integer columns beside each balance, updated by the kernel, read just before a payment is proposed.
+"""Maintains the fraud features of each account, and extracts them just before a payment is proposed.
 
-The columns hold sums and counts that fade by half in an hour, a day or a week (in quarter steps of the half-life), the
-last counterparties, and the hours of the day at which the account sends. They are part of the replicated state, so
-they survive fail-over, need no second database, and the simulator trains on this very code.
+The features are integer columns in the account's row. They hold sums and counts that decay with a half-life of an hour,
+a day or a week (in steps of a quarter half-life), the last counterparties, and the hours of the day at which the
+account sends. They are part of the replicated state, so they survive fail-over and need no second database. The fraud
+simulator trains on this same code.
 
-update: integers only, the same on every node. extract: floats, on the leader alone, never in the log.
+Updates use only integers, and are identical on every node. Extraction uses floats and runs only on the leader, and its
+results never enter the log.
 """
 
 from __future__ import annotations
@@ -24,13 +26,13 @@ FEATURE_NAMES: tuple[str, ...] = (
     "amount_minor",
     "kind",
     "hour_of_day",
-    "hour_is_usual",  # 0..9: how often the payer sent in this hour and the two beside it
+    "hour_is_usual",  # 0..9: how often the payer sent in this hour and the two adjacent ones
     "payer_age_h",
     "payee_age_h",
     "payee_kind",
-    "pin_age_h",  # -1 = no PIN was ever set
+    "pin_age_h",  # -1 if no PIN was ever set
     "share_of_available",  # amount / what the payer may spend now
-    "drained_share_1h",  # with this payment, of what the payer had an hour ago
+    "drained_share_1h",  # the share of the payer's funds of an hour ago that is spent, including this payment
     "amount_to_mean",
     "amount_to_largest",
     "s_since_out",
@@ -45,7 +47,7 @@ FEATURE_NAMES: tuple[str, ...] = (
     "in_sum_1h_minor",
     "in_count_1d",
     "in_sum_1d_minor",
-    "pass_through_1d",  # with this payment: sent / received
+    "pass_through_1d",  # sent / received, including this payment
     "amount_to_last_in",
     "payee_is_new",
     "new_payees_1d",
@@ -55,22 +57,22 @@ FEATURE_NAMES: tuple[str, ...] = (
     "payee_pass_through_1d",
     "payee_s_since_in",
     "airtime_sum_1d_minor",
-    "amount_is_round",  # a whole number of hundreds
+    "amount_is_round",  # a multiple of 100 currency units
     "payer_kind",
-    "payee_knows_payer",  # one of them is among the last who paid or were paid by the other, so far as both remember
+    "payee_knows_payer",  # one is among the other's last four payers or payees
     "new_payers_1d",  # of the payer
     "payee_new_payer_share_1d",
     "payee_in_count_7d",
-    "payee_drained_share_1d",  # of what the payee had a day ago or got since
+    "payee_drained_share_1d",  # the share spent of what the payee had a day ago or has received since
     "payee_s_since_out",
     "amount_to_payee_mean_7d",  # amount / what the payee receives on average
     "amount_to_payee_last_in",
-    "relation_age_h",  # since the payer first paid this payee; -1 = never
+    "relation_age_h",  # since the payer first paid this payee; -1 if never
     "relation_count",
     "amount_to_relation_largest",
-    "relation_largest_to_usual",  # a ratio to what is usual is -1 while nothing is
+    "relation_largest_to_usual",  # every ratio to a usual amount is -1 while there is no usual amount
     "back_relation_age_h",  # since the payee first paid this payer
-    "to_new_share_7d",  # with this payment: what left for new acquaintances, of what the payer had
+    "to_new_share_7d",  # the share of the payer's funds sent to new payees, including this payment
     "to_new_to_usual",
     "amount_to_usual",
     "payer_out_total",
@@ -81,17 +83,17 @@ FEATURE_NAMES: tuple[str, ...] = (
     "amount_to_payee_usual_out",
     "payee_out_total",
     "payee_old_relations",
-    "rested_to_usual",  # the part of the amount that did not come in today
+    "rested_to_usual",  # uses the part of the amount that was not received today
     "drained_share_7d",
-    "pin_reset_age_h",  # 1e6 = the PIN is the account's first
+    "pin_reset_age_h",  # 1e6 if the PIN is the account's first
     "payer_stops",
 )
 FEATURE_COUNT = len(FEATURE_NAMES)
-FIRST_FEATURE_COUNT = 44  # of release 0.1.0; later features are only ever appended
+FIRST_FEATURE_COUNT = 44  # in release 0.1.0; later features are only appended
 
 
 def schema_of(count: int) -> int:
-    """63 bits of a hash of the first names in their order: a model that was trained on other features is refused."""
+    """Return a 63-bit hash of the first `count` feature names, by which a model with other features is rejected."""
     return int.from_bytes(hashlib.sha256("\n".join(FEATURE_NAMES[:count]).encode()).digest()[:8], "little") >> 1
 
 
@@ -102,7 +104,7 @@ _AT = int(Column.FEATURES)
 OUT, IN = _AT + 0, _AT + 7  # two blocks of seven: last time, then count and sum for 1 h, 1 d and 7 d
 T, COUNT_1H, SUM_1H, COUNT_1D, SUM_1D, COUNT_7D, SUM_7D = range(7)
 LARGEST, MEAN, LAST_IN_AMOUNT = _AT + 14, _AT + 15, _AT + 16
-PAYEES, PAYEES_NEXT, NEW_PAYEES = _AT + 17, _AT + 21, _AT + 22  # a ring of four
+PAYEES, PAYEES_NEXT, NEW_PAYEES = _AT + 17, _AT + 21, _AT + 22  # a ring buffer of four
 PAYERS, PAYERS_NEXT, NEW_PAYERS = _AT + 23, _AT + 27, _AT + 28
 HOURS = _AT + 29  # 24 counters of two bits
 AIRTIME_SUM = _AT + 30
@@ -110,13 +112,13 @@ FEATURE_COLUMN_COUNT = 31
 RING = 4
 
 QUARTER_1H, QUARTER_1D, QUARTER_7D = (h * 3_600_000_000_000 // 4 for h in (1, 24, 168))
-ONE = 1_024  # counts are kept in 1/1024
-AMOUNT_MAX = 1 << 40  # larger amounts count as this, so that no sum can overflow
+ONE = 1_024  # counts are fixed-point, in units of 1/1024
+AMOUNT_MAX = 1 << 40  # larger amounts are capped at this, so that no sum can overflow
 _KEEP = (65_536, 55_109, 46_341, 38_968)  # 2^16 * 2^(-k/4)
 KEEP = np.array(_KEEP, dtype=np.int64)
 HOUR_NS = 3_600_000_000_000
 _OFFSETS_MINUTES = np.array([clock_of_ledger(n).offset_minutes for n in range(max(BY_NUMBER) + 1)], dtype=np.int16)
-_MIDNIGHT_UTC_SLOT = 3  # a part of the stored rows' form
+_MIDNIGHT_UTC_SLOT = 3  # part of the stored row format; never change it
 FEE, EXCISE, COMMISSION = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY), int(TransferCode.COMMISSION)
 PAYEE_FEE, REVERSAL = int(TransferCode.PAYEE_FEE), int(TransferCode.REVERSAL)
 FEE_BACK, EXCISE_BACK = int(TransferCode.FEE_RETURNED), int(TransferCode.EXCISE_RETURNED)
@@ -125,13 +127,13 @@ LEDGER, KIND, FLAGS, CREATED = int(Column.LEDGER), int(Column.KIND), int(Column.
 D_POSTED, C_POSTED = int(Column.DEBITS_POSTED), int(Column.CREDITS_POSTED)
 D_PENDING, OVERDRAFT, PIN_SET = int(Column.DEBITS_PENDING), int(Column.OVERDRAFT_LIMIT), int(Column.PIN_SET_NS)
 VOUCHER, _BUY_AIRTIME = int(TransferCode.VOUCHER), int(PaymentKind.BUY_AIRTIME)
-FIRST_PIN_NS = HOUR_NS  # a PIN that is set this soon after the account began is its first, not a reset
+FIRST_PIN_NS = HOUR_NS  # a PIN set this soon after the account was opened is its first, not a reset
 NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
 
 
 @njit
 def faded(value: int, quarters: int) -> int:
-    """value * 2^(-quarters / 4), in integers; value < 2^47."""
+    """Return `value * 2^(-quarters / 4)` in integer arithmetic. `value` must be below 2^47."""
     if quarters <= 0 or value == 0:
         return value
     if quarters >= 188:
@@ -141,7 +143,10 @@ def faded(value: int, quarters: int) -> int:
 
 @njit
 def _quarters(last_ns: int, now_ns: int, quarter_ns: int) -> int:
-    """No time is negative, and a division without a sign takes half as long."""
+    """Return how many quarter half-lives lie between two times.
+
+    Unsigned division is used because it is twice as fast.
+    """
     return np.int64(np.uint64(now_ns) // np.uint64(quarter_ns) - np.uint64(last_ns) // np.uint64(quarter_ns))
 
 
@@ -182,7 +187,7 @@ def _is_in_ring(row: Any, ring: int, account: int) -> bool:
 
 @merged
 def _meet(row: Any, ring: int, account: int) -> bool:
-    """Note a counterparty; True = it was none of the last four different ones."""
+    """Add a counterparty to a ring of the last four distinct ones. Return True if it was not already there."""
     if _is_in_ring(row, ring, account):
         return False
     turn = row[ring + RING]
@@ -194,13 +199,13 @@ def _meet(row: Any, ring: int, account: int) -> bool:
 
 @njit
 def _hour_slot(now_ns: int) -> int:
-    """Which of the 24 counters in HOURS. They are a ring in which only neighbours matter, so it needs no country."""
+    """Return which of the 24 counters in HOURS covers this time. Only adjacency matters, so no time zone is needed."""
     return (now_ns // HOUR_NS + _MIDNIGHT_UTC_SLOT) % 24
 
 
 @njit
 def local_hour(ledger: int, now_ns: int) -> int:
-    """On the clock of the currency's country."""
+    """Return the hour of the day in the country of the ledger's currency."""
     offset_minutes = _OFFSETS_MINUTES[ledger] if 0 <= ledger < len(_OFFSETS_MINUTES) else _OFFSETS_MINUTES[0]
     return (now_ns + offset_minutes * (HOUR_NS // 60)) // HOUR_NS % 24
 
@@ -212,7 +217,7 @@ def is_bookkeeping(code: int) -> bool:
 
 @njit
 def update(columns: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int) -> None:
-    """Note one transfer that moves money, by the newest rules."""
+    """Update both accounts' features for one transfer that moves money, under the newest rules."""
     payer, payee = columns[debit_row], columns[credit_row]
     note_transfer(payer, payee, debit_row, credit_row, amount_minor, code, timestamp_ns, True, False)
 
@@ -222,7 +227,7 @@ def note_transfer(
     payer: Any, payee: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int,
     has_relations: bool, may_expire: bool,
 ) -> None:  # fmt: skip
-    """Fees, duties, commissions and what takes a payment back are not what a person did."""
+    """Update both rows' features for one transfer. Fees, duties, commissions and reversals are ignored."""
     if is_bookkeeping(code):
         return
     if has_relations:
@@ -236,7 +241,7 @@ def note_transfer(
 def note(
     payer: Any, payee: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int
 ) -> None:
-    """`update` on the rows themselves, wherever they lie; the numbers are the accounts'."""
+    """Update the features like `update`, but on two given rows. `debit_row` and `credit_row` are account numbers."""
     relate_payer(payer, credit_row, amount_minor, code, timestamp_ns, False)
     relate_payee(payee, debit_row, amount_minor, code, timestamp_ns, False)
     note_payer(payer, credit_row, amount_minor, code, timestamp_ns)
@@ -255,8 +260,11 @@ def _from_new(row: Any, now_ns: int) -> int:
 
 @merged
 def relate_payer(payer: Any, credit_row: int, amount_minor: int, code: int, now_ns: int, may_expire: bool) -> None:
-    """Before `note_payer`. Money that is reserved with a time limit, as held money is, makes nobody an acquaintance;
-    nor does a voucher, for one account stands for all who get one."""
+    """Update the payer's record of known payees. Call this before `note_payer`.
+
+    A reservation that can expire, such as a held payment, does not make its recipient a known payee. Neither does a
+    voucher, because one account stands for all voucher recipients.
+    """
     if code == ISSUE:
         return
     relations.pack(payer)
@@ -270,7 +278,7 @@ def relate_payer(payer: Any, credit_row: int, amount_minor: int, code: int, now_
 
 @merged
 def relate_payee(payee: Any, debit_row: int, amount_minor: int, code: int, now_ns: int, may_expire: bool) -> None:
-    """Before `note_payee`."""
+    """Update the payee's sum from new payers and its usual incoming amount. Call this before `note_payee`."""
     relations.pack(payee)
     amount = min(amount_minor, AMOUNT_MAX)
     is_new = code != ISSUE and relations.is_new(relations.find(payee, debit_row), amount, now_ns)
@@ -281,7 +289,7 @@ def relate_payee(payee: Any, debit_row: int, amount_minor: int, code: int, now_n
 
 @merged
 def note_payer(payer: Any, credit_row: int, amount_minor: int, code: int, timestamp_ns: int) -> None:
-    """One half of `note`; each changes its own row, and looks at no other."""
+    """Update the payer's outgoing sums, counts and recent payees. This reads and changes no other row."""
     if code == ISSUE:
         return
     amount = min(amount_minor, AMOUNT_MAX)
@@ -318,7 +326,7 @@ def _now(row: Any, block: int, which: int, now_ns: int, quarter_ns: int) -> floa
 
 @njit
 def _since_s(then_ns: int, now_ns: int) -> float:
-    """Seconds; 1e9 = never."""
+    """Return the seconds since `then_ns`, or 1e9 if it is 0, which means never."""
     return max(0.0, (now_ns - then_ns) / 1e9) if then_ns else 1e9
 
 
@@ -337,7 +345,7 @@ def _usual(hours: int, slot: int) -> float:
 
 @njit
 def extract(columns: Any, payers: Any, payees: Any, amounts: Any, kinds: Any, timestamp_ns: int, out: Any) -> None:
-    """Fill out, float32 (n, FEATURE_COUNT), with what is known before each payment. Rows are account numbers."""
+    """Fill `out`, float32 (n, FEATURE_COUNT), with each payment's features. `columns` is indexed by account number."""
     for i in range(len(amounts)):
         payer, payee = payers[i], payees[i]
         extract_one(columns[payer], columns[payee], payer, payee, amounts[i], kinds[i], timestamp_ns, out[i])

@@ -1,10 +1,11 @@
-"""Generations of a cluster: each restore of a backup begins one. What was decided behind the backup is gone, but people
-and programs were told of it. So nothing that follows from a place in the log may be given again: receipts, places in
-the change feed, ids of texts.
+"""Defines generations of a cluster. Each restore of a backup starts a new generation.
 
-A restored log therefore goes on where none of this cluster's logs can have been: at a position that grows with the
-clock by POSITIONS_PER_S, or later if a known log has got that far (node/storage/backup.py). What stands there is the
-only entry that leaves positions out, and begins the generation: a document, whose versions are the history of restores.
+A restore discards everything after the backup, but people and programs have already seen it. Values that are derived
+from a log position (receipt codes, change feed positions and SMS IDs) must therefore never be issued again.
+
+A restored log continues at a position that none of the cluster's logs can have reached. That position grows with the
+clock by POSITIONS_PER_S, or is later if a known log has already got that far (see node/storage/backup.py). The entry
+there is the only kind that skips positions. It stores a document whose versions are the history of restores.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.entry import decode_entry, encode_entry
 
-KIND = KEY = "generation"  # of the document
+KIND = KEY = "generation"  # the document's kind and key
 AUTHOR = "kibubu"
-FORM = 2  # of new generations; releases up to 0.2.0 know only form 1, and refuse this one
+FORM = 2  # the format of new generations; releases up to 0.2.0 support only 1, and refuse 2
 FORM_1_POSITIONS_PER_S = 442
-POSITIONS_PER_S = 8_192  # of form 2, from 2026 on; the console's index holds such positions until 2057
+POSITIONS_PER_S = 8_192  # in format 2, from 2026 on; the console's index can hold such positions until 2057
 _2026_S = 1_767_225_600
 _TIME = "%Y%m%dT%H%M%SZ"
 _TEXT = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{16})(?:-(2))?", re.ASCII)
@@ -31,16 +32,16 @@ _TEXT = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{16})(?:-(2))?", re.ASCII)
 
 @dataclass(frozen=True, slots=True, order=True)
 class Generation:
-    """Later ones are greater. Generation() is that of a cluster which was never restored."""
+    """One generation. Later ones compare greater, and `Generation()` is that of a cluster that was never restored."""
 
     restored_at_s: int = 0
-    mark: str = ""  # half of it random, half of it from the backup's hash chain: no two restores have the same
-    behind: int = field(default=0, compare=False)  # the position that the backup ends with
+    mark: str = ""  # half random and half from the backup's hash chain, so that it is unique
+    behind: int = field(default=0, compare=False)  # the last position of the restored backup
     form: int = field(default=FORM, compare=False)
 
     @property
     def position(self) -> int:
-        """Of the entry that begins it."""
+        """Return the log position of the entry that starts this generation."""
         fast_s = max(self.restored_at_s - _2026_S, 0) if self.form > 1 else 0
         return (self.restored_at_s - fast_s) * FORM_1_POSITIONS_PER_S + fast_s * POSITIONS_PER_S
 
@@ -49,19 +50,19 @@ class Generation:
         return f"{datetime.fromtimestamp(self.restored_at_s, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
     def __str__(self) -> str:
-        """As people hand it on from node to node; "" of the first one."""
+        """Return the text that operators pass from node to node, or "" for the first generation."""
         form = f"-{self.form}" if self.form > 1 else ""
         return f"{datetime.fromtimestamp(self.restored_at_s, UTC):{_TIME}}-{self.mark}{form}" if self.mark else ""
 
 
 def first_second_behind(position: int) -> int:
-    """Return the earliest time at which a new generation begins behind this position."""
+    """Return the earliest restore time, in Unix seconds, whose generation starts after this position."""
     fast = max(position - _2026_S * FORM_1_POSITIONS_PER_S, 0)
     return (position - fast) // FORM_1_POSITIONS_PER_S + fast // POSITIONS_PER_S + 1
 
 
 def parse_generation(text: str, behind: int = 0) -> Generation:
-    """Raises ValueError."""
+    """Parse a generation's text, where "" is the first generation. Raise ValueError if it is malformed."""
     if not text:
         return Generation()
     if not (parts := _TEXT.fullmatch(text)):
@@ -71,7 +72,7 @@ def parse_generation(text: str, behind: int = 0) -> Generation:
 
 
 def entry_of(generation: Generation) -> bytes:
-    """The entry that begins it; the ledger's time stands still there."""
+    """Return the log entry that starts a generation. Its timestamp is 0, so it does not advance ledger time."""
     body = json.dumps({"generation": str(generation), "behind": generation.behind}).encode()
     put = raft_pb2.PutDocument(kind=KIND, key=KEY, body=body, author=AUTHOR)
     request_id = hashlib.blake2b(body, digest_size=16).digest()
@@ -80,13 +81,13 @@ def entry_of(generation: Generation) -> bytes:
 
 
 def generation_in(body: bytes) -> Generation:
-    """Of the document's body."""
+    """Parse the body of a generation document."""
     fields = json.loads(body)
     return parse_generation(fields["generation"], fields["behind"])
 
 
 def may_follow(position: int, entry: bytes, before: int) -> bool:
-    """Whether this entry of the log comes next behind position `before`."""
+    """Return whether this entry may directly follow position `before`. Only a generation's first entry may skip."""
     if position == before + 1:
         return True
     commands = raft_pb2.Commands.FromString(decode_entry(entry).commands if entry else b"").commands

@@ -1,5 +1,7 @@
-"""What a state transition may ask of the past, and what it leaves: the line between the pure ledger and storage.
-What every command leaves is a struct: it is made several times as fast as a frozen dataclass."""
+"""Defines the interface between the pure ledger and storage: what applying an entry may look up, and what it produces.
+
+The results of commands are msgspec structs, which are created several times faster than frozen dataclasses.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ Int64s = npt.NDArray[np.int64]
 
 class CommandOutcome(Struct, frozen=True, gc=False):
     status: CommandStatus
-    account_number: int  # of a document: its version
+    account_number: int  # for a document, its version
     position: int
     timestamp_ns: int
 
@@ -25,11 +27,11 @@ class CommandOutcome(Struct, frozen=True, gc=False):
 class Profile(Struct, frozen=True, gc=False):
     name: str
     handles: tuple[tuple[str, str], ...]
-    language: str = ""  # of its owner, as ISO 639 has it; empty = none chosen
+    language: str = ""  # the owner's language as an ISO 639 code; empty if none was chosen
 
 
 class Document(Struct, frozen=True, gc=False):
-    """One version of a document; versions of a kind and key count from 1, and none is ever taken back."""
+    """One version of a document. The versions of each kind and key count from 1, and are never removed."""
 
     kind: str
     key: str
@@ -41,64 +43,67 @@ class Document(Struct, frozen=True, gc=False):
 
 
 class Remembered(Struct, frozen=True, gc=False):
-    """The outcome of a command, with the hash of what was asked."""
+    """The stored outcome of a command, with the hash of its content for recognising retries."""
 
     content_hash: bytes  # 16 bytes
     outcome: CommandOutcome
 
 
 class Reservation(NamedTuple):
-    """What a pending transfer that has ended had reserved."""
+    """The accounts and amount that a pending transfer had reserved before it ended."""
 
     debit: int
     credit: int
     amount_minor: int
-    counted_day: int  # in which it counted against its payer's limits, -1 = it did not; of a reversal: layout.py
+    counted_day: int  # the day on which it counted against the payer's limits, or -1; for a reversal, see layout.py
 
 
 @dataclass(slots=True)
 class AppliedBatch:
-    """One log entry and all that came of it."""
+    """One log entry and all results of applying it."""
 
     position: int
     timestamp_ns: int
     entry: bytes
     outcomes: Int64s  # (n, 8)
-    expired: tuple[int, ...]  # references of the pending transfers whose time was up
+    expired: tuple[int, ...]  # references of the pending transfers that timed out
     chain_hash: bytes
     command_outcomes: list[CommandOutcome] = field(default_factory=list)
     pin_tries: list[int] = field(default_factory=list)
-    first_seen: Int64s | None = None  # of duplicates: reference of the first, else 0
-    first_timestamps_ns: dict[int, int] = field(default_factory=dict)  # of duplicates, by reference
+    first_seen: Int64s | None = None  # for each duplicate, the reference of the original; otherwise 0
+    first_timestamps_ns: dict[int, int] = field(default_factory=dict)  # the originals' times, by reference
     recorded: Int64s | None = None  # offsets of the transfers whose ids are new
-    ended: list[tuple[int, int]] = field(default_factory=list)  # (pending reference, state) of what ended here
-    released: dict[int, Reservation] = field(default_factory=dict)  # what those had reserved, by reference
+    # (reference, final state) of the pending transfers that ended
+    ended: list[tuple[int, int]] = field(default_factory=list)
+    released: dict[int, Reservation] = field(default_factory=dict)  # what those transfers had reserved, by reference
 
 
 @dataclass(frozen=True, slots=True)
 class FirstSeen:
-    """A stored transfer, as needed to answer a retry or to end a pending one."""
+    """A stored transfer with its outcome, as needed to answer a retry or to end a pending transfer."""
 
-    words: Int64s  # 16
-    outcome: Int64s  # 8
+    words: Int64s  # 16 words
+    outcome: Int64s  # 8 words
     timestamp_ns: int
     scored: bool = False  # its entry has HeaderFlag.SCORED
 
 
 class History(Protocol):
-    """Lookups behind the state: memory first, then disk."""
+    """The look-ups of earlier data that applying an entry needs. They search memory first, then the disk."""
 
     def find_ids(self, words: Int64s, out: Int64s) -> None:
-        """Fill `out` (zero on entry) with the reference of each transfer's id where it was recorded before; ids that
-        the state's own table holds may be left out, since it looks there itself."""
+        """Fill the zeroed array `out` with the reference at which each transfer's ID was recorded before, if any.
+
+        IDs in the state's own table may be left out, because the state looks there itself.
+        """
         ...
 
     def first_seen(self, reference: int) -> FirstSeen:
-        """Raises BrokenHistoryError when the reference leads nowhere."""
+        """Return the stored transfer at this reference. Raise BrokenHistoryError if it is missing."""
         ...
 
     def pending_end(self, reference: int) -> int:
-        """The state in which a pending transfer ended, 0 = it has not."""
+        """Return the state in which a pending transfer ended, or 0 if it has not ended."""
         ...
 
     def account_by_handle(self, ledger: int, key: str, value: str) -> int: ...
@@ -108,17 +113,17 @@ class History(Protocol):
     def profile(self, account_number: int) -> Profile | None: ...
 
     def document(self, kind: str, key: str) -> Document | None:
-        """The version in force."""
+        """Return the current version of a document, or None."""
         ...
 
 
 class Facts(Protocol):
-    """Where commands leave what is not a column."""
+    """The store to which commands write everything that is not a column of an account's row."""
 
     def set_handle(self, ledger: int, key: str, value: str, account_number: int) -> None: ...
 
     def drop_handle(self, ledger: int, key: str, value: str) -> None:
-        """It names no account from now on."""
+        """Remove a handle, so that it no longer identifies any account."""
         ...
 
     def set_profile(self, account_number: int, profile: Profile) -> None: ...
@@ -129,4 +134,4 @@ class Facts(Protocol):
 
 
 class BrokenHistoryError(Exception):
-    """Stored data contradicts itself: the node must stop."""
+    """The stored data is inconsistent, so the node must stop."""

@@ -1,16 +1,17 @@
-"""The transition kernel: a batch of transfers against the account rows. Integers only; no clock, no I/O, no chance.
+"""Applies a batch of transfers to the account rows. The kernel uses only integers, and no clock, I/O or randomness.
 
-Arrays are C-contiguous and hold int64: `words` is the batch viewed as (n, 16), `outcomes` (n, 8). `columns` is the pool
-of rows.py and `dirty` its marks; `places` says where in them an account is, and has all that `accounts_named` lists.
-Records, pending transfers and fraud features hold account numbers, never places.
+All arrays are C-contiguous int64. `words` is the batch with shape (n, 16), and `outcomes` has shape (n, 8). `columns`
+is the row pool of rows.py, and `dirty` holds its change marks. `places` maps an account number to its row in the pool,
+and must contain every account that `accounts_named` lists. Records, pending transfers and fraud features hold account
+numbers, never pool rows.
 
-Ids are compared as two words. What a batch needs to know of ids comes in: `known_refs` (where each was seen before,
-also earlier in the batch; 0 = never) and `known_same` (1 = in an earlier batch with the very same content). `scored`
-says whose the words' scoring halves are: 1 = the leader's (records.py), 0 = the clients'.
+IDs are compared as two words. The caller supplies what is known about them. `known_refs` gives the reference at which
+each ID was seen before, including earlier in this batch, or 0. `known_same` is 1 if an earlier batch had that ID with
+identical content. `scored` is 1 if the leader wrote the `scoring` fields (see records.py), and 0 if the clients did.
 
-Order in a chain: ids first (retries and reuse), then each member is checked and applied on top of the ones before it;
-the first broken rule undoes them all. After the last member "the chain must succeed": links of the accounts' history
-and the fraud features follow.
+In a linked chain, the IDs are checked first for retries and reuse. Each member is then validated and applied on top of
+the previous ones, and the first broken rule rolls them all back. After the last member, the chain can no longer fail,
+and the accounts' history links and fraud features are updated.
 """
 
 from __future__ import annotations
@@ -94,7 +95,7 @@ def _write_balances(columns: Any, outcomes: Any, i: int, debit: int, credit: int
 
 @njit
 def _end_pending(columns: Any, debit: int, credit: int, row: Any, posted_minor: int, state: int, before: Any) -> None:
-    """Release the reservation and move `posted_minor` of it."""
+    """Release a pending transfer's reservation, and move `posted_minor` of it."""
     reserved = row[P_AMOUNT]
     columns[debit, D_PENDING] -= reserved
     columns[credit, C_PENDING] -= reserved
@@ -123,7 +124,7 @@ def _apply_one(
     columns: Any, places: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
     ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, tiers: Any, usage: Any,
 ) -> int:  # fmt: skip
-    """Check one transfer and apply it; leaves `pending_at[i]` and `usage[i]` for the undo."""
+    """Validate and apply one transfer, and return its status. `pending_at[i]` and `usage[i]` record how to undo it."""
     status = check_form(words, i, scored)
     if status != OK:
         return status
@@ -213,7 +214,7 @@ def _finish_one(
     columns: Any, places: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
     pending_rows: Any, pending_at: Any, dirty: Any, tiers: Any,
 ) -> None:  # fmt: skip
-    """The chain has succeeded: link the accounts' history and let the fraud features see it."""
+    """Link a transfer into its accounts' history and update the fraud features, once its whole chain has succeeded."""
     if is_held(decision_of(words, i, scored)):
         outcomes[i, O_STATUS] = HELD
     payer, payee = words[i, DEBIT], words[i, CREDIT]
@@ -255,8 +256,10 @@ def _fetch(columns: Any, places: Any, dirty: Any, words: Any, i: int) -> None:
 
 @njit
 def accounts_named(words: Any, pending_keys: Any, pending_rows: Any, out: Any) -> None:
-    """Two numbers for each transfer: every account that the batch may look at is among them. A post or void of a
-    pending transfer of this very batch finds its accounts named by that one."""
+    """Write two account numbers for each transfer to `out`, which cover every account that the batch may read.
+
+    If a transfer posts or voids a pending transfer of the same batch, that pending transfer supplies the accounts.
+    """
     for i in range(words.shape[0]):
         out[2 * i], out[2 * i + 1] = words[i, DEBIT], words[i, CREDIT]
         if flags_of(words, i) & (POST | VOID):
@@ -271,11 +274,13 @@ def apply_batch(
     ids: Any, known_refs: Any, known_same: Any,
     pending_keys: Any, pending_rows: Any, pending_at: Any, dirty: Any, seen: Any, counts: Any, tiers: Any, usage: Any,
 ) -> None:  # fmt: skip
-    """Apply a whole batch. `ids` is the table that has the batch's ids already (slots, ids, refs, top), `known_refs`
-    says where each was seen before. `outcomes` is zero on entry; `pending_at` is -1 on entry and afterwards says which
-    row of the pending table a successful pending, post or void transfer touched. counts[0] += OK, counts[1] +=
-    duplicates, counts[2] += pending rows inserted. `tiers` is what Tiers.rows_at says of now; `usage` is room for what
-    usage.keep keeps of each transfer."""
+    """Apply a whole batch of transfers and fill in `outcomes`, which must be zero on entry.
+
+    `ids` is the ID table (slots, ids, refs, top), which already contains the batch's IDs. `pending_at` must be -1 on
+    entry, and receives the pending table row that each successful pending, post or void transfer changed. The three
+    `counts` are increased by the successful transfers, the duplicates and the inserted pending rows. `tiers` comes from
+    `Tiers.rows_at` for the entry's time. `usage` is scratch space for `usage.keep`.
+    """
     n = words.shape[0]
     start = fetched = 0
     while start < n:
@@ -307,7 +312,7 @@ def _apply_chain(
     timestamp_ns: int, ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, dirty: Any, counts: Any,
     tiers: Any, usage: Any,
 ) -> None:  # fmt: skip
-    if end - start > 1:  # a transfer alone is never undone
+    if end - start > 1:  # a single transfer is never rolled back
         for i in range(start, end):
             usage[i, B_ACCOUNT] = 0
     for i in range(start, end):
@@ -322,7 +327,7 @@ def _apply_chain(
                 _undo_one(columns, places, words, outcomes, j, pending_rows, pending_at, usage)
             _fail_chain(outcomes, start, end, i, status)
             return
-    # After this point the chain must succeed.
+    # The chain can no longer fail.
     for i in range(start, end):
         _finish_one(
             columns, places, words, scored, outcomes, i, position, timestamp_ns, pending_rows, pending_at, dirty, tiers
@@ -332,7 +337,7 @@ def _apply_chain(
 
 @njit
 def expire_pending(columns: Any, places: Any, row: Any, dirty: Any, before: Any) -> None:
-    """End a pending transfer that still waits, and whose time is up."""
+    """Expire an active pending transfer whose time-out has passed, and release its funds."""
     debit, credit = place_of(places, row[P_DEBIT]), place_of(places, row[P_CREDIT])
     _end_pending(columns, debit, credit, row, i64(0), EXPIRED, before)
     dirty[debit] = CHANGED

@@ -1,5 +1,4 @@
-"""Where everything stands in the int64 words that the kernels work on: of a transfer, of its outcome, of an account's
-columns and of the table of pending transfers."""
+"""Defines the word offsets that the kernels use in transfers, outcomes, account rows and the pending transfer table."""
 
 from __future__ import annotations
 
@@ -31,9 +30,9 @@ ID_LO, ID_HI, DEBIT, CREDIT, AMOUNT, PENDING_LO, PENDING_HI, REFERENCE, W_TIMEOU
 O_STATUS, O_DEBIT_BALANCE, O_DEBIT_AVAILABLE, O_CREDIT_BALANCE, O_CREDIT_AVAILABLE = 0, 1, 2, 3, 4
 O_DEBIT_PREVIOUS, O_CREDIT_PREVIOUS, O_ORIGINAL = 5, 6, 7
 
-# Fields of a pending table's row, and its states. Above the ledger's 32 bits stands the day that the reservation counts
-# in against its payer's limits, plus one; 0 = it does not count. Of a reversal it is the day in which the original
-# counted, plus one, and negative: when it moves, that counts no longer.
+# The fields of a row in the pending table, and its states. The upper 32 bits of P_LEDGER hold the day on which the
+# reservation counts against its payer's limits, plus one, or 0 if it does not count. For a reversal, they hold the
+# negative of the original payment's day plus one, and posting the reversal removes that usage.
 P_STATE, P_REF, P_DEBIT, P_CREDIT, P_AMOUNT, P_EXPIRES_NS, P_LEDGER, P_CODE = 0, 1, 2, 3, 4, 5, 6, 7
 PENDING_FIELDS = 8
 ACTIVE, POSTED, VOIDED, EXPIRED, REFUSED, NOT_PENDING = 1, 2, 3, 4, 5, 6
@@ -44,8 +43,8 @@ LINKED, PENDING, POST, VOID = (
 KNOWN_FLAGS = LINKED | PENDING | POST | VOID
 DUPLICATE = int(OutcomeFlag.DUPLICATE) << 16  # within the outcome's first word
 HELD = int(OutcomeFlag.HELD) << 16
-KEPT_IN_RETRY = 0xFFFF | HELD  # of a first outcome's first word, in that of its repetition
-HELD_CODE = 1 << 16  # within P_CODE, beside the transfer's code: the fraud check made it wait
+KEPT_IN_RETRY = 0xFFFF | HELD  # the bits of the original outcome's first word that a retry repeats
+HELD_CODE = 1 << 16  # a bit in P_CODE, above the transfer's code: held by the fraud check
 DECISION_MASK = SCORING_DECISION_MASK
 HOLD, HOLD_UNSCORED = int(FraudDecision.HOLD), int(FraudDecision.HOLD_UNSCORED)
 REFUSE, NOT_ZERO = int(FraudDecision.REFUSE), SCORING_NOT_ZERO
@@ -77,7 +76,7 @@ def may_expire(words: Any, i: int) -> bool:
 
 @inlined
 def decision_of(words: Any, i: int, scored: int) -> int:
-    """The leader's FraudDecision; 0 = not scored."""
+    """Return the leader's `FraudDecision` for a transfer, or 0 if it was not scored."""
     return (words[i, W_CODE_FLAGS] >> 32) & DECISION_MASK if scored != 0 else i64(0)
 
 

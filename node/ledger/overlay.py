@@ -1,8 +1,9 @@
-"""Features of a whole proposal, in order: each payment is seen with the ones before it, which the ledger has not yet
-applied. Five drains towards one account in one batch do not look like five first ones.
+"""Extracts the fraud features of a batch of payments, so that each includes the unapplied payments before it.
 
-The accounts in question are copied, and the copies are updated by the ledger's own code; the ledger's rows stay as
-they are. What is seen of a payment in flight is what the ledger will do with it: the features, and the money reserved.
+Without this, five payments that drain funds to one account in one batch would each look like the first.
+
+The accounts' rows are copied, and the copies are updated by the ledger's own code, so the real rows do not change. A
+payment in flight affects the copies as it will affect the ledger: it updates the features and reserves its funds.
 """
 
 from __future__ import annotations
@@ -16,41 +17,46 @@ import numpy.typing as npt
 from node.ledger import features as f
 from node.ledger.compiled import inlined, njit, unlocked
 
-PAYER, PAYEE, AMOUNT, KIND, CODE = range(5)  # the fields of a payment here; KIND 0 = seen, but not to be scored
+PAYER, PAYEE, AMOUNT, KIND, CODE = range(5)  # a payment's fields; KIND 0 is counted but not scored
 FIELDS = 5
 TABLE_MIN = 1 << 4
-_NOBODY = 0  # row of the copies that stands for every account that the proposal does not name
+_NOBODY = 0  # the dummy row for every account that the batch does not name
 
 Payments = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
 class Overlay:
-    """Copies of the rows that a proposal names, and everything that is to happen to them, in order."""
+    """Copies of the account rows that a batch names, with the payments to apply to them in order."""
 
     rows: npt.NDArray[np.int64]
-    every: Payments  # what is in flight, then the proposal
+    every: Payments  # the payments in flight, followed by the batch
     places: npt.NDArray[np.int64]  # (n, 2): rows of payer and payee
-    first: int  # of the proposal
+    first: int  # the index of the batch's first payment in `every`
     wanted: int
 
     def extract(self, now_ns: int) -> npt.NDArray[np.float32]:
-        """float32 (wanted, FEATURE_COUNT). Once: the rows move on. On any thread: the interpreter goes on."""
+        """Return the features as float32 (wanted, FEATURE_COUNT).
+
+        Call this only once, because it changes the copied rows. It releases the GIL, and may run on any thread.
+        """
         out = np.empty((self.wanted, f.FEATURE_COUNT), dtype=np.float32)
         _in_order(self.rows, self.every, self.places, self.first, now_ns, out)
         return out
 
 
 def lay_over(columns: Any, in_flight: Payments, payments: Payments) -> Overlay:
-    """Copies the rows at one moment, to score each of `payments` that has a kind after `in_flight` and those before it.
+    """Copy the rows that `payments` name, all at the same moment, and return them as an `Overlay`.
 
-    Both arrays are int64 (n, FIELDS). `in_flight` holds what is proposed and not yet applied. Between a payment's apply
-    and its answer it may be counted twice, which can only make the account look busier."""
+    Each payment's features will include the payments before it and those `in_flight`, which are proposed and not yet
+    applied. Both arrays are int64 (n, FIELDS). A payment that is applied but not yet answered may be counted twice,
+    which can only make its accounts look busier.
+    """
     every = np.concatenate([in_flight, payments])
     size = TABLE_MIN
     while size < 4 * len(payments):
         size *= 2
-    table = np.zeros((size, 2), dtype=np.int64)  # account, its row among the copies
+    table = np.zeros((size, 2), dtype=np.int64)  # account number, and its row among the copies
     accounts = np.zeros(2 * len(payments) + 1, dtype=np.int64)
     places = np.empty((len(every), 2), dtype=np.int64)
     rows = columns[accounts[: _list_accounts(every, len(in_flight), table, accounts, places)]]
@@ -60,7 +66,7 @@ def lay_over(columns: Any, in_flight: Payments, payments: Payments) -> Overlay:
 
 @inlined
 def _slot(table: Any, account: int) -> int:
-    """Where an account stands in the table, or the free slot where it would."""
+    """Return the account's slot in the hash table, or the free slot where it belongs."""
     mask = table.shape[0] - 1
     at = np.int64((np.uint64(account) * np.uint64(0x9E3779B97F4A7C15)) >> np.uint64(33)) & mask
     while table[at, 0] != 0 and table[at, 0] != account:
@@ -70,7 +76,10 @@ def _slot(table: Any, account: int) -> int:
 
 @njit
 def _list_accounts(every: Any, first: int, table: Any, accounts: Any, places: Any) -> int:
-    """Only the proposal's own accounts are copied: what is in flight between others changes nothing that is asked."""
+    """List the batch's accounts, map every payment to their copied rows, and return how many rows are needed.
+
+    Other accounts are not copied, because they do not affect the batch's features.
+    """
     used = 1
     for i in range(first, every.shape[0]):
         for side in (PAYER, PAYEE):

@@ -1,5 +1,7 @@
-"""Asks the processor for what lies at random places in memory before it is needed: of millions of accounts, hardly a
-row is in its caches, and a kernel would wait for each in turn."""
+"""Provides CPU prefetch instructions for the kernels.
+
+With millions of accounts, almost no row is in the CPU cache, and a kernel would otherwise stall on each row in turn.
+"""
 
 from __future__ import annotations
 
@@ -9,14 +11,14 @@ from llvmlite import ir
 from numba.core import cgutils, types
 from numba.extending import intrinsic
 
-LINES = 6  # of 64 bytes in a row: COLUMN_COUNT words
+LINES = 6  # 64-byte cache lines in a row of COLUMN_COUNT words
 _BYTE, _WORD = ir.IntType(8).as_pointer(), ir.IntType(32)
-FETCHED_AHEAD = 16  # transfers whose rows are on their way from memory: as many as a core asks for at once
+FETCHED_AHEAD = 16  # how many transfers ahead rows are prefetched; about what a core can have in flight
 
 
 @intrinsic
 def prefetch_row(typing_context: Any, rows: Any, number: Any) -> Any:
-    """Every cache line of rows[number], of a C-contiguous int64 table, to be written."""
+    """Prefetch all cache lines of `rows[number]` for writing. `rows` must be a C-contiguous int64 table."""
 
     def generate(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
         start = _address(context, builder, signature, arguments)
@@ -29,7 +31,7 @@ def prefetch_row(typing_context: Any, rows: Any, number: Any) -> Any:
 
 @intrinsic
 def prefetch_item(typing_context: Any, table: Any, at: Any) -> Any:
-    """The cache line of table[at], of a C-contiguous table, to be read."""
+    """Prefetch the cache line of `table[at]` for reading. `table` must be C-contiguous."""
 
     def generate(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
         _prefetch(builder, _address(context, builder, signature, arguments), to_write=0)
@@ -40,7 +42,7 @@ def prefetch_item(typing_context: Any, table: Any, at: Any) -> Any:
 
 @intrinsic
 def prefetch_address(typing_context: Any, address: Any) -> Any:
-    """The cache line at an address, to be read."""
+    """Prefetch the cache line at an address for reading."""
 
     def generate(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
         _prefetch(builder, builder.inttoptr(arguments[0], _BYTE), to_write=0)
@@ -51,7 +53,7 @@ def prefetch_address(typing_context: Any, address: Any) -> Any:
 
 @intrinsic
 def word_at(typing_context: Any, address: Any) -> Any:
-    """The unsigned word at an address: for a kernel that reads from one of many arrays."""
+    """Load the unsigned 64-bit word at an address. This lets a kernel read from one of many arrays."""
 
     def generate(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
         return builder.load(builder.inttoptr(arguments[0], ir.IntType(64).as_pointer()))
@@ -60,7 +62,7 @@ def word_at(typing_context: Any, address: Any) -> Any:
 
 
 def _address(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
-    """Of the item or row that the second argument numbers."""
+    """Generate the address of the item or row whose index is the second argument."""
     table = context.make_array(signature.args[0])(context, builder, arguments[0])
     stride = cgutils.unpack_tuple(builder, table.strides)[0]
     return builder.gep(builder.bitcast(table.data, _BYTE), [builder.mul(stride, arguments[1])])

@@ -1,10 +1,10 @@
-"""The packed records of the hot path: one numpy dtype each, the same bytes on the wire, in the log and on disk.
+"""Defines the packed records of the payment path, which have the same bytes on the wire, in the log and on disk.
 
-Everything is little-endian and a whole number of 64-bit words, so that the kernel can read a batch as a matrix of
-words. Fields are only ever added out of the reserved bytes, which must be zero until then.
+Each record is a little-endian numpy dtype of whole 64-bit words, so that the kernel can read a batch as a matrix of
+words. New fields may only use the reserved bytes, which must be zero until then.
 
-128-bit ids are stored as two words, low first. As LMDB keys they are big-endian (`id_keys`), so that time-ordered
-ids (ULID) are appended in key order.
+128-bit IDs are stored as two words, low word first. As LMDB keys they are big-endian (`id_keys`), so that time-ordered
+IDs such as ULIDs are appended in key order.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ import numpy.typing as npt
 Records = npt.NDArray[Any]  # a structured array of one of the dtypes below
 Words = npt.NDArray[np.uint64]  # the same bytes, shape (n, words), for the kernel
 
-BATCH_TRANSFERS_MAX = 8_190  # transfers in one call and in one log entry; keeps an entry near 1 MiB
+BATCH_TRANSFERS_MAX = 8_190  # in one call and in one log entry; keeps an entry near 1 MiB
 OFFSET_BITS = 16  # a reference is position << OFFSET_BITS | offset in the batch
-REFERENCE_BYTES_MAX = 20  # of the text in a payment's record
+REFERENCE_BYTES_MAX = 20  # for the bill reference in a payment's record
 AMOUNT_MINOR_MAX = (1 << 63) - 1
-_ANSWERED = 0x06B9_D2F4_1C58_A37E_1D09_B64F_2A7C_3851  # drawn once; its top bits are zero: legs differ there
+_ANSWERED = 0x06B9_D2F4_1C58_A37E_1D09_B64F_2A7C_3851  # a random mask; the top bits, which number the legs, are zero
 
 # --- one transfer, 128 bytes = 16 words -----------------------------------------------------------------------------
 TRANSFER = np.dtype(
     [
-        ("id_lo", "<u8"),  # word 0   client-chosen 128-bit id: the idempotency key, kept for ever
+        ("id_lo", "<u8"),  # word 0   client-chosen 128-bit ID: the idempotency key, which never expires
         ("id_hi", "<u8"),  # word 1
-        ("debit_account", "<u8"),  # word 2   account numbers as the ledger gave them; 0 only with post and void
+        ("debit_account", "<u8"),  # word 2   account numbers assigned by the ledger; 0 only with POST or VOID
         ("credit_account", "<u8"),  # word 3
         ("amount_minor", "<i8"),  # word 4   > 0; 0 with POST or VOID means the whole pending amount
         ("pending_id_lo", "<u8"),  # word 5   with POST or VOID: the id of the pending transfer
@@ -37,18 +37,18 @@ TRANSFER = np.dtype(
         ("group_id_lo", "<u8"),  # word 7   the payment that this transfer is a leg of, or the client's own grouping
         ("group_id_hi", "<u8"),  # word 8
         ("reference", "<u8"),  # word 9   the client's own number; the ledger only stores it
-        ("timeout_s", "<u4"),  # word 10  with PENDING: seconds until it ends by itself; 0 = never
+        ("timeout_s", "<u4"),  # word 10  with PENDING: seconds until it expires; 0 = never
         ("ledger", "<u4"),  #          the currency: its ISO 4217 number (KES 404)
         ("code", "<u2"),  # word 11  what kind of transfer, TransferCode or the client's own; not 0
         ("flags", "<u2"),  #          TransferFlag
-        ("scoring", "<u4"),  #          zero from clients; in an entry that says so, what the fraud check said (below)
+        ("scoring", "<u4"),  # zero from clients; in a SCORED entry, the fraud check's result (see below)
         ("narrative", "V32"),  # words 12..15  UTF-8, NUL padded; the ledger only stores it
     ]
 )
 TRANSFER_WORDS = 16
 
-# --- what the ledger decided, stored beside the transfer, 64 bytes = 8 words ------------------------------------------
-# Balance = credits posted - debits posted. Available = balance - reserved debits (+ nothing for the overdraft).
+# --- a transfer's outcome, stored beside the transfer, 64 bytes = 8 words ---
+# Balance = credits posted - debits posted. Available = balance - pending debits, without any overdraft limit.
 OUTCOME = np.dtype(
     [
         ("status", "<u2"),  # word 0   Status
@@ -60,43 +60,43 @@ OUTCOME = np.dtype(
         ("credit_available_minor", "<i8"),  # word 4
         ("debit_previous", "<u8"),  # word 5   reference of the debit account's previous transfer, 0 = none
         ("credit_previous", "<u8"),  # word 6
-        ("original", "<u8"),  # word 7   duplicate: reference of the first; post or void: of the pending transfer
+        ("original", "<u8"),  # word 7   reference of a duplicate's original, or of the pending transfer that was ended
     ]
 )
 OUTCOME_WORDS = 8
 
-# --- what the client gets, 64 bytes = 8 words -------------------------------------------------------------------------
+# --- the reply to the client, 64 bytes = 8 words ---
 REPLY = np.dtype(
     [
         ("status", "<u2"),  # word 0
         ("flags", "<u2"),
-        ("offset", "<u4"),  #          place in the batch at `position`
-        ("position", "<u8"),  # word 1   commit index at which this outcome was decided (a duplicate: the first one)
-        ("timestamp_ns", "<i8"),  # word 2   of that position, Unix time
+        ("offset", "<u4"),  # index in the batch at `position`
+        ("position", "<u8"),  # word 1   log position at which this was decided; for a duplicate, the original's
+        ("timestamp_ns", "<i8"),  # word 2   Unix time of that position
         ("debit_balance_minor", "<i8"),  # word 3
         ("debit_available_minor", "<i8"),  # word 4
         ("credit_balance_minor", "<i8"),  # word 5
         ("credit_available_minor", "<i8"),  # word 6
-        ("term", "<u8"),  # word 7   of the leader under whom this was answered (a duplicate: under whom it came again)
+        ("term", "<u8"),  # word 7   Raft term of this reply; for a duplicate, that of the retry
     ]
 )
 REPLY_WORDS = 8
 
-# --- what a person did, stored beside its transfers, 128 bytes = 16 words ---------------------------------------------
+# --- a payment, stored beside its transfers, 128 bytes = 16 words ---
 PAYMENT = np.dtype(
     [
         ("id_lo", "<u8"),  # word 0   client-chosen payment id; legs have ids derived from it (leg_id)
         ("id_hi", "<u8"),  # word 1
         ("payer_account", "<u8"),  # word 2
         ("payee_account", "<u8"),  # word 3
-        ("amount_minor", "<i8"),  # word 4   what the payee gets
-        ("fee_minor", "<i8"),  # word 5   all the payer pays on top, excise included
+        ("amount_minor", "<i8"),  # word 4   the amount that the payee receives
+        ("fee_minor", "<i8"),  # word 5   everything that the payer pays in addition, including excise duty
         ("excise_minor", "<i8"),  # word 6   the tax within the fee
-        ("content_hash", "<u8"),  # word 7   of what the person asked for: tells a retry from a reused id
+        ("content_hash", "<u8"),  # word 7   hash of the request, which distinguishes a retry from a reused ID
         ("first_transfer", "<u4"),  # word 8   offset of the first leg in the entry's transfers
         ("kind", "<u2"),  #          PaymentKind
         ("legs", "<u2"),  #          0 when refused before any money moved
-        ("status", "<u2"),  # word 9   PaymentStatus decided by the leader; OK = the legs decide
+        ("status", "<u2"),  # word 9   PaymentStatus decided by the leader; if OK, the legs' outcomes decide
         ("decision", "u1"),  #          FraudDecision
         ("pin_verdict", "u1"),  #          PinVerdict
         ("score_ppm", "<u4"),  #          fraud probability in parts per million
@@ -104,26 +104,26 @@ PAYMENT = np.dtype(
         ("reason_1", "u1"),  #          feature number + 1 of the strongest reasons, 0 = none
         ("reason_2", "u1"),
         ("reason_3", "u1"),
-        ("signer", "u1"),  #          whose PIN: 0 the payer's, 1 the payee's, 2 nobody's
+        ("signer", "u1"),  # whose PIN authorised it: 0 the payer's, 1 the payee's, 2 nobody's
         ("tariff_version", "<u4"),  # word 11  effective date as yyyymmdd
         ("ledger", "<u4"),
         ("reference", "V20"),  # words 12..14.4  bill account reference, UTF-8, NUL padded
-        ("thresholds_version", "<u4"),  # of the document whose costs decided, 0 = the model's card
-        ("stop_s", "<u2"),  #          so long its payer may stop it, 0 = it moved at once
-        ("question", "u1"),  # word 15.5: Question, asked by this record or answered by it
-        ("answer", "u1"),  #          Answer; not NONE = this record is what became of it (answered_id)
-        ("sight", "<u4"),  #          what the leader saw when it scored this (sight.py), 0 = not noted
+        ("thresholds_version", "<u4"),  # version of the fraud thresholds document, 0 = the model's defaults
+        ("stop_s", "<u2"),  # seconds in which the payer may cancel it, 0 = paid at once
+        ("question", "u1"),  # word 15.5: the challenge (Question) that this record asks or answers
+        ("answer", "u1"),  # Answer; unless NONE, this record is the result of the answer (see answered_id)
+        ("sight", "<u4"),  # the scoring context (see sight.py), 0 = not recorded
     ]
 )
 PAYMENT_WORDS = 16
 
 
-# --- word 11's high half, `scoring`, where the entry's header has HeaderFlag.SCORED: written by the leader alone
-# bits 0..3    FraudDecision; SCORING_NOT_ZERO = the client's own word was not zero, and the transfer is refused for it
-# bits 4..23   probability of fraud in parts per million, 0 where nothing was scored
-# bits 24..31  the strongest reason: feature number + 1, or a rule (node/service/fraud/rules), 0 = none
-# A transfer that is held has TransferFlag.PENDING and a time-out from the leader, too. Whether a record is the same as
-# one before is judged by what the client sent: without this word, and without what a hold added (retries.is_same).
+# --- `scoring`, the high half of a transfer's word 11, which the leader writes in entries with HeaderFlag.SCORED ---
+# Bits 0..3: the FraudDecision. SCORING_NOT_ZERO means that the client sent a non-zero word, so the transfer is refused.
+# Bits 4..23: the probability of fraud in parts per million, or 0 if it was not scored.
+# Bits 24..31: the strongest reason, as feature number + 1 or a rule (node/service/fraud/rules), or 0 for none.
+# The leader also gives a held transfer TransferFlag.PENDING and a time-out. A retry is compared by what the client
+# sent, without this word and without those additions (see retries.is_same).
 SCORING_DECISION_MASK = 0xF
 SCORING_NOT_ZERO = 15
 SCORING_PPM_SHIFT, SCORING_PPM_MASK = 4, 0xFFFFF
@@ -131,19 +131,19 @@ SCORING_REASON_SHIFT = 24
 
 
 class TransferFlag(IntFlag):
-    LINKED = 1  # this one and the next apply together or not at all
-    PENDING = 2  # reserve; a later POST or VOID, or the time-out, ends it
+    LINKED = 1  # this transfer and the next succeed or fail together
+    PENDING = 2  # reserve the funds until a POST, a VOID or the time-out
     POST = 4  # move a pending transfer's money, all or part; the rest is released
     VOID = 8  # release a pending transfer
 
 
 class OutcomeFlag(IntFlag):
-    DUPLICATE = 1  # the same id with the same content came before: this is that first outcome
-    HELD = 2  # the fraud check held it: the money is reserved, status OK here and HELD_FOR_REVIEW in replies
+    DUPLICATE = 1  # a retry with the same ID and content; this is the original outcome
+    HELD = 2  # held by the fraud check: the funds are reserved; the status is OK here and HELD_FOR_REVIEW in replies
 
 
 def id_keys(records: Records) -> bytes:
-    """The ids of `records` as 16-byte big-endian keys, one after the other."""
+    """Return the IDs of `records` as concatenated 16-byte big-endian keys."""
     keys = np.empty((len(records), 2), dtype=">u8")
     keys[:, 0] = records["id_hi"]
     keys[:, 1] = records["id_lo"]
@@ -151,25 +151,30 @@ def id_keys(records: Records) -> bytes:
 
 
 def split_id(number: int) -> tuple[int, int]:
-    """(low word, high word) of a 128-bit id."""
+    """Return the low word and the high word of a 128-bit ID."""
     return number & 0xFFFF_FFFF_FFFF_FFFF, number >> 64
 
 
 def leg_id(payment_id: int, leg: int) -> int:
-    """The transfer id of leg 0..15 of a payment. Leg 0 has the payment's own id; the others differ in the top four
-    bits, which a ULID's clock does not reach before the year 6429, so ids of other payments are not met in practice,
-    and when they are the ledger refuses the chain."""
+    """Return the transfer ID of a payment's leg, numbered 0 to 15.
+
+    Leg 0 has the payment's own ID. The others differ in the top four bits, which a ULID's timestamp does not reach
+    before the year 6429. A collision with another payment's ID is therefore very unlikely, and the ledger would refuse
+    the chain.
+    """
     return payment_id ^ (leg << 124)
 
 
 def answered_id(payment_id: int) -> int:
-    """The id of the record, and of the legs, that follow from the answer to a challenged payment's question. Its own
-    inverse: people, and all who ask, know only the payment's."""
+    """Return the ID of the record and legs that are created when a challenged payment is answered.
+
+    The function is its own inverse. Customers and clients see only the payment's original ID.
+    """
     return payment_id ^ _ANSWERED
 
 
 def asked_id(record: Any) -> int:
-    """The id by which a payment's record is known: the payment's, also of what became of an answer."""
+    """Return the payment ID by which clients know this record, even if it is the result of a challenge's answer."""
     number = int(record["id_hi"]) << 64 | int(record["id_lo"])
     return answered_id(number) if int(record["answer"]) else number
 

@@ -1,9 +1,11 @@
-"""Account rows brought up to date from the history. Rows are stored some at a time, each group as of a position of its
-own (node/storage/books/row_chunks.py); what the entries behind that position did to a row is done to it again.
+"""Brings stored account rows up to date at start-up, by replaying the stored history onto them.
 
-No rule is judged again: the status of each transfer is stored with its batch, and the status of each executed command
-under its request ID. All that an entry does to a row looks at that row alone, so rows as of different positions can be
-brought up to date side by side. The result is checked against the checkpoint's state digest (row_redo.py).
+Rows are stored in chunks, each as of its own log position (see node/storage/books/row_chunks.py). The effects of the
+entries after that position are applied to the chunk's rows again.
+
+No rule is evaluated again, because each transfer's status is stored with its batch, and each command's status under its
+request ID. An entry's effect on a row depends only on that row, so rows at different positions can be replayed
+together. The result is checked against the checkpoint's state digest (see row_redo.py).
 """
 
 from __future__ import annotations
@@ -41,10 +43,10 @@ _REFERENCE, _O_ORIGINAL = layout.REFERENCE, layout.O_ORIGINAL
 
 
 class Past(Protocol):
-    """What was stored beside the entries."""
+    """The stored results that a replay needs in addition to the entries."""
 
     def reservation(self, reference: int) -> Reservation:
-        """Of a pending transfer that has ended. Raises BrokenHistoryError."""
+        """Return what an ended pending transfer had reserved. Raise BrokenHistoryError if it is not stored."""
         ...
 
     def remembered(self, request_id: bytes) -> Remembered | None: ...
@@ -52,7 +54,7 @@ class Past(Protocol):
 
 @njit
 def _keep_lagging(numbers: Any, accounts_total: int, known: Any, chunk_rows: int, position: int) -> None:
-    """Those that are no accounts, or whose rows were stored at this position or later, become 0."""
+    """Set to 0 each number that is not an account, or whose row was stored at `position` or later."""
     for i in range(numbers.shape[0]):
         if not 0 < numbers[i] <= accounts_total or known[np.uint32(numbers[i]) // np.uint32(chunk_rows)] >= position:
             numbers[i] = 0
@@ -60,7 +62,7 @@ def _keep_lagging(numbers: Any, accounts_total: int, known: Any, chunk_rows: int
 
 @inlined
 def _release(columns: Any, debit: int, credit: int, end: Any, posted_minor: int, marks: Any, before: Any) -> None:
-    """A reservation has ended, and `posted_minor` of it moved."""
+    """Replay the end of a reservation, of which `posted_minor` was moved."""
     reserved = end[_AMOUNT]
     if debit >= 0:
         columns[debit, _D_PENDING] -= reserved
@@ -87,8 +89,11 @@ def _transfers_again(
     columns: Any, sides: Any, words: Any, ends: Any, position: int, timestamp_ns: int, tiers: Any, marks: Any,
     before: Any,
 ) -> None:  # fmt: skip
-    """`sides[i]` are the places of a transfer's two accounts, -1 where nothing is to be done to one; `ends[i]` is the
-    reservation that a post or void ends."""
+    """Replay a batch's successful transfers onto the rows that lag behind it.
+
+    `sides[i]` holds the pool indexes of a transfer's two accounts, with -1 for an account that needs no replay.
+    `ends[i]` is the reservation that a post or void ends.
+    """
     n = words.shape[0]
     fetched, has_relations = 0, has_rules(tiers, RELATIONS)
     for i in range(n):
@@ -134,8 +139,11 @@ def _transfers_again(
 
 
 class Redo:
-    """Takes batch after batch of the stored history. `known`: of each `chunk_rows` rows the position as of which they
-    were stored. `tiers`: the tiers and rules in force before the first batch."""
+    """A replay of stored batches, in order, onto the account rows.
+
+    `known` gives the position at which each chunk of `chunk_rows` rows was stored. `tiers` holds the tiers and rules
+    that were in force before the first batch.
+    """
 
     def __init__(
         self, rows: Rows, known: Int64s, chunk_rows: int, tiers: Tiers, past: Past, apply_verdicts: ApplyVerdicts
@@ -148,7 +156,7 @@ class Redo:
         self._before: Int64s = np.zeros(BEFORE_FIELDS, dtype=np.int64)
 
     def take(self, batch: AppliedBatch) -> None:
-        """In the order in which the state does it (LedgerState.apply)."""
+        """Replay one batch, with its steps in the same order as `LedgerState.apply`."""
         if not batch.entry:
             return
         entry = decode_entry(batch.entry)
@@ -166,8 +174,10 @@ class Redo:
             self._transfers(words_of(entry.transfers), batch)
 
     def _lagging(self, accounts: Int64s, position: int) -> Int64s:
-        """Brings those rows into memory that were stored before this position, and no others: so a start holds no more
-        of them than the node did before it. Returns the place of each, -1 for the others and for what is no account."""
+        """Load the rows that were stored before `position`, and return each account's pool index, or -1 if not loaded.
+
+        Loading no other rows keeps a restart from using more memory than the node did before it.
+        """
         numbers = accounts.flatten()
         _keep_lagging(numbers, self.accounts_total, self._known, self._chunk_rows, position)
         places = self._rows.held_places(numbers)
@@ -199,7 +209,7 @@ class Redo:
                 self._rows.touch(payer)
 
     def _commands(self, packed: bytes, batch: AppliedBatch) -> None:
-        """Repeats the successful commands in order, so that each sees the tiers and rules that it saw when applied."""
+        """Replay the successful commands in order, so that each sees the tiers and rules that it first saw."""
         for command in self._successful(packed, batch.position):
             kind = command.WhichOneof("action") or ""
             action = getattr(command, kind)
@@ -210,10 +220,11 @@ class Redo:
                 self._rows.touch(action.account_number)
 
     def _successful(self, packed: bytes, position: int) -> Iterator[raft_pb2.Command]:
-        """Yields the commands of an entry that were executed with status OK.
+        """Yield the commands of an entry that were executed with status OK.
 
-        Only the first command that ever had a request ID is executed, whatever its kind. The status stored under the
-        ID is that command's. Every later command with the ID is a retry or is refused, and changes nothing."""
+        Only the first command that ever had a request ID is executed, whatever its kind. The status stored under the ID
+        is that command's. Every later command with the ID is a retry or is refused, and changes nothing.
+        """
         seen: set[bytes] = set()
         for command in raft_pb2.Commands.FromString(packed).commands:
             request_id = command.request_id
@@ -230,7 +241,10 @@ class Redo:
 
 
 class _NothingElse:
-    """What a command asked of the past was in its favour; what it left beside the row is stored."""
+    """A stand-in for `History` and `Facts` while commands are replayed.
+
+    A replayed command has already passed its look-ups, and its effects outside the row are already stored.
+    """
 
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
         return 0

@@ -1,11 +1,14 @@
-"""Whom an account pays, since when and how much, packed into bits that the feature columns leave unused.
+"""Tracks an account's relations: whom it pays, since when and how much.
 
-    the eight words of the two rings   bits 0..26 the ring's account, 27..63 a relation, which is not tied to it
-    a relation                         12 bits the payee's mark, 15 the first payment's time, 7 the largest, 3 a count
-    the word behind each ring          bits 0..1 the ring's next place, 2..62 the fields below, 63 set
+The data is packed into bits that the feature columns leave unused:
 
-A row gets this form when it is first changed under ruleset.RELATIONS. Until then it is read as if it had: those in its
-rings count as relations as old as the account. Integers only, and each function looks at one row.
+- Each of the eight words of the two rings: bits 0..26 are the ring's account, and bits 27..63 are one relation, which
+  is independent of that account.
+- A relation: 12 bits for the payee's hash, 15 for the first payment's time, 7 for the largest amount and 3 for a count.
+- The word after each ring: bits 0..1 are the ring's next slot, bits 2..62 are the fields below, and bit 63 is set.
+
+A row is converted to this format when it first changes under `ruleset.RELATIONS`. Until then, the accounts in its rings
+are read as relations that are as old as the account. All functions use only integers and read a single row.
 """
 
 from __future__ import annotations
@@ -19,9 +22,9 @@ from node.ledger.columns import Column
 from node.ledger.compiled import inlined, merged, njit
 
 SLOTS = 8
-TICK_H = 6  # the unit of a relation's age, which begins anew after 22 years
+TICK_H = 6  # the unit of a relation's age, which wraps around after 22 years
 YOUNG_H = 7 * 24
-OUTGROWN_OCTAVES = 3  # an amount above eight times the largest so far begins the relation anew
+OUTGROWN_OCTAVES = 3  # an amount above eight times the largest so far restarts the relation
 COUNT_MAX, USUAL_COUNT_MAX = 7, 63
 ACCOUNT_BITS = 27
 ACCOUNT_MASK = (1 << ACCOUNT_BITS) - 1
@@ -30,7 +33,7 @@ _AT, _CREATED = int(Column.FEATURES), int(Column.CREATED_NS)
 _LARGEST, _MEAN, _LAST_IN_AMOUNT, _RINGS = _AT + 14, _AT + 15, _AT + 16, _AT + 17
 OUT_WORD, IN_WORD = _AT + 21, _AT + 27
 _USUAL = 2  # in both words: 6 bits of count, then 14 of the mean logarithm
-TO_NEW, FROM_NEW = 22, 42  # in OUT_WORD: sums of 15 bits, then 5 that say how far they are shifted
+TO_NEW, FROM_NEW = 22, 42  # in OUT_WORD: each sum is a 15-bit mantissa and a 5-bit shift
 DOUBT = 22  # in IN_WORD: see doubts.py
 _FIELD_MASK, _MARK_MASK, _TICK_MASK = (1 << 20) - 1, (1 << 12) - 1, (1 << 15) - 1
 _PACKED = -(1 << 63)
@@ -40,7 +43,7 @@ _USUAL_STEPS_MAX = 32
 
 @inlined
 def _log(amount: int) -> int:
-    """The logarithm to base 2 in 1/256, straight between the powers of two."""
+    """Return log2 of an amount in units of 1/256, interpolated linearly between powers of two."""
     value = np.int64(max(amount, 1))
     octave = 63 - leading_zeros(value)
     return octave << 8 | (value << 8 >> octave) & 0xFF
@@ -53,14 +56,17 @@ def _amount(log: int) -> int:
 
 @inlined
 def _size(amount: int) -> int:
-    """In quarter octaves."""
+    """Return log2 of an amount in units of 1/4, capped to 7 bits."""
     return min((_log(amount) + 32) >> 6, 127)
 
 
 @inlined
 def _mark(row: Any, account: int) -> int:
-    """Never 0. One stranger in 500 shares a mark with a relation; the nanosecond of the account's opening decides
-    which, so that a thief cannot choose such a mule."""
+    """Return the non-zero 12-bit hash by which this row identifies a payee.
+
+    One stranger in 500 collides with a known payee. The hash is salted with the nanosecond at which the account was
+    opened, so that a thief cannot choose a mule account that collides.
+    """
     mixed = np.uint64(account ^ row[_CREATED]) * np.uint64(0x9E3779B97F4A7C15)
     mixed = (mixed ^ (mixed >> np.uint64(32))) * np.uint64(0xBF58476D1CE4E5B9)
     return max(np.int64(mixed >> np.uint64(52)), 1)
@@ -109,7 +115,7 @@ def _usual(row: Any, word: int) -> int:
 
 @merged
 def pack(row: Any) -> None:
-    """Before anything else here changes the row."""
+    """Convert a row to the packed format if necessary. Call this before any other function here changes the row."""
     if not is_packed(row):
         _inherit(row)
 
@@ -124,7 +130,7 @@ def _inherit(row: Any) -> None:
 
 @merged
 def _slot_of(row: Any, mark: int) -> int:
-    """In a packed row, -1 = none. It does not leave the loop early, so that it is compiled without branches."""
+    """Return the slot with this payee hash in a packed row, or -1. The loop has no early exit, to avoid branches."""
     found = -1
     for slot in range(SLOTS - 1, -1, -1):
         found = slot if row[_column(slot)] & _MARK_MASK << ACCOUNT_BITS == mark << ACCOUNT_BITS else found
@@ -133,7 +139,7 @@ def _slot_of(row: Any, mark: int) -> int:
 
 @merged
 def find(row: Any, account: int) -> int:
-    """The relation to an account that this one has paid, 0 = none."""
+    """Return the row's relation to an account that it has paid, or 0 for an unknown payee."""
     mark = _mark(row, account)
     if is_packed(row):
         slot = _slot_of(row, mark)
@@ -147,7 +153,7 @@ def find(row: Any, account: int) -> int:
 
 @njit
 def age_h(relation: int, now_ns: int) -> int:
-    """-1 = there is no relation. A leader's clock may be a little behind the one that began it."""
+    """Return a relation's age in hours, or -1 for no relation. A slightly late leader's clock gives 0."""
     ticks = (now_ns // _TICK_NS + 1 - (relation >> 12)) & _TICK_MASK
     return max(ticks - 1, 0) * TICK_H if relation else -1
 
@@ -200,8 +206,10 @@ def note_paid(row: Any, account: int, amount: int, now_ns: int) -> None:
 
 @merged
 def _weakest(row: Any, tick: int) -> int:
-    """A free slot, or that of the relation with the fewest payments, and of those the oldest. The two youngest stay,
-    for they have had no time to grow."""
+    """Return the slot to use for a new relation: a free one, or else the oldest of those with the fewest payments.
+
+    The two youngest relations are never replaced, because they have had no time to grow.
+    """
     youngest = second = 0
     for slot in range(SLOTS):
         youth = _youth(row, slot, tick)
@@ -216,7 +224,7 @@ def _weakest(row: Any, tick: int) -> int:
 
 @inlined
 def _youth(row: Any, slot: int, tick: int) -> int:
-    """Larger for younger relations, with the slot in the lowest bits."""
+    """Return a sort key that is larger for younger relations, with the slot in its lowest bits."""
     return (((row[_column(slot)] >> (ACCOUNT_BITS + 12)) - tick - 1) & _TICK_MASK) << 3 | slot
 
 
@@ -227,7 +235,10 @@ def usual_count(row: Any, word: int) -> int:
 
 @njit
 def usual_minor(row: Any, word: int) -> int:
-    """The geometric mean of what was paid (OUT_WORD) or received (IN_WORD), which one theft hardly moves; 0 = none."""
+    """Return the account's usual outgoing (OUT_WORD) or incoming (IN_WORD) amount, or 0 if it has none.
+
+    This is a geometric mean, so that one theft hardly changes it.
+    """
     return _amount(_usual(row, word) >> 6) if usual_count(row, word) else 0
 
 
@@ -247,6 +258,6 @@ def sum_minor(row: Any, which: int) -> int:
 
 @njit
 def put_sum(row: Any, which: int, value: int) -> None:
-    """value < 2^46."""
+    """Store one of the two sums in the row. `value` must be below 2^46."""
     shift = max(49 - leading_zeros(np.int64(value | 1)), 0)
     row[OUT_WORD] = row[OUT_WORD] & ~(_FIELD_MASK << which) | (value >> shift | shift << 15) << which

@@ -1,4 +1,4 @@
-"""Ids that were seen before: a retry hears its first outcome, and any other use of the id is refused."""
+"""Handles transfer IDs that were seen before. A retry receives the original outcome, and any other reuse is refused."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ID_USED, ID_OUTSIDE = int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_US
 
 @inlined
 def _as_sent(words: Any, i: int, scored: int) -> tuple[int, int]:
-    """The words with time-out and with code, flags and scoring, as the client sent them."""
+    """Return a transfer's time-out word and its code-and-flags word as the client sent them, before any scoring."""
     timed, packed = words[i, W_TIMEOUT_LEDGER], words[i, W_CODE_FLAGS]
     if scored != 0:
         decision = (packed >> 32) & DECISION_MASK
@@ -47,7 +47,7 @@ def _as_sent(words: Any, i: int, scored: int) -> tuple[int, int]:
 
 @njit
 def is_same(words: Any, i: int, scored: int, others: Any, j: int, others_scored: int) -> bool:
-    """Whether a client sent the same twice: the leader's additions are no content (records.py)."""
+    """Return whether two transfers are identical as their clients sent them, ignoring what the leader added."""
     for at in range(16):
         if at != W_TIMEOUT_LEDGER and at != W_CODE_FLAGS and words[i, at] != others[j, at]:
             return False
@@ -59,10 +59,11 @@ def check_ids(
     words: Any, scored: int, outcomes: Any, start: int, end: int, position: int,
     known_refs: Any, known_same: Any, seen: Any,
 ) -> int:  # fmt: skip
-    """Retries and reused ids of a chain.
+    """Check a linked chain for retries and reused IDs.
 
-    Returns 1 when the chain is new and to be applied, 0 when its outcomes are settled here. `seen[i]` is left as the
-    reference of the first appearance."""
+    Return 1 if the chain is new and must be applied, and 0 if its outcomes have been decided here. `seen[i]` receives
+    the reference of the ID's first use.
+    """
     found = 0
     failed = False
     for i in range(start, end):
@@ -106,7 +107,7 @@ def check_ids(
 
 @njit
 def copy_first_outcomes(outcomes: Any, start: int, end: int, position: int) -> None:
-    """Retries of this very batch; those of earlier batches are filled in by the caller, who has them."""
+    """Copy the original outcomes to retries whose originals are in the same batch. The caller fills in the others."""
     for i in range(start, end):
         ref = outcomes[i, O_ORIGINAL]
         if ref >> OFFSET_BITS == position:

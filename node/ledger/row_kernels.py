@@ -1,8 +1,8 @@
-"""The compiled half of rows.py: rows on their way between the shelf, the pool and a reader.
+"""Provides the compiled kernels of rows.py, which copy account rows between the row store, the pool and readers.
 
-Each of these keeps the interpreter's lock, so no thread sees a row halfway between two places. `places` has an item for
-each account and for row 0: where its row is in the pool, 0 = on the shelf only. `addresses` says where each
-`chunk_rows` rows of the shelf begin in the address space, 0 = nowhere.
+Each kernel holds the GIL, so no thread sees a row in the middle of a move. `places` gives each account's index in the
+pool, or 0 if its row is only in the row store. `addresses` gives the memory address of each mapped chunk of
+`chunk_rows` stored rows, or 0 if it is not mapped.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from node.ledger.prefetch import FETCHED_AHEAD, LINES, prefetch_address, prefetc
 from node.ledger.state_digest import H_DIGEST, digest_row, rehash_row
 
 ROW_BYTES = COLUMN_COUNT * 8
-# Fields of a head, which every account has. The digest is that of the row when it was last hashed; the other fields,
-# and the sort (ledger and kind in 32 bits), are those of the row when it last left the pool.
+# The fields of the head that every account has in memory. The digest is that of the row when it was last hashed. The
+# other fields, and the entry in `sorts` (ledger and kind in 32 bits), are those of the row when it last left the pool.
 H_DEBITS, H_CREDITS, H_LAST = range(H_DIGEST + 1, 4)
 HEAD_FIELDS = 4
 KIND = int(Column.KIND)
-BRIEF = (LEDGER, KIND, D_POSTED, C_POSTED, LAST)  # what is known of an account without its row
+BRIEF = (LEDGER, KIND, D_POSTED, C_POSTED, LAST)  # the columns that are available without reading the row
 _KIND_BITS = 16
-_DROPPED_AHEAD = 256  # places, of which few are dropped
+_DROPPED_AHEAD = 256  # the prefetch distance; large because few rows are dropped
 _NOT_STORED, _NOT_HASHED = int(RowMark.NOT_STORED), int(RowMark.NOT_HASHED)
 
 
@@ -36,7 +36,10 @@ def is_shelved(places: Any, number: int) -> bool:
 
 @merged
 def place_of(places: Any, number: int) -> int:
-    """Place 0 holds zeros, and stands for every number that is no account."""
+    """Return an account's pool index.
+
+    Index 0 is a row of zeros, which stands for every number that is not an account.
+    """
     return np.int64(places[number]) if 0 < number < places.shape[0] else np.int64(0)
 
 
@@ -54,7 +57,7 @@ def address_of(addresses: Any, chunk_rows: int, number: int) -> int:
 
 @inlined
 def brief_of(pool: Any, places: Any, heads: Any, sorts: Any, number: int) -> tuple[int, int, int, int, int]:
-    """The columns BRIEF of an account."""
+    """Return the `BRIEF` columns of an account, from the pool or from its head."""
     at = places[number]
     if at != 0:
         return pool[at, LEDGER], pool[at, KIND], pool[at, D_POSTED], pool[at, C_POSTED], pool[at, LAST]
@@ -71,13 +74,13 @@ def _note_brief(row: Any, heads: Any, sorts: Any, number: int) -> None:
 @njit
 def _ask_ahead(heads: Any, address: int, number: int) -> None:
     prefetch_item(heads, number)
-    for line in range(LINES + 1):  # a stored row begins anywhere in a line
+    for line in range(LINES + 1):  # a stored row is not aligned to a cache line
         prefetch_address(address + 64 * line)
 
 
 @njit
 def _copy_shelved(heads: Any, address: int, number: int, out: Any) -> bool:
-    """False = what lies there is not the row that left the pool."""
+    """Copy a row from the row store. Return False if it is unmapped or does not match its digest."""
     if address == 0:
         return False
     for column in range(COLUMN_COUNT):
@@ -87,7 +90,7 @@ def _copy_shelved(heads: Any, address: int, number: int, out: Any) -> bool:
 
 @njit
 def read_row(pool: Any, places: Any, heads: Any, addresses: Any, chunk_rows: int, number: int, out: Any) -> bool:
-    """False = its row is not on the shelf as it should be."""
+    """Copy one account's row to `out`. Return False if its stored row is missing or does not match its digest."""
     if is_shelved(places, number):
         return _copy_shelved(heads, address_of(addresses, chunk_rows, number), number, out)
     at = place_of(places, number)
@@ -98,7 +101,7 @@ def read_row(pool: Any, places: Any, heads: Any, addresses: Any, chunk_rows: int
 
 @njit
 def read_rows(pool: Any, places: Any, heads: Any, addresses: Any, chunk_rows: int, numbers: Any, out: Any) -> int:
-    """Returns 0, or the first account whose row is not on the shelf as it should be."""
+    """Copy these accounts' rows to `out`. Return 0, or the first account whose stored row is missing or wrong."""
     for i in range(numbers.shape[0]):
         if i + FETCHED_AHEAD < numbers.shape[0]:
             ahead = numbers[i + FETCHED_AHEAD]
@@ -113,7 +116,7 @@ def read_rows(pool: Any, places: Any, heads: Any, addresses: Any, chunk_rows: in
 
 @njit
 def read_briefs(pool: Any, places: Any, heads: Any, sorts: Any, numbers: Any, which: int, out: Any) -> None:
-    """The column BRIEF[which] of each."""
+    """Copy the column `BRIEF[which]` of each account to `out`."""
     for i in range(numbers.shape[0]):
         is_account = 0 < numbers[i] < places.shape[0]
         out[i] = brief_of(pool, places, heads, sorts, numbers[i])[which] if is_account else 0
@@ -124,8 +127,10 @@ def hold_rows(
     pool: Any, places: Any, owners: Any, marks: Any, heads: Any, addresses: Any, chunk_rows: int, numbers: Any,
     used: int,
 ) -> tuple[int, int]:  # fmt: skip
-    """Copy those that are only on the shelf behind the `used` places of the pool. Returns how many are used then, and 0
-    or the first account whose row is not on the shelf as it should be."""
+    """Append the rows of these accounts to the pool, unless they are already in it.
+
+    Return the new number of used pool rows, and either 0 or the first account whose stored row is missing or wrong.
+    """
     for i in range(numbers.shape[0]):
         if i + FETCHED_AHEAD < numbers.shape[0] and is_shelved(places, numbers[i + FETCHED_AHEAD]):
             ahead = numbers[i + FETCHED_AHEAD]
@@ -141,8 +146,10 @@ def hold_rows(
 
 @njit
 def drop_stored(pool: Any, places: Any, owners: Any, marks: Any, heads: Any, sorts: Any, used: int) -> tuple[int, int]:
-    """Take the rows that are stored out of the pool; the last row moves into each gap. Returns how many places are used
-    then, and the difference to the sum of all digests."""
+    """Evict the rows that are stored from the pool, moving the last row into each gap.
+
+    Return the new number of used pool rows, and the change in the sum of all digests.
+    """
     difference = np.int64(0)
     for at in range(used - 1, 0, -1):
         if at > _DROPPED_AHEAD and not marks[at - _DROPPED_AHEAD] & _NOT_STORED:
@@ -170,7 +177,7 @@ def drop_stored(pool: Any, places: Any, owners: Any, marks: Any, heads: Any, sor
 
 @njit
 def note_shelved(rows: Any, first: int, heads: Any, sorts: Any) -> int:
-    """Make the heads of stored rows, of which the first has this number. Returns the sum of their digests."""
+    """Build the heads for a run of stored rows that starts at account `first`. Return the sum of their digests."""
     total = np.int64(0)
     for number in range(max(first, 1), first + rows.shape[0]):
         row = rows[number - first]
@@ -181,7 +188,7 @@ def note_shelved(rows: Any, first: int, heads: Any, sorts: Any) -> int:
 
 @njit
 def count_changed(owners: Any, marks: Any, used: int, chunk_rows: int, out: Any) -> None:
-    """out[chunk], zero on entry, += its rows that are not stored as they are now."""
+    """Add to `out[chunk]`, which must be zero on entry, the number of that chunk's rows with unstored changes."""
     for at in range(1, used):
         if marks[at] & _NOT_STORED:
             out[np.uint32(owners[at]) // np.uint32(chunk_rows)] += 1
@@ -189,7 +196,7 @@ def count_changed(owners: Any, marks: Any, used: int, chunk_rows: int, out: Any)
 
 @njit
 def take_changed(places: Any, marks: Any, chunks: Any, chunk_rows: int, out: Any) -> int:
-    """List the accounts of these chunks whose rows are not stored, and take that mark away. Returns how many."""
+    """List the accounts in these chunks that have unstored changes, clear that mark, and return how many there are."""
     found = 0
     for i in range(chunks.shape[0]):
         for number in range(chunks[i] * chunk_rows, min(places.shape[0], (chunks[i] + 1) * chunk_rows)):

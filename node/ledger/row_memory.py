@@ -1,8 +1,8 @@
-"""Memory for as many accounts as there may ever be: only address space, until a row is written.
+"""Reserves address space for the largest possible account table. Memory is used only when a row is written.
 
-So a table of accounts never moves and is never copied, and costs what its rows cost. Huge pages, where the system
-gives them on request: with millions of rows, a row at random would otherwise miss the processor's table of pages, too.
-The first rows have ordinary pages: a small ledger would wait for megabytes of zeros at each start.
+The table therefore never moves and is never copied. It uses huge pages where the system offers them, because random
+access to millions of rows would otherwise miss the TLB. The first rows use ordinary pages, so that a small ledger does
+not wait for megabytes to be zeroed at every start.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-_NORESERVE = 0x4000  # <sys/mman.h> on Linux: the mapping is no promise that there is so much memory
-_SMALL_PAGES_BYTES = 256 << 10  # some hundred accounts
+_NORESERVE = 0x4000  # from <sys/mman.h> on Linux: do not reserve swap for the mapping
+_SMALL_PAGES_BYTES = 256 << 10  # a few hundred accounts
 _HUGE_PAGE_BYTES = 2 << 20
 _FLAGS = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _NORESERVE
 
 
 def reserved(shape: tuple[int, ...], dtype: Any) -> npt.NDArray[Any]:
-    """Zeros. Where the system refuses so much address space, for a half, a quarter and so on of the rows."""
+    """Return a zeroed, lazily allocated array. If the system refuses the size, halve the rows until it accepts."""
     return mapped(shape, dtype)[1]
 
 
 def give_back(memory: mmap.mmap, kept_bytes: int) -> None:
-    """All behind them is zeros again, and costs nothing. Huge pages stay whole."""
+    """Release the memory after the first `kept_bytes`, rounded up to a huge page. It reads as zeros afterwards."""
     first = -(-kept_bytes // _HUGE_PAGE_BYTES) * _HUGE_PAGE_BYTES
     if first < len(memory):
         with contextlib.suppress(OSError):  # the memory may be locked
@@ -34,7 +34,7 @@ def give_back(memory: mmap.mmap, kept_bytes: int) -> None:
 
 
 def mapped(shape: tuple[int, ...], dtype: Any) -> tuple[mmap.mmap, npt.NDArray[Any]]:
-    """As `reserved`, with the memory that it lies in."""
+    """Return an array like `reserved` does, together with its underlying mapping."""
     rows, *others = shape
     each = int(np.dtype(dtype).itemsize * np.prod(others, dtype=np.int64))
     while rows:

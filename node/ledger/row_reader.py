@@ -1,7 +1,7 @@
-"""The account rows for whoever reads them, on any thread: indexed like a table with a row for each account number.
+"""Gives any thread read access to the account rows, indexed like a table with one row for each account number.
 
-What comes out is a copy, of one moment: no chain of transfers is halfway in it. Reading brings no row into the pool.
-A number that is no account reads as zeros. A kernel cannot take this table: give it `columns[accounts]`.
+Each read returns a consistent copy, which never shows part of a linked chain. Reading does not load rows into the pool.
+A number that is not an account reads as zeros. A kernel cannot take the reader itself; pass it `columns[accounts]`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _IN_BRIEF = {column: which for which, column in enumerate(row_kernels.BRIEF)}
 
 
 class RowReader:
-    __iter__ = None  # it has no end, and all of it may not fit into memory
+    __iter__ = None  # iteration would never end, and the rows may not fit in memory
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
@@ -34,7 +34,7 @@ class RowReader:
         return value
 
     def __getitem__(self, key: Any) -> Any:
-        """By an account, a slice or an array of accounts; and then by columns, as numpy has it."""
+        """Return rows by account number, slice or array of numbers, optionally followed by a numpy column index."""
         accounts, columns = key if type(key) is tuple else (key, _ALL)
         if isinstance(accounts, _ONE):
             row = self._row(accounts)
@@ -70,7 +70,10 @@ class RowReader:
         return out
 
     def _briefs(self, numbers: Int64s, which: int) -> Int64s:
-        """These columns are known without the shelf, so a walk over all accounts for one of them reads no disk."""
+        """Return one `BRIEF` column of these accounts.
+
+        It is kept in memory, so a scan of all accounts reads no disk.
+        """
         rows = self._rows
         out: Int64s = np.empty(len(numbers), np.int64)
         row_kernels.read_briefs(rows.pool, rows.places, rows.heads, rows.sorts, numbers, which, out)
@@ -78,7 +81,7 @@ class RowReader:
 
 
 def _numbers_of(accounts: Any) -> Int64s:
-    """Always a new array: the kernels are compiled for one kind of them."""
+    """Return account numbers as a new C-contiguous int64 array, the only type for which the kernels are compiled."""
     numbers = np.asarray(accounts)
     if numbers.size and numbers.dtype.kind not in "iu":
         raise IndexError(f"accounts are named by whole numbers, not by {numbers.dtype}")
@@ -86,4 +89,4 @@ def _numbers_of(accounts: Any) -> Int64s:
 
 
 AnyRows = RowReader | Int64s
-"""The ledger's own rows, or a plain table of them."""
+"""Either the ledger's own rows, or a plain array of rows."""

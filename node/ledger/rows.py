@@ -1,10 +1,11 @@
-"""The table of account rows. Only rows that were changed and are not stored yet take the process's own memory, in the
-pool; the others are read where they are stored, on the shelf. Where a row is changes no result.
+"""Holds the table of account rows.
 
-Every account has 40 bytes besides: its place in the pool, and a head (row_kernels.py). So sums over all accounts read
-no stored row, and a row that comes from the shelf is compared with the digest that it had when it left the pool.
+Only rows with unstored changes use the process's own memory, in the pool. All others are read from the memory-mapped
+row store. Where a row is has no effect on any result.
 
-One thread changes the table; others read copies of rows (row_reader.py).
+Each account also has 40 bytes in memory: its pool index and a head (see row_kernels.py). Sums over all accounts
+therefore read no stored row, and a row read from the row store is checked against the digest that it had when it left
+the pool. One thread changes the table, and other threads read copies of rows (see row_reader.py).
 """
 
 from __future__ import annotations
@@ -22,29 +23,29 @@ from node.ledger.row_memory import give_back, mapped, reserved
 from node.ledger.state_digest import rehash_rows
 
 ROWS_MAX = ACCOUNTS_MAX + 1
-ASKED_FOR_FROM = 32  # rows; fewer wait for the disk one after the other
-LARGE_FROM = 1_000_000  # accounts; rows of so many may well be on the disk alone, so even one is asked for
+ASKED_FOR_FROM = 32  # rows are prefetched from this many on; fewer are read one by one
+LARGE_FROM = 1_000_000  # with more accounts, rows may not be in the page cache, so even one is prefetched
 Int32s = npt.NDArray[np.int32]
 _NOT_STORED = int(RowMark.NOT_STORED)
 
 
 class Shelf(Protocol):
-    """Where stored rows can be read in the address space: node/storage/books/row_shelf.py."""
+    """The memory-mapped row store, which node/storage/books/row_shelf.py implements."""
 
     chunk_rows: int
-    addresses: Int64s  # of the first row of each chunk
+    addresses: Int64s  # the address of each chunk's first row
 
     def ask_for(self, places: Int32s, numbers: Int64s) -> None:
-        """Those of these accounts that have no place in the pool are about to be read."""
+        """Prefetch the stored rows of those accounts that are not in the pool."""
         ...
 
     def complain(self, number: int) -> NoReturn:
-        """This account's row is not there as it should be."""
+        """Raise an error because this account's stored row is missing or does not match its digest."""
         ...
 
 
 class _NoShelf:
-    """Of a table whose rows never leave the pool."""
+    """The empty row store of a table whose rows never leave the pool."""
 
     chunk_rows = ROWS_MAX
     addresses: Int64s = np.zeros(1, dtype=np.int64)
@@ -60,17 +61,17 @@ class Rows:
         self.shelf: Shelf = shelf or _NoShelf()
         self._memory, self.pool = mapped((ROWS_MAX, COLUMN_COUNT), np.int64)
         rows_max = len(self.pool)
-        self.marks: npt.NDArray[np.uint8] = reserved((rows_max,), np.uint8)  # RowMark of each place
-        self.owners: Int32s = reserved((rows_max,), np.int32)  # the account at each place
+        self.marks: npt.NDArray[np.uint8] = reserved((rows_max,), np.uint8)  # the RowMark of each pool row
+        self.owners: Int32s = reserved((rows_max,), np.int32)  # the account number of each pool row
         self.heads: Int64s = reserved((rows_max, row_kernels.HEAD_FIELDS), np.int64)
         self.sorts: Int32s = reserved((rows_max,), np.int32)
         self._places: Int32s = reserved((rows_max,), np.int32)
         self._rows_max = min(len(self.marks), len(self.owners), len(self.heads), len(self.sorts), len(self._places))
-        self.places = self._places[:1]  # its length tells the kernels which accounts exist
-        self.used = 1  # places; the first is that of row 0, which is all zeros
+        self.places = self._places[:1]  # its length determines which accounts exist
+        self.used = 1  # pool rows in use; the first is row 0, which is all zeros
         self.marks[0] = RowMark.NOT_HASHED
         self.digests_sum = 0
-        self._used_most = 1  # since memory was last given back
+        self._used_most = 1  # the peak since memory was last released
 
     @property
     def accounts_total(self) -> int:
@@ -78,7 +79,7 @@ class Rows:
 
     @property
     def held(self) -> int:
-        """How many rows are in the pool."""
+        """Return the number of rows in the pool."""
         return self.used - 1
 
     def _check_room(self, rows: int) -> None:
@@ -88,7 +89,7 @@ class Rows:
     # --- changes ---------------------------------------------------------------------------------------------------
 
     def add(self) -> int:
-        """A row of zeros for the next account; returns its number."""
+        """Add a row of zeros for a new account, and return its account number."""
         number, at = len(self.places), self.used
         self._check_room(number + 1)
         self.pool[at], self.owners[at], self.marks[at], self._places[number] = 0, number, CHANGED, at
@@ -97,13 +98,12 @@ class Rows:
         return number
 
     def ask_for(self, numbers: Int64s) -> None:
-        """From any thread, before these rows are read."""
+        """Prefetch these accounts' stored rows if that is worthwhile. Any thread may call this."""
         if len(numbers) >= ASKED_FOR_FROM or len(self.places) > LARGE_FROM:
             self.shelf.ask_for(self.places, numbers)
 
     def hold(self, numbers: Int64s) -> None:
-        """Bring the rows of these accounts into the pool, before a kernel looks for them there. Numbers that are no
-        accounts are passed over."""
+        """Load these accounts' rows into the pool, where the kernels expect them. Invalid numbers are ignored."""
         shelf = self.shelf
         self.ask_for(numbers)
         self.used, missing = row_kernels.hold_rows(
@@ -114,14 +114,14 @@ class Rows:
             shelf.complain(missing)
 
     def held_places(self, numbers: Int64s) -> Int64s:
-        """As `hold`, and where each is then; 0 = it is no account."""
+        """Load the rows like `hold`, and return each one's pool index, or 0 for a number that is not an account."""
         self.hold(numbers)
         places: Int64s = np.empty_like(numbers)
         row_kernels.places_of(self.places, numbers, places)
         return places
 
     def row(self, number: int) -> Int64s:
-        """The row itself, which stays where it is until the next `drop_stored`. Whoever changes it calls `touch`."""
+        """Return a writable view of a row, valid until the next `drop_stored`. Call `touch` after changing it."""
         row: Int64s = self.pool[self._held_place(number)]
         return row
 
@@ -134,37 +134,42 @@ class Rows:
         return self.places.item(number)
 
     def check_all_were_held(self) -> None:
-        """A change to a row that nobody brought into the pool has gone to place 0 instead, and would be lost."""
+        """Raise BrokenHistoryError if a row was changed without being loaded.
+
+        That change went to row 0 and would be lost.
+        """
         if self.marks.item(0) & _NOT_STORED:
             raise BrokenHistoryError("an account's row was changed while it was not in memory")
 
     def rehash(self, first: int, end: int) -> None:
-        """Bring `digests_sum` up to date with the rows at these places."""
+        """Update `digests_sum` for the changed rows at pool indexes from `first` up to `end`."""
         self.digests_sum += int(rehash_rows(self.pool, self.marks, self.owners, first, end, self.heads))
 
-    # --- to the shelf and from it ----------------------------------------------------------------------------------
+    # --- moving rows to and from the row store ---
 
     def add_shelved(self, rows: Int64s, first: int) -> None:
-        """At a start: the next accounts are those of these stored rows, of which the first has this number."""
+        """Register a run of stored rows that starts at account `first`. This is used at start-up."""
         self._check_room(first + len(rows))
         self.digests_sum += int(row_kernels.note_shelved(rows, first, self.heads, self.sorts))
         self.places = self._places[: first + len(rows)]
 
     def changed_by_chunk(self, chunk_rows: int) -> Int32s:
-        """How many rows of each chunk are not stored as they are now."""
+        """Return the number of rows with unstored changes in each chunk."""
         counts = np.zeros(-(-len(self.places) // chunk_rows), dtype=np.int32)
         row_kernels.count_changed(self.owners, self.marks, self.used, chunk_rows, counts)
         return counts
 
     def take_changed(self, chunks: Int64s, chunk_rows: int) -> tuple[Int64s, Int64s]:
-        """Numbers and copies of the changed rows of these chunks, in their order. From now on they count as stored: the
-        caller must have them on the shelf before the next `drop_stored`."""
+        """Return the account numbers and copies of the changed rows in these chunks, and mark them as stored.
+
+        The caller must write them to the row store before the next `drop_stored`.
+        """
         numbers: Int64s = np.empty(min(len(chunks) * chunk_rows, self.used), dtype=np.int64)
         numbers = numbers[: row_kernels.take_changed(self.places, self.marks, chunks, chunk_rows, numbers)]
         return numbers, self.pool.take(self.places[numbers], axis=0)
 
     def drop_stored(self) -> None:
-        """Memory is kept for as many rows as there were just now, since as many will probably come again."""
+        """Evict the stored rows from the pool. Keep memory for the current number of rows, which is likely to recur."""
         if self.used < self._used_most:
             give_back(self._memory, self.used * row_kernels.ROW_BYTES)
         self._used_most = self.used

@@ -1,5 +1,7 @@
-"""The rules of one transfer, in the order of `Status`: of its form, of its accounts, of the pending transfer that it
-ends. Each function returns the first rule that is broken, or OK, and changes nothing."""
+"""Validates one transfer: its form, its accounts, and the pending transfer that it posts or voids.
+
+Rules are checked in the order of `Status`. Each function returns the first broken rule, or OK, and changes nothing.
+"""
 
 from __future__ import annotations
 
@@ -94,7 +96,7 @@ GIVEN_BACK = (
 
 @inlined
 def check_form(words: Any, i: int, scored: int) -> int:
-    """The rules that need no state."""
+    """Check the rules that depend only on the transfer itself, and return the status."""
     packed = words[i, W_CODE_FLAGS]
     code, flags, scoring = packed & 0xFFFF, (packed >> 16) & 0xFFFF, (packed >> 32) & 0xFFFFFFFF
     if (scored == 0 and scoring != 0) or (scored != 0 and scoring & DECISION_MASK == NOT_ZERO):
@@ -135,13 +137,16 @@ def check_form(words: Any, i: int, scored: int) -> int:
 
 @inlined
 def _passes_frozen(code: int, tiers: Any) -> bool:
-    """What a payment is taken back with: a freeze keeps money from its holder, not from whom it was taken from."""
+    """Return whether a transfer with this code may involve a frozen account.
+
+    Reversals may, because a freeze keeps money from the account's holder, not from the person who lost it.
+    """
     return code in GIVEN_BACK and has_rules(tiers, RETURNS_AND_NUMBERS)
 
 
 @inlined
 def check_accounts(columns: Any, debit: int, credit: int, words: Any, i: int, timestamp_ns: int, tiers: Any) -> int:
-    """The rules of a transfer that moves or reserves money, between the accounts at these places of `columns`."""
+    """Check a transfer that moves or reserves money, and return the status. `debit` and `credit` are pool indexes."""
     amount = words[i, AMOUNT]
     if columns[debit, LEDGER] == 0:
         return NO_DEBIT
@@ -171,7 +176,7 @@ def check_accounts(columns: Any, debit: int, credit: int, words: Any, i: int, ti
         return OVER_D_POSTED
     if not pending and amount > I64_MAX - columns[credit, C_POSTED]:
         return OVER_C_POSTED
-    # Posted and reserved together never pass the maximum, so ending a pending transfer cannot overflow.
+    # Posted plus pending never exceeds the maximum, so posting a pending transfer cannot overflow.
     if amount > I64_MAX - columns[debit, D_POSTED] - columns[debit, D_PENDING]:
         return OVER_D
     if amount > I64_MAX - columns[credit, C_POSTED] - columns[credit, C_PENDING]:
@@ -189,7 +194,7 @@ def check_accounts(columns: Any, debit: int, credit: int, words: Any, i: int, ti
 
 @njit
 def check_pending(words: Any, i: int, row: Any) -> int:
-    """The rules of a post or void, against the pending transfer that it names."""
+    """Check a post or void against the pending transfer that it names, and return the status."""
     state = row[P_STATE]
     if state == REFUSED:
         return P_REFUSED
@@ -216,10 +221,13 @@ def check_pending(words: Any, i: int, row: Any) -> int:
 
 @njit
 def check_absent_pending(outcomes: Any, i: int, ref: int, position: int) -> int:
-    """Why a post or void finds no such pending transfer. `ref` is where this very batch has the id, if it does."""
+    """Return the status of a post or void whose pending transfer is not in the table.
+
+    `ref` is the reference at which the pending ID was recorded, or 0.
+    """
     if ref == 0 or ref >> OFFSET_BITS != position:
         return P_NOT_FOUND
     j = ref & 0xFFFF
-    if j > i:  # a later member of the same chain: it is not there yet
+    if j > i:  # a later member of the same chain, which does not exist yet
         return P_NOT_FOUND
     return P_NOT if outcomes[j, O_STATUS] & 0xFFFF == OK else P_REFUSED

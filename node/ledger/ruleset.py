@@ -1,31 +1,40 @@
-"""The versions of the ledger's rules. Every replica must decide an entry alike, also while a cluster is being upgraded
-and when its history is replayed years later. So a rule changes with the entry of the log that says so: a leader writes
-it once all nodes run programs that know the new version (node/service/runners/rules.py). A node that meets a version
-that it does not know stops.
+"""Defines the versions of the ledger's rules.
+
+Every replica must decide an entry identically, even during a rolling upgrade or a replay years later. New rules
+therefore take effect at a log entry, which the leader writes once all nodes run a release that supports them. A node
+that encounters an unknown version stops.
 """
 
 from __future__ import annotations
 
-KIND = KEY = "rules"  # of the document whose body is the version in force; without one, it is FIRST
+KIND = KEY = "rules"  # the document whose body is the version in force; FIRST if it does not exist
 FIRST = 1
 RETURNS_AND_NUMBERS = 2
-"""What is given back no longer counts against limits, and may leave and reach a frozen account; the payee's share of a
-charge counts; only its owner's acts wake an account; a handle can be taken off an account, and closing frees the phone
-number; flags are changed one by one."""
+"""Rules version 2, which changes the following.
+
+- Returned money no longer counts against limits, and may leave or reach a frozen account.
+- The payee's share of a fee counts against limits.
+- Only the owner's own actions reactivate a dormant account.
+- A handle can be removed from an account, and closing an account releases its phone number.
+- Flags can be changed individually.
+"""
 RELATIONS = 3
-"""An account's row keeps the history of its relations (relations.py) and the fraud check's doubts (doubts.py)."""
+"""Rules version 3: an account's row keeps its relations (relations.py) and its fraud stops (doubts.py)."""
 SAFEGUARDS = 4
-"""The rules of release 0.3.0. Each payment has a tick of the ledger's time to itself (entry.timestamp_of).
-Leaders give new API operations keyed IDs (node/service/business/operation_ids.py)."""
+"""Rules version 4, of release 0.3.0.
+
+Each payment gets its own tick of ledger time (see `entry.timestamp_of`). Leaders give new API operations keyed IDs (see
+node/service/operations/operation_ids.py).
+"""
 NEWEST = SAFEGUARDS
 
 
 class UnknownRulesError(Exception):
-    """The log asks for something that this program does not know, so this node would decide otherwise than others."""
+    """The log needs rules that this release does not support, so this node would diverge from the others."""
 
 
 def parse_version(body: bytes) -> int:
-    """Raises UnknownRulesError."""
+    """Parse a rules document. Raise UnknownRulesError if this release does not support the version."""
     if not body.isdigit() or not FIRST < int(body) <= NEWEST:
         raise UnknownRulesError(
             f"the cluster's rules are of version {body[:20].decode(errors='replace')!r}, this program knows those up "

@@ -1,9 +1,10 @@
-"""Transfers of the raw ledger and the fraud check: which are scored and as what, and what a decision does to the
-records. Pure, on the leader alone; what it writes is described in node/ledger/records.py.
+"""Selects which raw ledger transfers get a fraud score, and writes the decisions into their records.
 
-A chain stands together: when one member is refused the ledger refuses all, and when one is held all are. A hold makes
-a plain transfer pending. What cannot be held so, because the client reserves or ends a reservation itself and could
-move the money without an analyst, is refused instead.
+These functions are pure and run only on the leader. node/ledger/records.py describes the fields that they write.
+
+A linked chain is decided as a whole. If one member is refused, the ledger refuses all, and if one is held, all are
+held. A hold turns a plain transfer into a pending one. A chain in which the client itself reserves, posts or voids is
+refused instead of held, because the client could move the money without an analyst.
 """
 
 from __future__ import annotations
@@ -34,17 +35,18 @@ _HOLD, _HOLD_UNSCORED, _REFUSE, _NOT_ZERO = k.HOLD, k.HOLD_UNSCORED, k.REFUSE, k
 
 
 def words_of(packed: bytes | bytearray | memoryview) -> Int64s:
-    """Packed transfers as the kernels see them, (n, 16); writable only where the bytes are."""
+    """View packed transfers as int64 (n, 16), as the kernels expect. The view is writable if the buffer is."""
     return np.frombuffer(packed, np.int64).reshape(-1, TRANSFER_WORDS)
 
 
 def payments_of(columns: AnyRows, words: Int64s, codes: Int64s) -> tuple[Int64s, int]:
-    """int64 (n, FIELDS) as node/ledger/overlay takes them, and how many of them are to be scored.
+    """Convert transfers to the int64 (n, FIELDS) input of overlay.py. Return that and how many are to be scored.
 
-    Those are what customers send under one of `codes`. KIND 0 = seen by the features, not scored; PAYER 0 = not even
-    seen, since the ledger will not note it."""
+    A transfer is scored if a customer sends it with one of `codes`. KIND 0 marks one that affects the features but is
+    not scored. PAYER 0 marks one that does not affect the features either.
+    """
     payments = np.zeros((len(words), FIELDS), dtype=np.int64)
-    if not _has_listed(words, codes):  # no row is looked at, of which hardly one is in a cache
+    if not _has_listed(words, codes):  # avoids reading rows, which are rarely in the CPU cache
         return payments, 0
     sides = words[:, k.DEBIT : k.CREDIT + 1].copy()
     sides[(sides < 0) | (sides >= len(columns))] = 0
@@ -61,7 +63,10 @@ def _has_listed(words: Any, codes: Any) -> bool:
 
 @njit
 def _read(ledgers: Any, kinds: Any, words: Any, codes: Any, payments: Any) -> int:
-    """`ledgers` and `kinds`, (n, 2), are those of each transfer's debit and credit account."""
+    """Fill `payments` and return how many are scored.
+
+    `ledgers` and `kinds`, (n, 2), describe each transfer's accounts.
+    """
     scored = 0
     for i in range(words.shape[0]):
         packed = words[i, k.W_CODE_FLAGS]
@@ -88,7 +93,7 @@ def _is_listed(codes: Any, code: int) -> bool:
 
 @inlined
 def _kind(code: int, payee_kind: int) -> int:
-    """As which payment the model sees it."""
+    """Return the `PaymentKind` as which the model scores a raw transfer."""
     if code == f.AIRTIME or payee_kind == _TO_AIRTIME:
         return _BUY_AIRTIME
     if payee_kind == _TILL:
@@ -98,8 +103,11 @@ def _kind(code: int, payee_kind: int) -> int:
 
 @njit
 def write_decisions(words: Any, payments: Any, decisions: Any, scores_ppm: Any, reasons: Any, timeout_s: int) -> None:
-    """Write what was decided of the scored transfers, in their order, into the records, and let holds and refusals
-    have their effect on chains. `timeout_s`: of what is held. In `payments`, what is refused is no longer in flight."""
+    """Write the decisions for the scored transfers into their records, and extend holds and refusals to whole chains.
+
+    `timeout_s` is the time-out for held transfers. Refused transfers are cleared in `payments`, because they are no
+    longer in flight.
+    """
     n, at, start = words.shape[0], 0, 0
     while start < n:
         end, holds, refusals, holdable = start, 0, 0, True
@@ -136,7 +144,7 @@ def _write_one(words: Any, payments: Any, i: int, at: int, decisions: Any, score
 
 @njit
 def _hold_chain(words: Any, start: int, end: int, holdable: bool, timeout_s: int) -> int:
-    """Returns 1 when the chain is refused instead."""
+    """Hold every member of a chain and return 0. If it cannot be held, refuse it instead and return 1."""
     for i in range(start, end):
         packed = words[i, k.W_CODE_FLAGS]
         decision = (packed >> 32) & k.DECISION_MASK

@@ -1,12 +1,14 @@
-"""What a leader saw when it scored a payment, in 32 bits of the payment's record. From them and the log, training makes
-the very numbers again that were scored (fraud/ledger/rounds.py). Applying an entry does not read them.
+"""Encodes a payment's scoring context: the state that the leader saw, in 32 bits of the payment's record.
 
-    bits 0..11   the low bits of the time of scoring, in ticks
-         12..19  the low bits of the position that the accounts' rows were at
-         20..21  how many of the rounds before it were in flight
-         22      set for the first scored payment of a round
-         23..29  a checksum of the features, never 0
-         30..31  Watched
+From this context and the log, training reconstructs exactly the features that were scored (see fraud/ledger/rounds.py).
+Applying an entry does not read it.
+
+- Bits 0..11: the low bits of the scoring time, in ticks.
+- Bits 12..19: the low bits of the log position of the accounts' rows.
+- Bits 20..21: how many earlier micro-batches were in flight.
+- Bit 22: set for the first scored payment of a micro-batch.
+- Bits 23..29: a checksum of the features, never 0.
+- Bits 30..31: `Watched`.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ Rows = npt.NDArray[np.float32]
 
 
 class Watched(IntEnum):
-    """What the model would have done, had it not only watched."""
+    """The decision that the model would have made if it had not been in watch-only mode."""
 
     ALLOW = 0
     ASK = 1
@@ -43,8 +45,11 @@ class Watched(IntEnum):
 def look(
     columns: Any, position: int, in_flight: Payments, rounds: int, payments: Payments, answers: bytes, now_ns: int
 ) -> tuple[Rows, npt.NDArray[np.int64]]:
-    """The features of a round's payments, and the sight of each. `position` was applied before this call; `answers`
-    has each payment's Answer, for a question does not count against the payment that answers it."""
+    """Return the features and the scoring context of each payment in a micro-batch.
+
+    `position` must have been applied before this call. `answers` holds each payment's `Answer`, because a challenge
+    does not count against the payment that answers it.
+    """
     overlay, tick = lay_over(columns, in_flight, payments), now_ns // TICK_NS
     rows = overlay.extract(tick * TICK_NS)
     if answers.strip(b"\0"):
@@ -67,6 +72,9 @@ def _stamp(rows: Any, accounts: Any, position: int, common: int, sights: Any) ->
 
 
 def seen(sight: int, position: int, proposed_ns: int) -> tuple[int, int, int]:
-    """Time, position and rounds in flight, of a record in the entry of this position and time."""
+    """Decode a scoring context into its time, log position and number of micro-batches in flight.
+
+    `position` and `proposed_ns` are those of the entry that contains the payment.
+    """
     tick, before = proposed_ns // TICK_NS, position - 1
     return (tick - (tick - sight) % TICKS) * TICK_NS, before - (before - (sight >> 12)) % POSITIONS, sight >> 20 & 3

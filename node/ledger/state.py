@@ -1,5 +1,7 @@
-"""The replicated state machine without its disk: account rows, pending transfers, the running hash, and the one
-function that takes the next log entry. Same entries, same bytes, on every node."""
+"""Implements the in-memory part of the replicated state machine: account rows, pending transfers and hashes.
+
+`LedgerState.apply` takes the next log entry. The same entries produce the same bytes on every node.
+"""
 
 from __future__ import annotations
 
@@ -45,17 +47,21 @@ from node.ledger.usage import BEFORE_FIELDS
 
 CHAIN_START = bytes(32)
 EXPIRIES_MIN = 1_024
-STATE_HASH_EVERY = 1_000  # positions; at these, which all nodes share, the hash of the state is kept
+STATE_HASH_EVERY = 1_000  # the state's hash is kept at multiples of this position, on every node
 STATE_HASHES_MAX = 4_096
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
-_ANSWERED = struct.Struct("<qq")  # status and account of a command
+_ANSWERED = struct.Struct("<qq")  # a command's status and account number
 
 ApplyVerdicts = Callable[[Int64s, int, Int64s, Int64s, npt.NDArray[np.uint8], Int64s], None]
 
 
 class LedgerState:
-    """`apply_verdicts` is the PIN rule (node/payments/pin_tries); it comes in because imports point the other way."""
+    """The ledger's state in memory.
+
+    `apply_verdicts` is the PIN rule from node/payments/pin_tries.py. It is passed in because this package may not
+    import that one.
+    """
 
     def __init__(self, apply_verdicts: ApplyVerdicts, shelf: Shelf | None = None) -> None:
         self._apply_verdicts_to = apply_verdicts
@@ -68,16 +74,17 @@ class LedgerState:
         self.ids = IdTable()
         self.pending_keys: Int64s = np.zeros((PENDING_TABLE_MIN, 2), dtype=np.int64)
         self.pending_rows: Int64s = np.zeros((PENDING_TABLE_MIN, layout.PENDING_FIELDS), dtype=np.int64)
-        self.pending_count = 0  # rows in use, ended ones included
+        self.pending_count = 0  # rows in use, including ended ones
         self._expiries: list[tuple[int, int, int, int]] = []  # (expires_ns, reference, id low, id high)
         self._expiries_max = EXPIRIES_MIN
         self.transfer_counts = new_counts()
         self.hash_every = STATE_HASH_EVERY
-        self.hashes: dict[int, bytes] = {}  # position -> hash of the state there, the newest STATE_HASHES_MAX
+        self.hashes: dict[int, bytes] = {}  # position -> state hash, for the newest STATE_HASHES_MAX
         self._digest = StateDigest(self.rows)
-        self._changes = 0  # of rows since the last hash that was kept, or a few more
+        self._changes = 0  # an upper estimate of row changes since the last kept hash
         self.tiers = Tiers()
-        self._usage: Int64s = np.zeros((BATCH_TRANSFERS_MAX, BEFORE_FIELDS), dtype=np.int64)  # for the kernel's undo
+        # scratch space for the kernel's rollback
+        self._usage: Int64s = np.zeros((BATCH_TRANSFERS_MAX, BEFORE_FIELDS), dtype=np.int64)
 
     # --- accounts -------------------------------------------------------------------------------------------------
 
@@ -101,7 +108,7 @@ class LedgerState:
         return self._expiries[0][0] if self._expiries else 0
 
     def add_pending(self, keys: tuple[int, int], fields: Int64s) -> None:
-        """Put a pending transfer back: at start from the checkpoint, or an ended one that is asked for again."""
+        """Insert a pending transfer into the table: one from the checkpoint, or an ended one that is named again."""
         self._reserve_pending(1)
         at = insert_pending(self.pending_keys, self.pending_rows, np.int64(keys[0]), np.int64(keys[1]))
         self.pending_rows[at] = fields
@@ -110,7 +117,10 @@ class LedgerState:
             self._remember_expiry(fields, (int(keys[0]), int(keys[1])))
 
     def _reserve_pending(self, more: int) -> None:
-        """Room for `more` rows at half load; ended ones go when the table is made anew: history knows them."""
+        """Make room for `more` rows while keeping the table at most half full.
+
+        Rebuilding the table drops ended transfers, which can still be found in the history.
+        """
         capacity = len(self.pending_rows)
         if (self.pending_count + more) * 2 <= capacity:
             return
@@ -124,9 +134,11 @@ class LedgerState:
         self.pending_keys, self.pending_rows = keys, rows
 
     def _remember_expiry(self, fields: Int64s, keys: tuple[int, int]) -> None:
-        """What was posted or voided leaves the heap when it is in the majority there: so it stays as small as what
-        waits; where only that has grown, it is left alone. The order of what is left does not change: it is one of
-        times and references."""
+        """Add a pending transfer to the expiry heap.
+
+        Posted and voided transfers are purged from the heap once they are the majority, which keeps its size close to
+        the number of active ones. Purging does not affect the order of expiry, which is by time and reference.
+        """
         if len(self._expiries) >= self._expiries_max:
             rows = self.pending_rows
             references = rows[rows[:, layout.P_STATE] == layout.ACTIVE, layout.P_REF]
@@ -155,7 +167,10 @@ class LedgerState:
         return expired
 
     def _recall_pending(self, words: Int64s, history: History) -> None:
-        """Bring the ended or wrong transfers that a post or void names into the table, for the kernel to judge."""
+        """Load into the pending table the earlier transfers that this batch's posts and voids name.
+
+        The kernel needs them to report that such a transfer has ended, was refused or was never pending.
+        """
         ends = (words[:, layout.W_CODE_FLAGS] & _ENDS << 16).nonzero()[0]
         if not len(ends):
             return
@@ -189,10 +204,13 @@ class LedgerState:
         fields[layout.P_LEDGER] = (int(first.words[layout.W_TIMEOUT_LEDGER]) >> 32) & 0xFFFFFFFF
         return fields
 
-    # --- the next entry -------------------------------------------------------------------------------------------
+    # --- applying an entry ---
 
     def apply(self, position: int, data: bytes, history: History, facts: Facts) -> AppliedBatch:
-        """Raises MalformedEntryError or BrokenHistoryError, after which the state must not be used."""
+        """Apply the next log entry and return its results.
+
+        After a MalformedEntryError or BrokenHistoryError, the state must not be used again.
+        """
         if position != self.position + 1 and not may_follow(position, data, self.position):
             raise BrokenHistoryError(f"entry {position} does not follow {self.position}")
         if data:
@@ -218,8 +236,8 @@ class LedgerState:
     def _apply_entry(
         self, position: int, timestamp_ns: int, entry: Entry, history: History, facts: Facts
     ) -> AppliedBatch:
-        # Before anything else: making the pending table anew drops what has ended, and of what ends in this entry
-        # history knows only when the entry is through. Each transfer adds one row at most.
+        # Do this first. Rebuilding the pending table drops ended transfers, and the history learns of those that end in
+        # this entry only afterwards. Each transfer adds at most one row.
         self._reserve_pending(len(entry.transfers))
         expired = self._expire(timestamp_ns)
         outcomes = np.zeros((len(entry.transfers), OUTCOME_WORDS), dtype=np.int64)
@@ -284,7 +302,10 @@ class LedgerState:
     def _recall_firsts(
         words: Int64s, scored: int, refs: Int64s, position: int, history: History
     ) -> tuple[npt.NDArray[np.uint8], dict[int, FirstSeen]]:
-        """What was recorded in earlier batches under ids that come again, and whether it was the very same."""
+        """Look up the transfers whose IDs were used in earlier batches.
+
+        Return whether each is identical to its original, and the originals by index.
+        """
         same = np.zeros(len(words), dtype=np.uint8)
         firsts: dict[int, FirstSeen] = {}
         if not np.count_nonzero(refs):
@@ -311,8 +332,10 @@ class LedgerState:
         self._changes = 0
 
     def state_hash(self) -> bytes:
-        """Of every account row, the waiting pending transfers, and all commands with their outcomes; equal on nodes at
-        the same position."""
+        """Return a hash of all account rows, active pending transfers, and commands with their outcomes.
+
+        It is equal on all nodes at the same position.
+        """
         rows = self.accounts_total + 1
         active = np.flatnonzero(self.pending_rows[:, layout.P_STATE] == layout.ACTIVE)
         digest = blake3(self.commands_hash)
@@ -323,7 +346,7 @@ class LedgerState:
 
 
 def verdicts_of(entry: Entry) -> tuple[Int64s, Int64s]:
-    """(accounts whose PIN was typed, PinVerdict) of an entry's payments."""
+    """Return, for an entry's payments, the accounts whose PIN was entered and each `PinVerdict`."""
     signers = entry.payments["payer_account"].astype(np.int64)
     of_payees = entry.payments["signer"] == 1
     if np.count_nonzero(of_payees):
@@ -332,7 +355,7 @@ def verdicts_of(entry: Entry) -> tuple[Int64s, Int64s]:
 
 
 def _reservation(row: Int64s) -> Reservation:
-    """Of a row of the pending table."""
+    """Return the `Reservation` in a row of the pending table."""
     debit, credit, amount_minor, ledger = row[
         [layout.P_DEBIT, layout.P_CREDIT, layout.P_AMOUNT, layout.P_LEDGER]
     ].tolist()
@@ -340,8 +363,10 @@ def _reservation(row: Int64s) -> Reservation:
 
 
 def words_of(transfers: Records) -> Int64s:
-    """The kernel's view, read-only always, so that it is compiled once; a copy only where commands of an odd length
-    before the transfers have moved them off their alignment."""
+    """Return transfers as the kernel's int64 (n, 16) view, which is always read-only so that it is compiled once.
+
+    The data is copied only if the preceding commands have left it unaligned.
+    """
     words = np.frombuffer(transfers, np.int64).reshape(-1, TRANSFER_WORDS)
     if not words.flags.aligned:
         words = words.copy()
@@ -350,7 +375,7 @@ def words_of(transfers: Records) -> Int64s:
 
 
 def chain_hash(previous: bytes, batch: AppliedBatch) -> bytes:
-    """BLAKE3 over the hash before, the position, the time, the entry, its outcomes and what expired."""
+    """Return the next hash of the chain: BLAKE3 of the previous hash, position, time, entry, outcomes and expiries."""
     digest = blake3(previous)
     digest.update(batch.position.to_bytes(8, "little") + batch.timestamp_ns.to_bytes(8, "little"))
     digest.update(batch.entry)
@@ -361,8 +386,10 @@ def chain_hash(previous: bytes, batch: AppliedBatch) -> bytes:
 
 
 def commands_hash(previous: bytes, commands: bytes, outcomes: Sequence[CommandOutcome]) -> bytes:
-    """Over the hash before, an entry's commands as they were logged, and what was answered: handles, profiles and
-    documents follow from these."""
+    """Extend the hash of all commands with an entry's logged commands and their outcomes.
+
+    Handles, profiles and documents are derived from these, so they need no hash of their own.
+    """
     digest = blake3(previous)
     digest.update(commands)
     digest.update(b"".join([_ANSWERED.pack(outcome.status, outcome.account_number) for outcome in outcomes]))

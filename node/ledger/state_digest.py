@@ -1,9 +1,11 @@
-"""A hash of all account rows that costs only what changed: the sum of a digest of each row, so that nodes can compare
-their states at agreed positions while they run. It finds a node that went another way; against a forger stands the
-hash chain.
+"""Maintains an incremental hash of all account rows, so that running nodes can compare their states.
 
-A sum does not ask when each of its parts was computed. So the entries before an agreed position digest a slice of the
-rows each, and the one there is left with what changed behind them: no entry waits for millions of rows.
+The hash is the sum of each row's digest, so updating it costs only as much as what changed. It detects a node that has
+diverged. It does not protect against forgery; the hash chain does.
+
+The parts of a sum can be computed at different times. Each of the last entries before a comparison point digests one
+slice of the rows, and the entry at that point handles only what changed afterwards. No entry waits for millions of
+rows.
 """
 
 from __future__ import annotations
@@ -19,9 +21,9 @@ from node.ledger.history import Int64s
 from node.ledger.prefetch import prefetch_item, prefetch_row
 
 NOT_HASHED = int(RowMark.NOT_HASHED)
-H_DIGEST = 0  # in the head of an account: see row_kernels.py
-SLICES_FIRST = 32  # while it is not known how many rows an entry changes
-_AHEAD = 128  # rows, of which few are marked
+H_DIGEST = 0  # the digest's field in an account's head; see row_kernels.py
+SLICES_FIRST = 32  # used until it is known how many rows an entry changes
+_AHEAD = 128  # the prefetch distance; large because few rows are marked
 
 
 @inlined
@@ -39,7 +41,10 @@ def _mixed(a: Any, word: int) -> Any:
 
 @njit
 def digest_row(row: Any, number: int) -> Any:
-    """64 bits of a row, a multiple of four words, and its number: four chains that a processor follows side by side."""
+    """Return a 64-bit digest of a row and its account number.
+
+    The row's length must be a multiple of four words, because the CPU mixes four lanes in parallel.
+    """
     a = _stirred(np.uint64(number) + np.uint64(0x9E3779B97F4A7C15))
     b, c, d = a ^ np.uint64(0xD1B54A32D192ED03), a ^ np.uint64(0x8CB92BA72F3D8DD7), a ^ np.uint64(0xABC98388FB8FAC03)
     for at in range(0, row.shape[0], 4):
@@ -50,7 +55,7 @@ def digest_row(row: Any, number: int) -> Any:
 
 @njit
 def rehash_row(row: Any, number: int, heads: Any) -> int:
-    """Note an account's digest anew; returns the difference that this makes to the sum of all."""
+    """Recompute an account's digest, and return the resulting change in the sum of all digests."""
     before = heads[number, H_DIGEST]
     heads[number, H_DIGEST] = digest_row(row, number)
     return np.int64(heads[number, H_DIGEST] - before)
@@ -58,7 +63,7 @@ def rehash_row(row: Any, number: int, heads: Any) -> int:
 
 @njit
 def rehash_rows(pool: Any, marks: Any, owners: Any, first: int, end: int, heads: Any) -> int:
-    """The same for each marked row at the places from `first` to before `end`."""
+    """Rehash the marked pool rows from `first` up to `end`, and return the change in the sum of all digests."""
     difference = np.int64(0)
     for at in range(first, end):
         ahead = at + _AHEAD
@@ -73,7 +78,7 @@ def rehash_rows(pool: Any, marks: Any, owners: Any, first: int, end: int, heads:
 
 @njit
 def sum_in_any_order(rows: Any, numbers: Any) -> int:
-    """Of rows without a place of their own: only what they hold counts."""
+    """Return the sum of these rows' digests, which depends only on their content and not on their order or index."""
     total = np.int64(0)
     for i in range(numbers.shape[0]):
         total += digest_row(rows[numbers[i]], 0)
@@ -81,7 +86,7 @@ def sum_in_any_order(rows: Any, numbers: Any) -> int:
 
 
 class Hashed(Protocol):
-    """See rows.py. Only rows in its pool can have changed."""
+    """The part of the row table (rows.py) that hashing needs. Only rows in the pool can have changed."""
 
     used: int
     digests_sum: int
@@ -90,29 +95,33 @@ class Hashed(Protocol):
 
 
 class StateDigest:
-    """Chooses when the changed rows of a table are digested."""
+    """The scheduler that spreads the hashing of changed rows over the entries before each comparison point."""
 
     def __init__(self, rows: Hashed) -> None:
         self._rows = rows
         self._slices = SLICES_FIRST
-        self._next = 0  # place that the next slice begins with
+        self._next = 0  # the pool index at which the next slice starts
 
     def update(self) -> bytes:
-        """The sum over all rows, modulo 2^64; takes RowMark.NOT_HASHED away."""
+        """Hash all remaining changed rows, and return the sum of all digests modulo 2^64."""
         self._rows.rehash(0, self._rows.used)
         return (self._rows.digests_sum % (1 << 64)).to_bytes(8, "little")
 
     def begin(self, changes: int, positions: int) -> None:
-        """The next sum is wanted `positions` later, and as many changes are expected as there were in the last ones. Of
-        k slices each looks at rows / k, and what is left for the end is k / 2 times what an entry changes: k is chosen
-        so that the two are equal."""
+        """Plan the slices for the next hash, due in `positions` entries, from the last interval's `changes`.
+
+        With k slices, each covers rows / k, and k / 2 times one entry's changes remain for the end. k is chosen to make
+        these two equal.
+        """
         each = max(1, changes // positions)
         self._slices = min(isqrt(2 * self._rows.used // each) + 1, positions)
         self._next = 0
 
     def ahead(self, positions_left: int) -> None:
-        """To be called at each position on the way, with those that are left: at the last ones of them, digest the next
-        slice of what has changed."""
+        """Hash the next slice of changed rows if the comparison point is near.
+
+        Call this at every position before it.
+        """
         if positions_left <= self._slices:
             first = min(self._next, self._rows.used)  # rows may have left the pool
             self._next = first + (self._rows.used - first) // positions_left

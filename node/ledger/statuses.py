@@ -1,5 +1,8 @@
-"""What the ledger answers: each status is a sentence about one rule, in order of precedence (the first one broken
-wins). The numbers are on disk and on the wire: statuses are only ever added, at the end of their section's gap."""
+"""Defines the statuses and codes of transfers, commands and payments.
+
+Each status names one rule. They are listed in order of precedence, and the first broken rule is reported. The numbers
+are stored on disk and sent on the wire, so they never change; add a new status at the end of its section.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ class Status(IntEnum):
     ID_MUST_NOT_BE_ZERO = 20
     ID_MUST_NOT_BE_ALL_ONES = 21
     ID_USED_FOR_ANOTHER_TRANSFER = 22
-    ID_USED_OUTSIDE_THIS_CHAIN = 23  # a member was seen before, but not as part of this very chain
+    ID_USED_OUTSIDE_THIS_CHAIN = 23  # a member's ID was used before, but not in this same chain
     # the record (30)
     RESERVED_MUST_BE_ZERO = 30
     FLAGS_UNKNOWN = 31
@@ -52,11 +55,11 @@ class Status(IntEnum):
     CREDIT_ACCOUNT_CLOSED = 85
     DEBIT_ACCOUNT_FROZEN = 86
     CREDIT_ACCOUNT_FROZEN = 87
-    # the tiers (88): of transfers whose code is in COUNTED_CODES
-    DEBIT_ACCOUNT_DORMANT = 88  # nothing moved for as long as its tier allows
+    # the KYC tiers (88), for transfers whose code is in COUNTED_CODES
+    DEBIT_ACCOUNT_DORMANT = 88  # unused for longer than its tier allows
     DEBIT_ACCOUNT_UNDER_PAYMENT_MINIMUM = 89
     DEBIT_ACCOUNT_OVER_PAYMENT_LIMIT = 90
-    DEBIT_ACCOUNT_OVER_DAY_LIMIT = 91  # of its tier's local day
+    DEBIT_ACCOUNT_OVER_DAY_LIMIT = 91  # the day is in its tier's local time
     DEBIT_ACCOUNT_OVER_WEEK_LIMIT = 92
     DEBIT_ACCOUNT_OVER_MONTH_LIMIT = 93
     CREDIT_ACCOUNT_OVER_BALANCE_LIMIT = 94
@@ -71,20 +74,20 @@ class Status(IntEnum):
     DEBITS_EXCEED_CREDITS = 107  # available balance + overdraft limit is less than the amount
     # the fraud check (120)
     REFUSED_BY_FRAUD_CHECK = 120
-    HELD_FOR_REVIEW = 121  # in replies alone, no rule is broken: the money is reserved until an analyst or a time-out
-    # who may do it (122): in replies alone, nothing is recorded under the id
-    ONLY_REVIEW_SERVICE_MAY_END_IT = 122  # a post or void of what is held, or of a reversal that somebody must decide
-    ONLY_PAYMENTS_SERVICE_MAY_END_IT = 123  # ... of what another payment has reserved
-    CODE_IS_FOR_THE_PLATFORM_ALONE = 124  # one by which the platform ends reservations
-    WAITS_FOR_ANOTHER_PERSON = 125  # with its chain it is proposed, and happens once somebody else approves
+    HELD_FOR_REVIEW = 121  # only in replies: the funds are reserved until an analyst decides or the hold expires
+    # authorisation (122): these appear only in replies, and nothing is recorded under the ID
+    ONLY_REVIEW_SERVICE_MAY_END_IT = 122  # a post or void of a held transfer, or of a reversal that awaits a decision
+    ONLY_PAYMENTS_SERVICE_MAY_END_IT = 123  # a post or void of a payment's reservation
+    CODE_IS_FOR_THE_PLATFORM_ALONE = 124  # a code with which the platform ends reservations
+    WAITS_FOR_ANOTHER_PERSON = 125  # maker-checker: the chain is applied once another person approves it
     REFUSED_BY_ANOTHER_PERSON = 126
 
 
 class CommandStatus(IntEnum):
-    """Outcomes of the commands that are not transfers (accounts, handles, flags, PIN)."""
+    """The outcome of a command other than a transfer, such as a change to an account, handle, flag or PIN."""
 
     OK = 0
-    EXISTS = 1  # the same request was applied before: this is that outcome
+    EXISTS = 1  # a retry of a request that has already succeeded
     REQUEST_ID_MUST_NOT_BE_ZERO = 10
     REQUEST_ID_USED_FOR_ANOTHER_REQUEST = 11
     COMMAND_UNKNOWN = 12
@@ -99,27 +102,27 @@ class CommandStatus(IntEnum):
     NAME_TOO_LONG = 28
     ACCOUNT_NOT_FOUND = 29
     ACCOUNT_CLOSED = 30
-    ACCOUNT_HAS_BALANCE = 31  # only an account with nothing posted and nothing reserved can be closed
+    ACCOUNT_HAS_BALANCE = 31  # only an account with a zero balance and no reservations can be closed
     ACCOUNTS_TOO_MANY = 32
     PIN_VERIFIER_MALFORMED = 33
     DOCUMENT_KIND_MALFORMED = 40
     DOCUMENT_KEY_MALFORMED = 41
     DOCUMENT_TOO_LARGE = 42
     DOCUMENT_AUTHOR_MALFORMED = 43  # empty, or too long
-    DOCUMENT_VERSION_DIFFERS = 44  # another version is in force than the one that was to be replaced
-    DOCUMENT_BREAKS_ITS_RULES = 45  # those of a kind that the ledger itself reads
+    DOCUMENT_VERSION_DIFFERS = 44  # the current version is not the one that was to be replaced
+    DOCUMENT_BREAKS_ITS_RULES = 45  # applies to the kinds that the ledger itself parses
     TIER_UNKNOWN = 46
     TIER_HAS_ANOTHER_CURRENCY = 47
     SIM_SWAP_TIME_MALFORMED = 48  # before 1970, or in the future
     HANDLE_IS_NOT_OF_THIS_ACCOUNT = 49
     LANGUAGE_MALFORMED = 80
-    # in replies alone
-    WAITS_FOR_ANOTHER_PERSON = 90  # it is proposed, and happens once somebody else approves
+    # only in replies
+    WAITS_FOR_ANOTHER_PERSON = 90  # maker-checker: the command is applied once another person approves it
     REFUSED_BY_ANOTHER_PERSON = 91
 
 
 class PaymentStatus(IntEnum):
-    """Why a payment was refused before any money was proposed to move; OK = its transfers decide."""
+    """The status of a payment. In a stored record, OK means that the outcomes of its transfers decide."""
 
     OK = 0
     PAYMENT_ID_MUST_NOT_BE_ZERO = 1
@@ -153,27 +156,28 @@ class PaymentStatus(IntEnum):
     WEEK_LIMIT_EXCEEDED = 28
     MONTH_LIMIT_EXCEEDED = 29
     PAYEE_BALANCE_LIMIT_EXCEEDED = 30
-    PAYER_DORMANT = 31  # not used for as long as its tier allows; a new PIN wakes it
-    PIN_IS_TEMPORARY = 32  # an operator has set it: it must be changed first
-    NEW_PIN_TOO_EASY = 33  # not four digits, or one that everybody guesses first
+    PAYER_DORMANT = 31  # unused for longer than its tier allows; a new PIN reactivates it
+    PIN_IS_TEMPORARY = 32  # an operator set the PIN, and the customer must change it first
+    NEW_PIN_TOO_EASY = 33  # not four digits, or too easy to guess
     NEW_PIN_IS_THE_OLD_ONE = 34
     # agents and merchants (50)
     PAYER_IS_NO_AGENT = 50
     PAYER_IS_NO_MERCHANT = 51
     AGENT_HAS_NOT_ENOUGH_FLOAT = 52
-    OPERATOR_ACCOUNT_MISSING = 53  # an account of the operator that this kind needs: see columns.HANDLE_KEYS
+    OPERATOR_ACCOUNT_MISSING = 53  # a system account that this kind needs; see columns.HANDLE_KEYS
     # reversals and refunds (54)
     ORIGINAL_NOT_FOUND = 54
     ORIGINAL_IS_NOT_REVERSIBLE = 55  # its kind cannot be reversed, or its money has not moved
     PAYER_IS_NO_PARTY_OF_THE_ORIGINAL = 56
     REVERSAL_WINDOW_IS_OVER = 57
-    REVERSALS_EXCEED_ORIGINAL = 58  # what was reversed before and this together are more than the original
+    REVERSALS_EXCEED_ORIGINAL = 58  # this and earlier reversals add up to more than the original
     RECEIVER_HAS_NOT_THE_MONEY = 59
-    ANOTHER_REVERSAL_CAME_BETWEEN = 60  # ask for another with a new id
-    REVERSAL_IS_RESERVED = 61  # the receiver's money is reserved: the receiver or an operator posts it, or it ends
+    ANOTHER_REVERSAL_CAME_BETWEEN = 60  # try again with a new ID
+    # the recipient's funds are reserved until the recipient or an operator approves, or it expires
+    REVERSAL_IS_RESERVED = 61
     # vouchers (62)
     PAYEE_IS_REGISTERED = 62
-    VOUCHER_WAITS = 63  # the money is reserved until the voucher is redeemed, or goes back
+    VOUCHER_WAITS = 63  # the money is reserved until the voucher is redeemed or returned
     VOUCHER_NOT_FOUND = 64
     VOUCHER_SECRET_WRONG = 65
     VOUCHER_LOCKED = 66  # too many wrong secrets
@@ -189,27 +193,27 @@ class PaymentStatus(IntEnum):
     PROVIDER_HAS_NOT_ANSWERED = 74  # the money is reserved; posted or voided when the provider answers
     PROVIDER_REFUSED = 75
     # remittances (76)
-    QUOTE_MALFORMED = 76  # not one that this operator gave for this very payment
+    QUOTE_MALFORMED = 76  # the quote was not issued by this operator for this payment
     QUOTE_HAS_EXPIRED = 77
-    RATE_MISSING = 78  # the operator does not sell that currency now: no rate, or no liquidity
+    RATE_MISSING = 78  # the operator has no rate or no liquidity for that currency
     AMOUNT_TOO_SMALL_TO_CONVERT = 79
     LANGUAGE_MALFORMED = 80
-    PAYMENT_ONLY_IN_A_BATCH = 81  # two persons must have approved it
-    # questions of the fraud check (90)
-    PAYMENT_CHALLENGED = 90  # nothing moved and nothing is reserved: the payer must answer a question first
-    QUESTION_NOT_ASKED = 91  # an answer came, and no payment of this id waits for one
-    QUESTION_HAS_EXPIRED = 92  # the answer came too late; the payment may be made anew under another id
-    # sends that their payer may stop (100)
-    MAY_STILL_BE_STOPPED = 100  # the money is reserved; it moves by itself when the tariff's time to stop it is over
-    TOO_LATE_TO_STOP = 101  # its money has moved
-    CANNOT_BE_STOPPED = 102  # not of a kind or tariff that waits for that, or it was refused, or is held for review
-    ORIGINAL_MAY_STILL_BE_STOPPED = 103  # nothing has moved yet that could be taken back
+    PAYMENT_ONLY_IN_A_BATCH = 81  # this kind needs a bulk batch with maker-checker approval
+    # step-up challenges of the fraud check (90)
+    PAYMENT_CHALLENGED = 90  # nothing was moved or reserved; the payer must answer a challenge first
+    QUESTION_NOT_ASKED = 91  # no payment with this ID is waiting for an answer
+    QUESTION_HAS_EXPIRED = 92  # the answer came too late; the payment can be made again with a new ID
+    # sends that the payer can cancel (100)
+    MAY_STILL_BE_STOPPED = 100  # the money is reserved, and moves when the tariff's cancellation period ends
+    TOO_LATE_TO_STOP = 101  # the money has already moved
+    CANNOT_BE_STOPPED = 102  # the kind or tariff has no cancellation period, or the payment was refused or held
+    ORIGINAL_MAY_STILL_BE_STOPPED = 103  # the original has not moved any money yet, so it cannot be reversed
     # who may be paid, and at what price (104)
-    PAYEE_IS_NO_CUSTOMER = 104  # people and shops are paid so; into an agent's float leads cash-out, and another agent
-    OPERATOR_HAS_NOT_THE_MONEY = 105  # the payer has it; an account of the operator that pays a part of it has not
-    PRICE_HAS_CHANGED = 106  # it would cost more than the fee that the payer was told: quote it again
-    SAME_PAYMENT_WAS_JUST_MADE = 107  # same payer, payee and amount within minutes: say `again`, under a new id
-    PAYEE_IS_ABROAD = 108  # only agents at home pay a voucher out: send a remittance
+    PAYEE_IS_NO_CUSTOMER = 104  # an agent's float can be paid only by a cash-out or by another agent
+    OPERATOR_HAS_NOT_THE_MONEY = 105  # a system account that pays one of the legs has insufficient funds
+    PRICE_HAS_CHANGED = 106  # the fee is higher than the quoted one; request a new quote
+    SAME_PAYMENT_WAS_JUST_MADE = 107  # same payer, payee and amount within minutes; set `again` and use a new ID
+    PAYEE_IS_ABROAD = 108  # only domestic agents redeem vouchers; send a remittance instead
 
 
 class PaymentKind(IntEnum):
@@ -217,7 +221,7 @@ class PaymentKind(IntEnum):
     PAY_TILL = 2
     PAY_BILL = 3
     BUY_AIRTIME = 4
-    CHECK_BALANCE = 5  # no money moves; counted PIN tries only
+    CHECK_BALANCE = 5  # no money moves; it only counts PIN attempts
     SEND_TO_UNREGISTERED = 6
     CASH_IN = 7
     CASH_OUT = 8
@@ -232,7 +236,7 @@ class PaymentKind(IntEnum):
 
 
 class TransferCode(IntEnum):
-    """Codes that the platform itself uses; clients of the raw ledger may use any above 1,000."""
+    """The transfer codes that the platform uses. Clients of the raw ledger may use any code above 1,000."""
 
     ISSUE = 1  # e-money issued against the trust account
     PRINCIPAL = 2
@@ -240,22 +244,24 @@ class TransferCode(IntEnum):
     EXCISE_DUTY = 4
     COMMISSION = 5
     AIRTIME = 6
-    VERDICT = 7  # an analyst posts or voids what was held; the narrative says who
-    PAYEE_FEE = 8  # the payee's share of the charge, out of the amount
-    REVERSAL = 9  # of another payment, whose id is the narrative in hex
+    VERDICT = 7  # an analyst posts or voids a held transfer; the narrative names the analyst
+    PAYEE_FEE = 8  # the payee's share of the fee, deducted from the amount
+    REVERSAL = 9  # reverses the payment whose ID is in the narrative, in hex
     FEE_RETURNED = 10
     EXCISE_RETURNED = 11
-    VOUCHER = 12  # waits with the operator for somebody without an account
-    VOUCHER_END = 13  # posts or voids what the voucher reserved
-    REVERSAL_END = 14  # posts or voids what a reversal reserved; the narrative says who
-    PROVIDER_END = 15  # posts or voids what a purchase reserved, as the provider answered
-    CONVERTED = 16  # the other currency's side of a remittance
-    STOP_END = 50  # posts a send that nobody stopped in time, or voids it; the narrative says which
+    VOUCHER = 12  # reserved in a system account for a recipient who has no account
+    VOUCHER_END = 13  # posts or voids a voucher's reservation
+    REVERSAL_END = 14  # posts or voids a reversal's reservation; the narrative names who decided
+    PROVIDER_END = 15  # posts or voids a purchase's reservation, according to the provider's response
+    CONVERTED = 16  # the leg of a remittance in the destination currency
+    STOP_END = 50  # posts a send whose cancellation period has ended, or voids a cancelled one
 
 
 COUNTED_CODES = frozenset({TransferCode.PRINCIPAL, TransferCode.AIRTIME, TransferCode.VOUCHER, TransferCode.CONVERTED})
-"""What a person moves: it counts against the payer's limits and the payee's largest balance (usage.py). Fees, duties,
-commissions and what comes back do not. Codes below 62 only."""
+"""The codes that count against the payer's limits and the payee's maximum balance (see usage.py).
+
+Fees, duties, commissions and reversals do not count. All of these codes must be below 62.
+"""
 
 
 class PinVerdict(IntEnum):
@@ -269,30 +275,30 @@ class FraudDecision(IntEnum):
     ALLOW = 1
     HOLD = 2
     REFUSE = 3
-    ALLOW_UNSCORED = 4  # the sidecar did not answer; small amount, passed on rules alone
-    HOLD_UNSCORED = 5  # the sidecar did not answer; held by policy
-    CHALLENGE = 6  # the payer is asked first
-    ALLOW_ANSWERED = 7  # asked, and the answer was right
-    HOLD_ANSWERED = 8  # asked, and the answer was not, or the payer wants it checked
+    ALLOW_UNSCORED = 4  # the sidecar did not respond; a small amount was allowed by the rules alone
+    HOLD_UNSCORED = 5  # the sidecar did not respond; held by policy
+    CHALLENGE = 6  # the payer must answer a step-up challenge
+    ALLOW_ANSWERED = 7  # the challenge was answered correctly
+    HOLD_ANSWERED = 8  # the challenge was not passed, or the payer asked for a review
     REFUSE_ANSWERED = 9
 
 
 class Question(IntEnum):
-    """What the payer of a challenged payment is asked. The numbers are in records and on the wire."""
+    """The step-up challenge that a payer is asked. The numbers are stored in records and sent on the wire."""
 
     NONE = 0
-    STRANGER = 1  # did a stranger, or somebody who says to be customer care, tell you to send this? yes or no
-    MONEY_BACK = 2  # did somebody say that money came to you by mistake, and ask for it? yes or no
-    RECEIVER_DIGITS = 3  # the last three digits of the number that is paid
+    STRANGER = 1  # yes or no: did a stranger, or somebody claiming to be customer care, ask you to send this?
+    MONEY_BACK = 2  # yes or no: did somebody claim to have sent you money by mistake, and ask for it back?
+    RECEIVER_DIGITS = 3  # the last three digits of the payee's number
     RECENT_DIGITS = 4  # the last three digits of a number that was paid before
     ID_DIGITS = 5  # the last three digits of the identity document that the account was opened with
 
 
 class Answer(IntEnum):
-    """What the answer was worth; what was typed is not kept."""
+    """The result of a step-up challenge. The text that the payer typed is not stored."""
 
     NONE = 0  # not asked, or not answered
     RIGHT = 1
     WRONG = 2
-    YES = 3  # somebody told the payer to: a report of fraud
-    WAIT = 4  # the payer wants it checked
+    YES = 3  # somebody asked the payer to send the money, which is a fraud report
+    WAIT = 4  # the payer asked for a review

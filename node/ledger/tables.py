@@ -1,5 +1,8 @@
-"""Hash tables of 128-bit ids for the kernel: open addressing, linear probing, power-of-two capacity, never deleted
-from. The caller keeps them at most half full (`grown`, `rebuilt`), so that a probe always ends."""
+"""Provides the kernel's hash tables of 128-bit IDs.
+
+They use open addressing with linear probing and a power-of-two capacity, and entries are never deleted. The caller
+keeps them at most half full, so that every probe ends.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ def _slot(lo: int, hi: int, mask: int) -> int:
 
 @inlined
 def _is_above(lo: int, hi: int, top: Any) -> bool:
-    """Greater than the greatest id so far: with ids that grow with time, nothing needs to be looked for."""
+    """Return whether an ID is greater than all earlier ones. Time-ordered IDs usually are, and then need no search."""
     if hi != top[1]:
         return np.uint64(hi) > np.uint64(top[1])
     return np.uint64(lo) > np.uint64(top[0])
@@ -41,7 +44,7 @@ def _is_above(lo: int, hi: int, top: Any) -> bool:
 
 @njit
 def find_id(slots: Any, ids: Any, refs: Any, top: Any, lo: int, hi: int) -> int:
-    """The reference stored for an id, 0 = none."""
+    """Return the reference stored for an ID, or 0 if the ID is not in the table."""
     if _is_above(lo, hi, top):
         return np.int64(0)
     mask = slots.shape[0] - 1
@@ -58,7 +61,7 @@ def find_id(slots: Any, ids: Any, refs: Any, top: Any, lo: int, hi: int) -> int:
 
 @njit
 def find_ids(slots: Any, ids: Any, refs: Any, top: Any, words: Any, out: Any) -> int:
-    """Fill `out[i]` where it is 0 with the reference of transfer i's id; returns how many are still 0."""
+    """Fill each zero `out[i]` with the reference of transfer i's ID. Return how many were not found."""
     missing = 0
     for i in range(words.shape[0]):
         if out[i] == 0:
@@ -70,8 +73,11 @@ def find_ids(slots: Any, ids: Any, refs: Any, top: Any, words: Any, out: Any) ->
 
 @njit
 def note_ids(slots: Any, ids: Any, refs: Any, top: Any, count: int, words: Any, position: int, known: Any) -> int:
-    """Record the id of each transfer of a batch that is new; where it is not, `known` (0 on entry = not in earlier
-    history) becomes the reference of its first appearance. Zero and all ones are no ids. Returns the new count."""
+    """Record the new IDs of a batch, and return the table's new count.
+
+    On entry, `known[i]` is 0 unless the ID is in earlier history. For an ID already in this table, it receives the
+    reference of the first use. The invalid IDs zero and all ones are skipped.
+    """
     mask = slots.shape[0] - 1
     for i in range(words.shape[0]):
         ahead = i + FETCHED_AHEAD
@@ -108,7 +114,7 @@ def _fill_slots(slots: Any, ids: Any, count: int) -> None:
 
 @njit
 def find_pending(keys: Any, rows: Any, lo: int, hi: int) -> int:
-    """The row of a pending transfer's id, -1 = none. Field 0 of a row is its state, 0 = the slot is free."""
+    """Return the row of a pending transfer's ID, or -1. A row's field 0 is its state, which is 0 in a free row."""
     mask = keys.shape[0] - 1
     at = _slot(lo, hi, mask)
     while rows[at, 0] != 0:
@@ -120,7 +126,7 @@ def find_pending(keys: Any, rows: Any, lo: int, hi: int) -> int:
 
 @njit
 def insert_pending(keys: Any, rows: Any, lo: int, hi: int) -> int:
-    """A free row for an id that is not there yet; the caller sets its state."""
+    """Claim and return a free row for an ID that is not in the table. The caller must set the row's state."""
     mask = keys.shape[0] - 1
     at = _slot(lo, hi, mask)
     while rows[at, 0] != 0:
@@ -132,7 +138,7 @@ def insert_pending(keys: Any, rows: Any, lo: int, hi: int) -> int:
 
 @njit
 def copy_pending(old_keys: Any, old_rows: Any, keys: Any, rows: Any, keep_state: int) -> int:
-    """Copy the rows of one state; returns how many."""
+    """Copy the rows in state `keep_state` to a new table, and return how many were copied."""
     kept = 0
     for at in range(old_keys.shape[0]):
         if old_rows[at, 0] == keep_state:
@@ -144,20 +150,21 @@ def copy_pending(old_keys: Any, old_rows: Any, keys: Any, rows: Any, keep_state:
 
 
 class IdTable:
-    """Ids and where they were first decided, since a checkpoint, in the order of their coming.
+    """The transfer IDs since the last checkpoint, with the reference of each one's first use, in arrival order.
 
-    A slot holds 31 bits of the id's hash and its row + 1, so that a probe touches one word where the id is not there.
+    A slot holds 31 bits of the ID's hash and its row number plus one, so that a probe for an absent ID reads only one
+    word.
     """
 
     def __init__(self, capacity: int = ID_TABLE_MIN) -> None:
         self.slots = np.zeros(capacity, dtype=np.int64)
         self.ids = np.zeros((capacity // 2, 2), dtype=np.int64)
         self.refs = np.zeros(capacity // 2, dtype=np.int64)
-        self.top = np.zeros(2, dtype=np.int64)  # the greatest id so far, low and high word
+        self.top = np.zeros(2, dtype=np.int64)  # the greatest ID so far, as low and high word
         self.count = 0
 
     def successor(self) -> IdTable:
-        """An empty table, as large as this one proved to be needed."""
+        """Return an empty table that is large enough for as many IDs as this one holds."""
         capacity = ID_TABLE_MIN
         while capacity < 2 * self.count:
             capacity *= 2
@@ -177,7 +184,7 @@ class IdTable:
         self.slots, self.ids, self.refs = slots, ids, refs
 
     def note(self, words: Int64s, position: int, known: Int64s) -> Int64s:
-        """Record the new ids of a batch (see note_ids); returns the offsets of what was recorded."""
+        """Record the new IDs of a batch (see `note_ids`), and return their offsets in the batch."""
         self.reserve(len(words))
         before = self.count
         self.count = int(note_ids(self.slots, self.ids, self.refs, self.top, before, words, position, known))
@@ -187,7 +194,7 @@ class IdTable:
         return int(find_ids(self.slots, self.ids, self.refs, self.top, words, out))
 
     def recorded(self) -> tuple[Int64s, Int64s]:
-        """(ids, references), in the order of their coming."""
+        """Return the recorded IDs and their references, in arrival order."""
         return self.ids[: self.count], self.refs[: self.count]
 
     def find(self, lo: int, hi: int) -> int:

@@ -1,8 +1,8 @@
-"""KYC tiers: what an account may move in a payment, a day, a week and a month, and hold at most.
+"""Parses KYC tiers, which limit an account's payment size, its daily, weekly and monthly totals, and its balance.
 
-They are a document (kind and key "tiers", TOML) with all tiers of all currencies. Every node reads it from the log, so
-a tier means the same everywhere from one position on. Tiers are changed and added, never taken away: accounts have
-them.
+The tiers of all currencies are in one TOML document whose kind and key are "tiers". Every node reads it from the log,
+so a change takes effect everywhere at the same position. Tiers can be changed and added, but never removed, because
+accounts refer to them.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _KNOWN = frozenset({"number", "name", "currency", "utc_offset_minutes", "dormant
 
 
 class TierError(ValueError):
-    """The message names the field and the rule that it breaks."""
+    """The tiers document is invalid. The message names the field and the rule."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,26 +38,26 @@ class Tier:
     number: int
     name: str
     ledger: int
-    clock: Clock  # as the document says, so that a replay counts the same days
+    clock: Clock  # taken from the document, so that a replay counts the same days
     payment_minimum_minor: int
     payment_maximum_minor: int
     day_minor: int
     week_minor: int
     month_minor: int
     balance_maximum_minor: int
-    dormant_after_days: int  # 0 = never
+    dormant_after_days: int  # 0 means never
 
 
 @dataclass(slots=True)
 class Tiers:
-    """`rules`: the version of the ledger's rules by which they are judged."""
+    """The KYC tiers in force, and in `rules` the version of the ledger's rules in force."""
 
     by_number: dict[int, Tier] = field(default_factory=dict)
     rules: int = FIRST
-    _at: tuple[int, int, Int64s] | None = None  # from, until (ns), and the rows in between
+    _at: tuple[int, int, Int64s] | None = None  # a cache: valid from, valid until (ns), and the rows
 
     def rows_at(self, timestamp_ns: int) -> Int64s:
-        """What the kernel needs, int64 (TIERS_MAX, TIER_FIELDS); the same array until a local day ends."""
+        """Return the tiers as the kernel's int64 (TIERS_MAX, TIER_FIELDS) array, cached until a local day ends."""
         if self._at is None or not self._at[0] <= timestamp_ns < self._at[1]:
             self._at = self._rows(timestamp_ns)
         return self._at[2]
@@ -82,7 +82,7 @@ def _month_start(day: int) -> int:
 
 
 def parse_tiers(body: bytes, before: Tiers | None = None) -> Tiers:
-    """Raises TierError; `before`: what is in force, of which no tier may be missing or change its currency."""
+    """Parse the tiers document, or raise TierError. Every tier in `before` must remain and keep its currency."""
     try:
         raw = tomllib.loads(body.decode())
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:

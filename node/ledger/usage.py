@@ -1,10 +1,10 @@
-"""Limits of a tier and what an account has used of them: called by the kernel, integers only.
+"""Checks KYC tier limits and tracks each account's usage of them. The kernel calls these integer-only functions.
 
-What a person moves (statuses.COUNTED_CODES) counts in the payer's local day, week (from Monday) and month; which days
-and months these are, the caller has computed once for the batch (tiers.py). A row keeps the last day on which it was
-counted: sums of an earlier day, week or month are worth nothing and are begun anew.
+Transfers with a code in `statuses.COUNTED_CODES` count towards the payer's local day, week (from Monday) and month. The
+caller computes those periods once for each batch (see tiers.py). A row stores the last day on which it had usage, and
+sums from an earlier day, week or month are reset.
 
-Row 0 of the tiers, which no account has, says which version of the ledger's rules is in force (ruleset.py).
+Row 0 of the tiers array belongs to no account. It holds the version of the ledger's rules in force (see ruleset.py).
 """
 
 from __future__ import annotations
@@ -24,20 +24,21 @@ MINIMUM, MAXIMUM, DAY, WEEK, MONTH, BALANCE, TODAY, WEEK_START, MONTH_START, DOR
 TIER_FIELDS = 10
 TIERS_MAX = 64
 NO_LIMIT = (1 << 63) - 1
-RULES = 0  # of row 0
+RULES = 0  # the field of row 0 that holds the rules version
 
 TIER, USED_1, USED_2 = int(Column.TIER), int(Column.USED_1), int(Column.USED_2)
 D_POSTED, C_POSTED, C_PENDING = int(Column.DEBITS_POSTED), int(Column.CREDITS_POSTED), int(Column.CREDITS_PENDING)
 CREATED, PIN_SET = int(Column.CREATED_NS), int(Column.PIN_SET_NS)
 LAST_OUT, LAST_IN = OUT + T, IN + T
-# The column TIER: tier in bits 0..7, the last day that counted (from 1970) in 8..27, in 28..62 the second in which the
-# number's SIM was last changed (0 = not that we know).
+# The TIER column: bits 0..7 are the tier, bits 8..27 the last day with usage (counted from 1970), and bits 28..62 the
+# Unix second of the last SIM swap, or 0 if none is known.
 TIER_MASK, DAY_SHIFT, DAY_MAX, SIM_SHIFT = 0xFF, 8, (1 << 20) - 1, 28
 BELOW_SIM = (1 << SIM_SHIFT) - 1
-# The columns USED_1 and USED_2: the day's and the month's sum in 42 bits each, above them the halves of the week's.
-AMOUNT_BITS, AMOUNT_MAX = 42, (1 << 42) - 1  # no sum grows beyond this, and no limit is larger
+# The USED_1 and USED_2 columns hold the day's and the month's sum in 42 bits each. Their upper bits each hold half of
+# the week's sum.
+AMOUNT_BITS, AMOUNT_MAX = 42, (1 << 42) - 1  # sums are capped at this, and no limit is larger
 HALF_BITS, HALF_MAX = 21, (1 << 21) - 1
-COUNTED = sum(1 << code for code in COUNTED_CODES)  # as bits
+COUNTED = sum(1 << code for code in COUNTED_CODES)  # a bit mask of the codes
 PAYEE_FEE, REVERSAL = int(TransferCode.PAYEE_FEE), int(TransferCode.REVERSAL)
 OK = int(Status.OK)
 DORMANT, UNDER_MINIMUM, OVER_MAXIMUM = (
@@ -52,7 +53,7 @@ OVER_DAY, OVER_WEEK, OVER_MONTH, OVER_BALANCE = (
     int(Status.CREDIT_ACCOUNT_OVER_BALANCE_LIMIT),
 )
 
-# Fields of what is kept of a row before it was changed, for the undo of a chain.
+# The fields of a row's saved usage, with which a failed chain is rolled back.
 B_ACCOUNT, B_TIER, B_USED_1, B_USED_2 = range(4)
 BEFORE_FIELDS = 4
 
@@ -61,13 +62,13 @@ i64 = np.int64
 
 @inlined
 def has_rules(tiers: Any, version: int) -> bool:
-    """Whether this version of the rules, or a later one, is in force."""
+    """Return whether this version of the rules, or a later one, is in force."""
     return tiers[0, RULES] >= version
 
 
 @inlined
 def is_counted(code: int, tiers: Any) -> bool:
-    """The payee's share of a charge is taken out of what the payer moves, so it counts as well."""
+    """Return whether a transfer code counts against limits. The payee's fee does, as it is part of the amount sent."""
     if code == PAYEE_FEE:
         return has_rules(tiers, RETURNS_AND_NUMBERS)
     return code < 62 and (COUNTED >> code) & 1 != 0
@@ -75,7 +76,7 @@ def is_counted(code: int, tiers: Any) -> bool:
 
 @inlined
 def returned_day(code: int, reference: int, tiers: Any) -> int:
-    """The day in which the original of a reversal counted against its payer's limits, -1 = it does not say."""
+    """Return the day on which a reversal's original counted against its payer's limits, or -1 if that is not given."""
     if code == REVERSAL and 0 < reference <= DAY_MAX and has_rules(tiers, RETURNS_AND_NUMBERS):
         return reference - 1
     return i64(-1)
@@ -83,7 +84,7 @@ def returned_day(code: int, reference: int, tiers: Any) -> int:
 
 @njit
 def used(columns: Any, account: int) -> tuple[int, int, int]:
-    """(of its last day, of that day's week, of its month), in minor units."""
+    """Return an account's usage in minor units for its last active day, that day's week and that day's month."""
     first, second = columns[account, USED_1], columns[account, USED_2]
     week = (first >> AMOUNT_BITS) | (second >> AMOUNT_BITS) << HALF_BITS
     return first & AMOUNT_MAX, week, second & AMOUNT_MAX
@@ -105,8 +106,11 @@ def last_day(word: int) -> int:
 
 @njit
 def last_use_ns(columns: Any, tiers: Any, account: int) -> int:
-    """When its owner last did something with it: a stranger who sends it a shilling does not keep it awake. Nor does a
-    right PIN, which comes with the very payment that a sleeping account must not make."""
+    """Return when the owner last used the account, which decides whether it is dormant.
+
+    From rules version 2, incoming money does not count. A correct PIN does not count either, because it arrives with
+    the very payment that a dormant account must not make.
+    """
     used_ns = max(columns[account, LAST_OUT], max(columns[account, CREATED], columns[account, PIN_SET]))
     if not has_rules(tiers, RETURNS_AND_NUMBERS):
         used_ns = max(used_ns, columns[account, LAST_IN])
@@ -115,7 +119,7 @@ def last_use_ns(columns: Any, tiers: Any, account: int) -> int:
 
 @njit
 def check_limits(columns: Any, tiers: Any, debit: int, credit: int, amount: int, code: int, timestamp_ns: int) -> int:
-    """Of a transfer that counts, where one of its accounts has a tier."""
+    """Check a counted transfer against the tier limits of both accounts, and return the status."""
     word = columns[debit, TIER]
     if word & TIER_MASK:
         tier, last = tiers[word & TIER_MASK], last_day(word)
@@ -142,7 +146,7 @@ def check_limits(columns: Any, tiers: Any, debit: int, credit: int, amount: int,
 
 @njit
 def count(columns: Any, tiers: Any, account: int, amount: int, before: Any) -> int:
-    """Note what a payer of a tier has moved; returns the day that it counts in."""
+    """Add an amount to the usage of a payer that has a tier, and return the day on which it counts."""
     keep(columns, account, before)
     word = columns[account, TIER]
     tier, last = tiers[word & TIER_MASK], last_day(word)
@@ -159,8 +163,10 @@ def count(columns: Any, tiers: Any, account: int, amount: int, before: Any) -> i
 
 @njit
 def give_back(columns: Any, account: int, amount: int, counted_day: int, before: Any) -> None:
-    """What was reserved on a day and did not move, or moved and came back, counts no longer, where that day, its week
-    or month still does."""
+    """Subtract a released or reversed amount from an account's usage.
+
+    Each of the day's, week's and month's sums is reduced only if it still covers `counted_day`.
+    """
     keep(columns, account, before)
     last = last_day(columns[account, TIER])
     day, week, month = used(columns, account)
@@ -186,13 +192,13 @@ def restore(columns: Any, before: Any) -> None:
 
 @njit
 def week_start(day: int) -> int:
-    """The Monday of a day; days count from 1 January 1970, a Thursday."""
+    """Return the Monday of a day's week. Days count from 1 January 1970, which was a Thursday."""
     return (day + 3) // 7 * 7 - 3
 
 
 @njit
 def month_start(day: int) -> int:
-    """The first of a day's month. Years are counted from March, so that the leap day is the last of its year."""
+    """Return the first day of a day's month. Years are counted from March, so that a leap day ends its year."""
     since_march_of_0 = day + 719_468
     of_era = since_march_of_0 % 146_097
     year = (of_era - of_era // 1_460 + of_era // 36_524 - of_era // 146_096) // 365

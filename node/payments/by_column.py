@@ -1,7 +1,7 @@
-"""Price, clearance, legs and record of many everyday payments, each in one compiled pass. Pure.
+"""Provides the kernels of the vectorised fast path, which price, validate and encode many common payments at once.
 
-It only ever says yes. What breaks a rule, or may, is left to the stages (node/service/payments/stages), which say why;
-what it takes gets the very bytes that the stages would make.
+The fast path never rejects a payment. A payment that breaks a rule, or might, is left to the staged path
+(node/service/payments/stages), which reports the reason. Both paths write identical records.
 """
 
 from __future__ import annotations
@@ -18,23 +18,24 @@ from node.ledger.history import Int64s
 from node.ledger.statuses import PaymentKind, PinVerdict, TransferCode
 from node.payments.tariffs import Tariff
 
-# Words of a payment's row. Those from FEE on are filled in by `clear`, in the order of tariffs.Fee.
+# The words of a payment's row. `clear` fills in those from FEE on, in the order of tariffs.Fee.
 ID_LO, ID_HI, PAYER, PAYEE, AMOUNT, HASH, TABLE, FEE_MAX, REFUSES_REPEAT, PIN, REFERENCE = range(11)
 FEE, EXCISE, PAYEE_FEE, PAYEE_EXCISE, COMMISSION = range(13, 18)
 ROW = struct.Struct("<4Qq2Qq2Q24s40x")
 ROW_WORDS = ROW.size // 8
 NO_FEE_MAX = (1 << 63) - 1
 LEGS_MAX = 6
-FIRST_TRANSFER = 8  # the word of a record (records.PAYMENT) that has it, below kind and legs
+FIRST_TRANSFER = 8  # the word of records.PAYMENT that holds first_transfer, kind and legs
 
-# Words of a table: what all payments of one kind, currency and bearer share. Its bands are `bands[T_FIRST:T_END]`.
+# The words of a table, which holds what all payments of one kind, currency and fee bearer share. Its tariff bands are
+# `bands[T_FIRST:T_END]`.
 T_KIND, T_SCORED_AS, T_CODE, T_LEDGER, T_FEES, T_EXCISE, T_COMMISSIONS, T_VERSION = range(8)
 T_STOP_S, T_WAITS_S, T_STATUS, T_PAYER_KINDS, T_PAYEE_KINDS, T_MINIMUM, T_FIRST, T_END, T_SIGNER = range(8, 17)
 
-# What `clear` says of a payment.
+# The results of `clear`. LEFT sends the payment to the staged path.
 LEFT, CLEARED, CLEARED_UNLESS_REPEATED = range(3)
 
-_SAFE_MINOR = 1 << 61  # sums of two stay within a word
+_SAFE_MINOR = 1 << 61  # the sum of two such amounts fits in a word
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _CANNOT_PAY = _SHUT | int(AccountFlag.PIN_LOCKED | AccountFlag.PIN_TEMPORARY)
 _KIND, _RIGHT, _NOT_CHECKED = int(Column.KIND), int(PinVerdict.RIGHT), int(PinVerdict.NOT_CHECKED)
@@ -43,14 +44,14 @@ _PAYEE_FEE, _COMMISSION = int(TransferCode.PAYEE_FEE), int(TransferCode.COMMISSI
 
 
 def bands_of(tariff: Tariff, kind: PaymentKind, bearer: str) -> Int64s:
-    """Rows of an upper end and the Fee up to there, as the tariff itself tells it. An amount in no band is left."""
+    """Return a tariff's bands as rows of an upper amount and its `Fee`. Other amounts are left to the staged path."""
     table, commissions = tariff.tables[kind], tariff.commissions.get(kind)
     uppers = {*table.uppers_minor}
     if commissions is not None:
         uppers |= {commissions.minimum_minor - 1, *commissions.uppers_minor}
     bands = []
     for upper in sorted(one for one in uppers if table.minimum_minor <= one <= table.uppers_minor[-1]):
-        fee = tariff.fee(kind, upper, bearer) or (0, 0, upper, 0, 0)  # the payee's share would take it all
+        fee = tariff.fee(kind, upper, bearer) or (0, 0, upper, 0, 0)  # the payee's fee would take the whole amount
         if max(upper, *fee) >= _SAFE_MINOR:
             break
         bands.append((upper, *fee))
@@ -61,7 +62,7 @@ def bands_of(tariff: Tariff, kind: PaymentKind, bearer: str) -> Int64s:
 def clear(
     rows: Any, tables: Any, bands: Any, accounts: Any, tiers: Any, now_ns: int, repeats_since_ns: int, out: Any
 ) -> None:
-    """All but the PIN. `accounts`: the rows of all payers, then those of all payees."""
+    """Price and validate each payment, except for its PIN. `accounts` has all payers' rows, then all payees' rows."""
     for i in range(len(rows)):
         table, amount, payee = rows[i, TABLE], rows[i, AMOUNT], len(rows) + i
         out[i] = LEFT
@@ -83,7 +84,7 @@ def clear(
         if not tables[table, T_PAYEE_KINDS] >> accounts[payee, _KIND] & 1:
             continue
         has = accounts[i, layout.C_POSTED] - accounts[i, layout.D_POSTED] - accounts[i, layout.D_PENDING]
-        if has < amount + rows[i, FEE]:  # an overdraft is for the stages
+        if has < amount + rows[i, FEE]:  # overdrafts are left to the staged path
             continue
         if usage.check_limits(accounts, tiers, i, payee, amount, tables[table, T_CODE], now_ns) != layout.OK:
             continue
@@ -93,7 +94,7 @@ def clear(
 
 @merged
 def _leg(legs: Any, at: int, debit: int, credit: int, amount: int, code: int) -> int:
-    """Returns where the next one goes: a leg of nothing is none."""
+    """Write a leg at index `at`, unless its amount is zero. Return the index of the next leg."""
     if amount == 0:
         return at
     legs[at, layout.DEBIT], legs[at, layout.CREDIT], legs[at, layout.AMOUNT] = debit, credit, amount
@@ -106,7 +107,10 @@ def write(
     rows: Any, tables: Any, decision: int, scores_ppm: Any, sights: Any, model: int, thresholds: int, records: Any,
     legs: Any, firsts: Any,
 ) -> None:  # fmt: skip
-    """As plan.pack_legs and legs.record_of, into zeros. `firsts`: where the legs of each begin, and the last's end."""
+    """Write the payments' records and legs into zeroed arrays, exactly as `plan.pack_legs` and `legs.record_of` do.
+
+    `firsts` receives the index of each payment's first leg, followed by the end of the last payment's legs.
+    """
     end = 0
     for i in range(len(rows)):
         row, table, first = rows[i], tables[rows[i, TABLE]], end
@@ -128,7 +132,7 @@ def write(
         record[0], record[1], record[2], record[3] = row[ID_LO], row[ID_HI], payer, payee
         record[4], record[5], record[6], record[7] = row[AMOUNT], row[FEE], row[EXCISE], row[HASH]
         record[FIRST_TRANSFER] = first | table[T_KIND] << 32 | (end - first) << 48
-        verdict = _NOT_CHECKED if table[T_SIGNER] else _RIGHT  # the payer signs, or nobody
+        verdict = _NOT_CHECKED if table[T_SIGNER] else _RIGHT  # the signer is the payer or nobody
         record[9] = table[T_STATUS] | decision << 16 | verdict << 24 | scores_ppm[i] << 32
         record[10], record[11] = model | table[T_SIGNER] << 56, table[T_VERSION] | table[T_LEDGER] << 32
         record[12], record[13], record[14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2] | thresholds << 32
@@ -138,14 +142,17 @@ def write(
 
 @njit
 def settle(records: Any, numbers: Any, legs: Any, replies: Any, balances: Any, went_through: Any) -> None:
-    """Of the applied records with these numbers: whether all legs were new and taken, and then the payer's balance and
-    what is available."""
+    """Read the results of the applied payments whose indexes are in `numbers`.
+
+    `went_through` receives whether all legs were new and succeeded. `balances` receives the payer's balance and
+    available balance.
+    """
     for i in range(len(numbers)):
         record = records[numbers[i]]
         first = record[FIRST_TRANSFER] & 0xFFFF_FFFF
         went_through[i] = True
         for at in range(first, first + (record[FIRST_TRANSFER] >> 48)):
-            if replies[at, 0] & 0xFFFF_FFFF:  # a status or a flag
+            if replies[at, 0] & 0xFFFF_FFFF:  # any status or flag
                 went_through[i] = False
             if legs[at, layout.DEBIT] == record[2]:
                 balances[i, 0], balances[i, 1] = replies[at, 3], replies[at, 4]

@@ -1,7 +1,8 @@
-"""Many PINs compared with their verifiers in one compiled pass, while the interpreter goes on.
+"""Checks many PINs against their verifiers in one compiled pass, without holding the GIL.
 
-It is HMAC-SHA256 as in pin.py (RFC 2104, FIPS 180-4), written out for a message of 13 bytes: a call into the library
-costs several times as much as the hashing. Verifiers are made by the library alone, and so is every verdict "wrong".
+This is the HMAC-SHA256 of pin.py (RFC 2104, FIPS 180-4), specialised for a 13-byte message, because calling the library
+costs several times as much as the hashing. Only the library creates verifiers, and only the library decides that a PIN
+is wrong.
 """
 
 from __future__ import annotations
@@ -37,7 +38,10 @@ _ROUNDS = np.array([_cube_root(prime << 96) & _WORD for prime in _PRIMES], np.in
 
 
 def are_right(keys: tuple[bytes, ...], accounts: Int64s, pins: Int64s, rows: Int64s) -> npt.NDArray[np.bool_]:
-    """`pins`: the four characters of each as a big-endian number; `rows`: of these accounts, in their order."""
+    """Return, for each account, whether its PIN matches the verifier under any of the keys.
+
+    `pins` holds each PIN's four characters as a big-endian number. `rows` holds the accounts' rows in the same order.
+    """
     found = np.zeros(len(accounts), np.bool_)
     words, digest = np.empty(64, np.int64), np.empty(8, np.int64)
     _compare(_states_of(keys), VERIFIER_VERSION, accounts, pins, rows, words, digest, found)
@@ -46,7 +50,7 @@ def are_right(keys: tuple[bytes, ...], accounts: Int64s, pins: Int64s, rows: Int
 
 @lru_cache(maxsize=1)
 def _states_of(keys: tuple[bytes, ...]) -> Int64s:
-    """Of each key the inner and the outer hash after their first block, which no message changes."""
+    """Return each key's inner and outer HMAC state after the first block, which is the same for every message."""
     states = np.tile(_START, (len(keys), 2, 1))
     for at, key in enumerate(keys):
         block = (hashlib.sha256(key).digest() if len(key) > _BLOCK_BYTES else key).ljust(_BLOCK_BYTES, b"\0")
@@ -64,13 +68,13 @@ def _turned(word: int, bits: int) -> Any:
 
 @merged
 def _swapped(word: int) -> int:
-    """The low four bytes in the other order."""
+    """Return the low four bytes of `word` in reverse order."""
     return (word & 0xFF) << 24 | (word & 0xFF00) << 8 | word >> 8 & 0xFF00 | word >> 24 & 0xFF
 
 
 @unlocked
 def _compress(state: Any, words: Any, out: Any) -> None:
-    """One block, which is in the first 16 of 64 `words`."""
+    """Run the SHA-256 compression function on one block, which is in the first 16 of the 64 `words`."""
     for i in range(16, 64):
         far, near = words[i - 15], words[i - 2]
         mixed = (_turned(far, 7) ^ _turned(far, 18) ^ far >> 3) + (_turned(near, 17) ^ _turned(near, 19) ^ near >> 10)

@@ -1,4 +1,4 @@
-"""How PIN verdicts change accounts: pure, compiled, and applied on every node from the log."""
+"""Applies PIN verdicts from the log to accounts: it counts wrong PINs and locks the account at the maximum."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _NOT_CHECKED, _RIGHT, _WRONG = int(PinVerdict.NOT_CHECKED), int(PinVerdict.RIGHT
 
 @njit
 def apply_verdict(columns: Any, account: int, verdict: int) -> int:
-    """Count one try; returns the wrong tries after it. A locked account stays locked whatever the verdict says."""
+    """Apply one PIN verdict and return the account's count of wrong PINs. A correct PIN does not unlock an account."""
     if verdict == _RIGHT and not columns[account, _FLAGS] & _LOCKED:
         columns[account, _TRIES] = 0
     elif verdict == _WRONG:
@@ -28,7 +28,7 @@ def apply_verdict(columns: Any, account: int, verdict: int) -> int:
 
 @njit
 def apply_verdicts(columns: Any, accounts_total: int, accounts: Any, verdicts: Any, dirty: Any, tries: Any) -> None:
-    """The verdicts of an entry's payments, in order; `tries` (zero on entry) gets the wrong tries after each."""
+    """Apply the PIN verdicts of an entry's payments in order. The zeroed `tries` receives the count after each."""
     for i in range(accounts.shape[0]):
         account = accounts[i]
         if account <= 0 or account > accounts_total:

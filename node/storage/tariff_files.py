@@ -1,4 +1,4 @@
-"""Reads tariffs from files. Parsing them is pure, and is in node/payments/tariffs."""
+"""Reads tariffs from files. The pure parser is in node/payments/tariffs."""
 
 from __future__ import annotations
 

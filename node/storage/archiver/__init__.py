@@ -1,1 +1,1 @@
-"""Background work that needs both the ledger store and the archive: moving entries, and checking files."""
+"""This package moves old entries from the ledger store into the archive, and scrubs the archive's files."""

@@ -1,4 +1,4 @@
-"""The compiled loops of the index of ids: rows of two int64 words, low first, which compare as unsigned numbers."""
+"""Provides the compiled loops of the ID index. An ID is two int64 words, low word first, compared as unsigned."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.ledger.prefetch import FETCHED_AHEAD, prefetch_address, prefetch_item,
 
 FILTER_BLOCK_WORDS = 8  # a cache line
 _PROBES = 6
-_HASH, _OFFSET, _BLOCK = 2, 3, 4  # in a row of `wanted`, after the id
+_HASH, _OFFSET, _BLOCK = 2, 3, 4  # fields in a row of `wanted`, after the ID
 
 
 @inlined
@@ -32,14 +32,16 @@ def _mixed(lo: int, hi: int) -> int:
 
 @inlined
 def _block_at(x: int, blocks: int) -> int:
-    """Where the block of an id with this hash begins."""
+    """Return the word offset of the Bloom filter block for an ID with this hash."""
     return np.int64((x >> np.uint64(20)) % blocks) * FILTER_BLOCK_WORDS
 
 
 @unlocked
 def fill_filter(words: Any, ids: Any) -> None:
-    """Add ids to a blocked filter: six bits of one block for each id. The filter is larger than any CPU cache, so
-    blocks are prefetched a few ids ahead."""
+    """Add IDs to a blocked Bloom filter, setting six bits in one block for each ID.
+
+    The filter is larger than any CPU cache, so blocks are prefetched a few IDs ahead.
+    """
     blocks = np.uint64(words.shape[0] // FILTER_BLOCK_WORDS)
     for i in range(ids.shape[0]):
         ahead = i + FETCHED_AHEAD
@@ -56,7 +58,7 @@ def fill_filter(words: Any, ids: Any) -> None:
 
 @inlined
 def _may_have(block: int, x: int) -> bool:
-    """Whether the id of this hash may be among those noted in the block at this address."""
+    """Return whether the Bloom filter block at this address may contain the ID with this hash."""
     y = x * np.uint64(0x9E3779B97F4A7C15)
     for _ in range(_PROBES):
         bit = y >> np.uint64(55)
@@ -68,11 +70,12 @@ def _may_have(block: int, x: int) -> bool:
 
 @njit
 def candidates(edges: Any, filters: Any, words: Any, out: Any, wanted: Any, found: Any, first_run: int) -> Any:
-    """Which runs, from this one on, may have an id that is not found yet: (run, offset) in `found`. Returns how many,
-    and the run to go on with when there was no room left; there must be room for as many as there are ids.
+    """List in `found` the (run, offset) pairs where a run from `first_run` on may contain an ID that is not yet found.
 
-    edges[run] = first and last id; filters[run] = address of the filter, its blocks. `wanted` is for the kernel: ids,
-    their hashes, offsets, and the addresses of their blocks."""
+    Return the number of pairs, and the run at which to resume if `found` became full. `found` must have at least one
+    row for each ID. `edges[run]` holds a run's first and last ID, and `filters[run]` the address and block count of its
+    Bloom filter. `wanted` is scratch space.
+    """
     runs, count = edges.shape[0], 0
     for i in range(words.shape[0]):
         if out[i] == 0:
@@ -119,7 +122,7 @@ def candidates(edges: Any, filters: Any, words: Any, out: Any, wanted: Any, foun
 
 @njit
 def chunk_of(fences: Any, lo: int, hi: int) -> int:
-    """The last chunk whose first id is not above this one; 0 when there is none."""
+    """Return the last chunk whose first ID is at most this ID, or 0 if the ID precedes all chunks."""
     low, high = 0, fences.shape[0]
     while high - low > 1:
         middle = (low + high) // 2
@@ -132,14 +135,14 @@ def chunk_of(fences: Any, lo: int, hi: int) -> int:
 
 @njit
 def note_chunks(fences: Any, words: Any, where: Any, chunks: Any) -> None:
-    """chunks[k]: of the id words[where[k]]."""
+    """Set each `chunks[k]` to the chunk that would contain the ID `words[where[k]]`."""
     for k in range(chunks.shape[0]):
         chunks[k] = chunk_of(fences, words[where[k], ID_LO], words[where[k], ID_HI])
 
 
 @njit
 def count_up_to(ids: Any, lo: int, hi: int) -> int:
-    """How many of these ids, at least one and in order, are not above this one."""
+    """Return how many of `ids`, which must be sorted and not empty, are at most this ID."""
     if _is_less(lo, hi, ids[0, ID_LO], ids[0, ID_HI]):
         return 0
     return chunk_of(ids, lo, hi) + 1
@@ -147,7 +150,7 @@ def count_up_to(ids: Any, lo: int, hi: int) -> int:
 
 @njit
 def search_chunk(ids: Any, refs: Any, words: Any, wanted: Any, out: Any) -> None:
-    """Fill `out` for the transfers `wanted` whose ids are in this chunk."""
+    """Fill `out` with the references of those `wanted` transfers whose IDs are in this chunk."""
     for k in range(wanted.shape[0]):
         i = wanted[k]
         lo, hi = words[i, ID_LO], words[i, ID_HI]
@@ -166,7 +169,7 @@ def is_sorted(ids: Any) -> bool:
 
 @allocating
 def merge_two(ids_a: Any, refs_a: Any, ids_b: Any, refs_b: Any) -> Any:
-    """Two sorted runs as one."""
+    """Merge two sorted runs, and return the merged IDs and references."""
     n_a, n_b = refs_a.shape[0], refs_b.shape[0]
     ids, refs = np.empty((n_a + n_b, 2), dtype=np.int64), np.empty(n_a + n_b, dtype=np.int64)
     a = b = 0

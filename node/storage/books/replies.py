@@ -1,4 +1,4 @@
-"""Stored outcomes as what callers see."""
+"""Converts stored outcomes into the replies that clients receive."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, REPLY, REPLY_WORD
 from node.ledger.statuses import Status
 from node.storage.batch_codec import OpenBatch
 
-NOT_APPLIED = 0xFFFF | DUPLICATE  # bits of an outcome's first word: refused with a status, or a duplicate
-# Words of a REPLY. The first holds status and flags as the outcome does, and the offset above them.
+NOT_APPLIED = 0xFFFF | DUPLICATE  # bits in an outcome's first word that mean refused or duplicate
+# The words of a REPLY. The first holds the outcome's status and flags, with the offset in its upper half.
 _STATUS, _POSITION, _TIMESTAMP, _BALANCES, _TERM = 0, 1, 2, 3, 7
 _STATUS_AND_FLAGS, _OFFSET_SHIFT = 0xFFFF_FFFF, 32
 _HELD_FOR_REVIEW = int(Status.HELD_FOR_REVIEW)
 
 
 class StoredTransfer(Struct, frozen=True, gc=False):
-    record: Records  # one TRANSFER, accounts filled in for a post or void
+    record: Records  # one TRANSFER, with the accounts filled in for a post or void
     outcome: Records  # one OUTCOME
     position: int
     offset: int
@@ -31,16 +31,16 @@ class StoredTransfer(Struct, frozen=True, gc=False):
 
 class StoredPayment(Struct, frozen=True, gc=False):
     record: Records  # one PAYMENT
-    legs: Records  # REPLY, one for each leg
-    transfers: Records  # TRANSFER, the same legs
+    legs: Records  # one REPLY for each leg
+    transfers: Records  # one TRANSFER for each leg
     position: int
-    offset: int  # among the payments of its entry
+    offset: int  # its index among the payments of its entry
     timestamp_ns: int
 
 
 @njit
 def _fill(outcomes: Any, first: int, position: int, timestamp_ns: int, term: int, words: Any) -> int:
-    """As if none were a duplicate. Returns how many are."""
+    """Fill in the replies as if none were a duplicate, and return how many are duplicates."""
     duplicates = 0
     for i in range(outcomes.shape[0]):
         status = outcomes[i, O_STATUS]
@@ -55,11 +55,13 @@ def _fill(outcomes: Any, first: int, position: int, timestamp_ns: int, term: int
 
 
 def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *, term: int = 0) -> Records:
-    """REPLY records for a batch or a part of it. A duplicate has the position and time of the first outcome. The term
-    is not stored, so it is 0 except while the entry is applied. A held transfer has a status of its own, so that no
-    caller mistakes it for posted."""
+    """Return the REPLY records of a batch, or of a part of it.
+
+    A duplicate gets the position and time of the original. The term is not stored, so it is 0 except while the entry is
+    being applied. A held transfer gets its own status, so that no client mistakes it for a posted one.
+    """
     outcomes = batch.outcomes[first:] if count is None else batch.outcomes[first : first + count]
-    outcomes.flags.writeable = False  # of this view: so the kernel is compiled once
+    outcomes.flags.writeable = False  # a read-only view, so that the kernel is compiled only once
     words = np.empty((len(outcomes), REPLY_WORDS), dtype=np.int64)
     if _fill(outcomes, first, batch.position, batch.timestamp_ns, term, words):
         for i in np.flatnonzero(outcomes[:, O_STATUS] & DUPLICATE).tolist():
@@ -72,12 +74,12 @@ def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *,
 
 
 def is_applied(outcome: Int64s) -> bool:
-    """Whether the transfer with these outcome words took effect: neither refused nor a duplicate."""
+    """Return whether the transfer with this outcome took effect, which excludes refusals and duplicates."""
     return not int(outcome[O_STATUS]) & NOT_APPLIED
 
 
 def _copied(rows: Records | Int64s, dtype: np.dtype[np.void]) -> Records:
-    """As bytes: numpy's own copy of records goes field by field, and takes several times as long."""
+    """Copy records through bytes, because numpy copies them field by field, which is several times slower."""
     return np.frombuffer(bytearray(rows.tobytes()), dtype)
 
 

@@ -1,10 +1,11 @@
-"""Stored account rows, read where LMDB has them in the address space (node/ledger/rows.py). The system's page cache
-keeps what is used and gives the rest back; a row costs no transaction and no call into LMDB.
+"""Implements the row store, which reads stored account rows directly from LMDB's memory map (see node/ledger/rows.py).
 
-An address stays good without a transaction because a large value has pages of its own, which LMDB neither moves nor
-uses again until that very value is replaced. Only a checkpoint replaces one, and it keeps a read transaction of the
-time before open until it has noted the new addresses (ledger_db.py). A small value shares a page that may move, so it
-is copied: that is the last chunk at most.
+The page cache keeps the rows that are in use, and reading a row needs no transaction and no call into LMDB.
+
+An address stays valid without a transaction because a large value has its own pages, which LMDB neither moves nor
+reuses until that value is replaced. Only a checkpoint replaces one, and it keeps an earlier read transaction open until
+it has recorded the new addresses (see ledger_db.py). A small value shares a page that can move, so it is copied. Only
+the last chunk can be that small.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ from node.ledger.rows import ROWS_MAX, Int32s
 from node.storage.books import row_chunks
 from node.storage.disk.files import write_durably
 
-REBUILD_MARK = "rebuild-rows"  # a file in the ledger's folder
-OWN_PAGES_FROM_BYTES = 32 << 10  # LMDB's largest page
-SAMPLED_EVERY = 16  # rows, behind the first so many: asking whether a page is in memory costs more than its row
+REBUILD_MARK = "rebuild-rows"  # a marker file in the ledger's folder
+OWN_PAGES_FROM_BYTES = 32 << 10  # LMDB's largest page size
+SAMPLED_EVERY = 16  # after this many rows, sample only every so many: the check costs more than a row
 _PAGE_BYTES, _WILL_NEED = mmap.PAGESIZE, mmap.MADV_WILLNEED
 _mincore: Any = types.ExternalFunction("mincore", types.intc(types.intp, types.intp, types.intp))
 _madvise: Any = types.ExternalFunction("madvise", types.intc(types.intp, types.intp, types.intc))
@@ -53,7 +54,7 @@ def _some_are_on_disk(places: Any, addresses: Any, chunk_rows: int, numbers: Any
 
 @unlocked
 def _read_ahead(places: Any, addresses: Any, chunk_rows: int, numbers: Any) -> None:
-    """Only advice: it does no harm if another thread has moved a row meanwhile."""
+    """Ask the system to prefetch these rows. This is only advice, so it is harmless if a row has moved meanwhile."""
     for i in range(numbers.shape[0]):
         if is_shelved(places, numbers[i]):
             address = address_of(addresses, chunk_rows, numbers[i])
@@ -67,21 +68,26 @@ def _read_whole(addresses: Any, size: int) -> None:
 
 
 class MappedShelf:
-    """Rows in a file that is mapped into memory."""
+    """A row store in a memory-mapped file."""
 
     chunk_rows: int
     addresses: Int64s
 
     def ask_for(self, places: Int32s, numbers: Int64s) -> None:
-        """Where the page cache lacks some, the disk is asked for all at once, and for their pages alone. Otherwise each
-        row would wait for its own read, and for the system's read-ahead around it."""
+        """Prefetch exactly the pages of these rows, all at once, if any seem to be missing from the page cache.
+
+        Otherwise each row would wait for its own disk read, and for the system's read-ahead around it.
+        """
         if _some_are_on_disk(places, self.addresses, self.chunk_rows, numbers, np.zeros(1, np.uint8)):
             _read_ahead(places, self.addresses, self.chunk_rows, numbers)
 
 
 class ChunkShelf(MappedShelf):
-    """`check` reads a chunk under its checksum, and raises DamagedDataError. A stale row is recorded in `folder`, if
-    one is given, so that the next start rebuilds the rows."""
+    """The row store over the chunks in LMDB.
+
+    `check` verifies a chunk's checksum and raises DamagedDataError. If `folder` is given, a stale row is recorded
+    there, so that the next start rebuilds the rows.
+    """
 
     def __init__(self, check: Callable[[int], object], folder: Path | None = None) -> None:
         self.stale: StaleRowError | None = None
@@ -94,10 +100,10 @@ class ChunkShelf(MappedShelf):
         self._is_closed = False
 
     def note(self, chunk: int, body: Any) -> Int64s:
-        """This is where a chunk lies from now on. Returns its rows."""
+        """Record a chunk's new location in memory, and return its rows."""
         is_in_map = isinstance(body, memoryview) and len(body) >= OWN_PAGES_FROM_BYTES
         rows = row_chunks.rows_in(body if is_in_map else bytes(body))
-        self.addresses[chunk] = rows.ctypes.data  # before a former copy is freed: other threads are reading
+        self.addresses[chunk] = rows.ctypes.data  # set before an old copy is freed, because other threads are reading
         self._chunks = max(self._chunks, chunk + 1)
         if is_in_map:
             self._copies.pop(chunk, None)
@@ -106,18 +112,21 @@ class ChunkShelf(MappedShelf):
         return rows
 
     def ask_for_chunks(self, chunks: Int64s) -> None:
-        """A checkpoint is about to read them."""
+        """Prefetch whole chunks that a checkpoint is about to read."""
         _read_whole(self.addresses[chunks], self.chunk_rows * ROW_BYTES)
 
     def close(self) -> None:
-        """Before the map goes: a late reader gets an error instead of ending the process."""
+        """Invalidate the addresses before LMDB unmaps them, so that a late reader gets an error instead of a crash."""
         self._is_closed = True
         for chunk in range(self._chunks):
             if chunk not in self._copies:
                 self.addresses[chunk] = 0
 
     def complain(self, number: int) -> NoReturn:
-        """Only a wrong checksum is damage, for which a node sets its data aside."""
+        """Raise the right error for an account whose stored row does not match its digest.
+
+        Only a wrong checksum counts as damage, which makes the node quarantine its data. Otherwise the row is stale.
+        """
         self._check(number // self.chunk_rows)
         if self._is_closed:
             raise BrokenHistoryError(f"the row of account {number} cannot be read, because the ledger is closed")
@@ -130,7 +139,7 @@ class ChunkShelf(MappedShelf):
 
 
 def use_kernels() -> None:
-    """For the warm-up: a small ledger is never on the disk alone."""
+    """Compile the prefetch kernels during warm-up, whose small ledger would never need them."""
     places, nothing = np.zeros(1, np.int32), np.zeros(0, np.int64)
     _some_are_on_disk(places, nothing, 1, nothing, np.zeros(1, np.uint8))
     _read_ahead(places, nothing, 1, nothing)

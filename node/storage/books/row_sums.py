@@ -1,5 +1,7 @@
-"""One look at every account: what was posted by ledger and kind, and who has moved since a transfer. Payments wait
-meanwhile, so it is compiled, and reads no stored row."""
+"""Scans all accounts to total their postings by ledger and kind, and to list those with recent transfers.
+
+Payments wait during the scan, so it is compiled and reads no stored row.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +13,13 @@ from node.ledger.compiled import inlined, njit
 from node.ledger.prefetch import prefetch_address, prefetch_item
 from node.ledger.row_kernels import KIND, brief_of
 
-# A row of sums: what was posted by ledger and kind, then whether the ledger has the wanted offset from UTC.
+# A row of sums: ledger, kind, posted debits and credits, and whether the ledger has the requested UTC offset.
 POSTED_FIELDS, SUM_FIELDS = 4, 5
 SUM_LEDGER, SUM_KIND, SUM_DEBITS, SUM_CREDITS, SUM_HAS_OFFSET = range(SUM_FIELDS)
-# A move: an account, its balance after a transfer, and that transfer.
+# A movement: an account, its balance after a transfer, and that transfer's reference.
 MOVED_FIELDS = 3
 MOVE_ACCOUNT, MOVE_BALANCE, MOVE_REFERENCE = range(MOVED_FIELDS)
-_AHEAD = 64  # accounts, of which some have their rows in the pool, at any place
+_AHEAD = 64  # the prefetch distance; only some accounts have rows in the pool
 
 
 @inlined
@@ -34,8 +36,11 @@ def sum_rows(
     pool: Any, places: Any, heads: Any, sorts: Any, accounts: int, since: int, offsets: Any, offset_s: int, sums: Any,
     moved: Any,
 ) -> tuple[int, int]:  # fmt: skip
-    """Rows used of `sums` and of `moved`, which has those whose last transfer is `since` or later; -1 = there are more
-    ledgers and kinds than `sums` has room for. `offsets`: (ledger, seconds ahead of UTC), the first for all others."""
+    """Fill `sums`, and list in `moved` the accounts of `offset_s` whose last transfer is at `since` or later.
+
+    Return how many rows of each were used. The first result is -1 if `sums` is too small. `offsets` holds (ledger, UTC
+    offset in seconds), and its first row is the default.
+    """
     kinds, found, at = 0, 0, 0
     for number in range(1, accounts + 1):
         if number + _AHEAD <= accounts and places[number + _AHEAD] != 0:

@@ -1,4 +1,4 @@
-"""What can be wrong with a journal.
+"""Defines the journal's exceptions.
 
 RaftLogError
 |-- RaftLogIdentityError   the folder belongs to another cluster or node
