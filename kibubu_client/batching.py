@@ -135,7 +135,7 @@ class DueBatcher(Generic[Ask, Answer]):
     async def _send_due(self, batch: list[tuple[float, Ask]]) -> list[Answer]:
         left_s = min([end_s for end_s, _ in batch]) - time.monotonic()
         if left_s < ATTEMPT_S_MIN:  # One request was queued for too long. The others in the batch can be retried.
-            raise NotAppliedError("no call could be begun in time")
+            raise NotAppliedError("the deadline passed while the request was queued in the client; nothing was sent")
         return await self._send([ask for _, ask in batch], left_s)
 
     async def close(self) -> None:

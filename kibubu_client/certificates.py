@@ -68,9 +68,9 @@ def certificates_in(pem: bytes, setting: str) -> list[x509.Certificate]:
     try:
         found = x509.load_pem_x509_certificates(pem)
     except (ValueError, x509.InvalidVersion) as error:
-        raise ValueError(f"{setting}: holds no whole certificate") from error
+        raise ValueError(f"{setting}: contains no complete PEM certificate") from error
     if sum(line.startswith(b"-") for line in pem.splitlines()) % 2 or pem.count(b"-----") % 4:
-        raise ValueError(f"{setting}: breaks off within a certificate")
+        raise ValueError(f"{setting}: is truncated in the middle of a certificate")
     return found
 
 
@@ -87,7 +87,7 @@ def check_replacement(old: Pems, new: Pems, now: datetime.datetime) -> None:
     except ValueError:
         return  # the current files never worked, so there is nothing to compare with
     if not signers and signers_of(old_chain, old_trusted):  # a client need not trust the CA that signed it
-        raise ValueError("tls.cert: no authority in tls.ca has signed it")
+        raise ValueError("tls.cert: is not signed by any CA in tls.ca")
     _check_holder(old_chain[0], chain[0], roles_proved=ROLES_PROVED in new.ca.splitlines())
 
 
@@ -95,22 +95,24 @@ def _check_key(pem: bytes, certificate: x509.Certificate) -> None:
     try:
         fits = load_pem_private_key(pem, None).public_key() == certificate.public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise ValueError("tls.key: holds no whole key without a password") from error
+        raise ValueError("tls.key: must contain a complete, unencrypted private key") from error
     if not fits:
         raise ValueError("tls.key: does not belong to tls.cert")
 
 
 def _check_dates(certificate: x509.Certificate, setting: str, now: datetime.datetime) -> None:
     if certificate.not_valid_after_utc < now:
-        raise ValueError(f"{setting}: ended on {certificate.not_valid_after_utc:%Y-%m-%d}")
+        raise ValueError(f"{setting}: expired on {certificate.not_valid_after_utc:%Y-%m-%d}")
     if certificate.not_valid_before_utc > now:
-        raise ValueError(f"{setting}: begins only at {certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC")
+        raise ValueError(f"{setting}: is not valid until {certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC")
 
 
 def _check_holder(old: x509.Certificate, new: x509.Certificate, *, roles_proved: bool) -> None:
     (role, name), (new_role, new_name) = holder_of(old), holder_of(new)
     if new_role != role or (role == NODE and new_name != name):
-        raise ValueError(f"tls.cert: is that of {new_role or 'no role'}/{new_name}, and this process is {role}/{name}")
+        raise ValueError(
+            f"tls.cert: was issued to {new_role or 'no role'}/{new_name}, but this process is {role}/{name}"
+        )
     usages = _extension(new, x509.ExtendedKeyUsage)
     if role != FRAUD and usages and ExtendedKeyUsageOID.CLIENT_AUTH not in usages:
         raise ValueError("tls.cert: must allow client usage")

@@ -120,7 +120,11 @@ def server_name(ca: bytes, role: str) -> str:
         return name_of(role)
     if role not in _warned:
         _warned.add(role)
-        _log.warning("the role of %s servers is not checked: any certificate of this cluster passes for theirs", role)
+        _log.warning(
+            "the identity of %s servers is only partly checked: any server certificate of this cluster is "
+            "accepted, whatever its role",
+            role,
+        )
     return ANY_SERVER
 
 

@@ -93,7 +93,7 @@ class Feed:
                     raise
                 self._log_interruption(error.code().name.lower())
             except TimeoutError:
-                self._log_interruption("the node is silent")
+                self._log_interruption("the node stopped sending")
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
 
@@ -101,7 +101,7 @@ class Feed:
         """Log an outage once, however many nodes are tried."""
         if not self._is_interrupted:
             self._is_interrupted = True
-            _log.info("the feed is interrupted (%s): trying the nodes in turn", reason)
+            _log.info("the change feed is interrupted (%s); trying the other nodes", reason)
 
     def _log_resumption(self) -> None:
         if self._is_interrupted:

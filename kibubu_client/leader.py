@@ -180,11 +180,16 @@ class _Channels(Sequence[grpc.aio.Channel]):
 
 def _error_of(ending: Ending, error: grpc.aio.AioRpcError, attempts: Attempts, deadline_s: float) -> KibubuError:
     if attempts.maybe_happened and error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return UnknownOutcomeError(f"a newer node may have applied a call that an older one lacks: {error.details()}")
+        return UnknownOutcomeError(
+            "the outcome is unknown: a newer node may have applied the call, and the retry reached an older "
+            f"node that does not implement it: {error.details()}"
+        )
     if ending is Ending.INVALID:
         return InvalidRequestError(f"{error.code().name.lower()}: {error.details()}")
     if ending is Ending.OLDER_RELEASE:
-        return OlderReleaseError("the leader runs an older release, which does not know this call")
-    why = "refused for now" if ending is Ending.DENIED else f"no answer within {deadline_s:g} s"
+        return OlderReleaseError(
+            "the leader runs an older release, which does not implement this call; nothing was changed"
+        )
+    why = "permission denied at the moment" if ending is Ending.DENIED else f"no answer within {deadline_s:g} s"
     kind = UnknownOutcomeError if attempts.maybe_happened else NotAppliedError
     return kind(f"{why}: {error.details()}")

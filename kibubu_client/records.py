@@ -78,7 +78,7 @@ def pack_transfer(
     Raise struct.error if a number does not fit its field, and ValueError if the narrative is too long.
     """
     if len(narrative) > 32:
-        raise ValueError(f"narrative: at most 32 bytes, is {len(narrative)}")
+        raise ValueError(f"narrative: must be at most 32 bytes, but has {len(narrative)}")
     return _TRANSFER.pack(
         transfer_id & _WORD_MAX, transfer_id >> 64, debit_account, credit_account, amount_minor,
         pending_id & _WORD_MAX, pending_id >> 64, group_id & _WORD_MAX, group_id >> 64, reference,

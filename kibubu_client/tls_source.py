@@ -71,7 +71,9 @@ class TlsSource:
                 self.problem = ""
             except (OSError, ValueError) as error:
                 if str(error) != self.problem:
-                    _log.warning("%s is not taken up, and the former files stay in use: %s", self.files.cert, error)
+                    _log.warning(
+                        "%s was not loaded, and the previous TLS files stay in use: %s", self.files.cert, error
+                    )
                 self.problem = str(error)
 
     def _take_up(self, found: Pems) -> None:
@@ -79,7 +81,7 @@ class TlsSource:
         if (former := _ids_in(before.ca)) != (trusted := _ids_in(found.ca)):
             self._callers = {}
             self._has_dropped |= bool(former - trusted)
-        _log.info("%s and the authorities in %s are taken up anew", self.files.cert, self.files.ca)
+        _log.info("reloaded the certificate %s and the CA bundle %s", self.files.cert, self.files.ca)
 
     def signers(self) -> list[x509.Certificate]:
         """Return the trusted CAs that signed the current certificate. Raise ValueError if a file cannot be parsed."""
@@ -124,7 +126,7 @@ def _content(path: Path, setting: str, noun: str) -> bytes:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise type(error)(f"tls.{setting}: {path} is no {noun}: {error.strerror}") from error
+        raise type(error)(f"tls.{setting}: cannot read the {noun} file {path}: {error.strerror}") from error
 
 
 _sources: weakref.WeakValueDictionary[TlsFiles, TlsSource] = weakref.WeakValueDictionary()

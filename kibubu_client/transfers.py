@@ -31,7 +31,9 @@ class TransferCalls(Calls):
         """Send one packed transfer or linked chain and return its REPLY records. Concurrent callers share a call."""
         count, odd = divmod(len(packed), TRANSFER.itemsize)
         if odd or not 0 < count <= BATCH_TRANSFERS_MAX:
-            raise InvalidRequestError(f"transfers: 1 to {BATCH_TRANSFERS_MAX} whole records, is {len(packed)} bytes")
+            raise InvalidRequestError(
+                f"transfers: must be 1 to {BATCH_TRANSFERS_MAX} whole records, but has {len(packed)} bytes"
+            )
         return await self._transfers.submit(packed, weight=count, ends_batch=chain_is_open(packed))
 
     async def _create(self, packed: bytes) -> Records:

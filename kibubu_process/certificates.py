@@ -49,10 +49,10 @@ def note_certificate(source: TlsSource, registry: CollectorRegistry) -> None:
     try:
         ends_s, authority_ends_s = _ends_s(source), _authority_ends_s(source)
     except ValueError as error:
-        raise ConfigError(f"tls.cert: {files.cert} is no certificate: {error}") from error
+        raise ConfigError(f"tls.cert: {files.cert} is not a valid certificate: {error}") from error
     if ends_s < time.time():
         day = time.strftime("%Y-%m-%d", time.gmtime(ends_s))
-        raise ConfigError(f"tls.cert: {files.cert} ended on {day}; no other process would accept it")
+        raise ConfigError(f"tls.cert: {files.cert} expired on {day}, so no other process would accept it; renew it")
     if authority_ends_s < time.time():
         day = time.strftime("%Y-%m-%d", time.gmtime(authority_ends_s))
         raise ConfigError(f"tls.ca: the authority in {files.ca} ended on {day}; renew it (`kibubu certificate renew`)")

@@ -105,7 +105,7 @@ def _table(value: Any, kinds: dict[Any, type[Table]], key: str, folder: Path) ->
     if not isinstance(value, dict):
         if not all(table.is_lenient for table in kinds.values()):
             raise ConfigError(f"{key}: must be a table")
-        _log.warning("%s: is ignored, because it is no table", key)
+        _log.warning("%s: is ignored, because it is not a table", key)
         value = {}
     table = next((table for kind, table in kinds.items() if kind in (None, value.get("kind"))), None)
     if table is None:

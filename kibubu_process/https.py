@@ -54,11 +54,11 @@ class ServerContext(ssl.SSLContext):
             if (found := self._read()) != self._in_use:
                 _check_usable(_certificates_in(self._cert)[0])
                 self._take_up(found)
-                _log.info("%s and its callers' authorities are taken up anew", self._cert)
+                _log.info("reloaded the HTTPS certificate %s and the CAs for client certificates", self._cert)
             self.problem = ""
         except (OSError, ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
             if (problem := f"https: {error}") != self.problem:
-                _log.warning("%s is not taken up, and the former files stay in use: %s", self._cert, problem)
+                _log.warning("%s was not loaded, and the previous TLS files stay in use: %s", self._cert, problem)
             self.problem = problem
 
     def _read(self) -> list[bytes]:
@@ -110,7 +110,7 @@ def _certificates_in(file: Path) -> tuple[x509.Certificate, ...]:
 def _check_usable(certificate: x509.Certificate) -> None:
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if not begins <= datetime.datetime.now(datetime.UTC) <= ends:
-        raise ValueError(f"cert is good only from {begins:%Y-%m-%d %H:%M} to {ends:%Y-%m-%d %H:%M} UTC")
+        raise ValueError(f"cert is valid only from {begins:%Y-%m-%d %H:%M} to {ends:%Y-%m-%d %H:%M} UTC")
     for one in certificate.extensions:
         if isinstance(one.value, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.SERVER_AUTH not in one.value:
             raise ValueError("cert must allow server usage")

@@ -67,7 +67,10 @@ class KernelCache:
 
         def compiled(function: Callable[..., Any]) -> Any:
             if function.__closure__:
-                raise TypeError(f"{function.__qualname__}: what is in a closure is not in the sources")
+                raise TypeError(
+                    f"{function.__qualname__}: a kernel must not be a closure, because captured values are "
+                    "not part of the cache key"
+                )
             dispatcher = numba.njit(no_cfunc_wrapper=True, **options)(function)  # no kernel is called by its address
             dispatcher._cache = _KernelFiles(self, function)
             return dispatcher
@@ -99,7 +102,7 @@ class KernelCache:
         """Describe the cache's location for the log, including a warning if KIBUBU_CACHE is not writable."""
         chosen = os.environ.get(VARIABLE)
         if self.folder is None:
-            return f"kept nowhere, so each start compiles; {VARIABLE} may name a folder that this user can write to"
+            return f"not cached, so every start compiles them; set {VARIABLE} to a folder that this user can write to"
         if chosen and self.folder.parent != Path(chosen):
             return f"kept in {self.folder}; {VARIABLE}={chosen} must be a folder that this user can write to"
         return f"kept in {self.folder}"

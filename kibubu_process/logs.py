@@ -58,7 +58,7 @@ class _Stderr(logging.StreamHandler):  # type: ignore[type-arg]
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802
         """Log a failure to write a record in one line. The default report is long and quotes the record's arguments."""
         if record.name != _log.name:
-            _log.error("the event of %s:%d could not be written", record.pathname, record.lineno)
+            _log.error("the log message from %s:%d could not be written", record.pathname, record.lineno)
 
 
 def _stderr_is_journal() -> bool:
@@ -85,9 +85,15 @@ def begin_log(service: str, *, as_json: bool) -> None:
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     logging.getLogger("httpx2").setLevel(logging.WARNING)  # it would log every request
     logging.captureWarnings(True)
-    sys.excepthook = lambda _, error, __: _log.critical("the process ends by an error", exc_info=error)
-    threading.excepthook = lambda ended: _log.error("a thread ends by an error", exc_info=ended.exc_value)
-    sys.unraisablehook = lambda ignored: _log.warning("an error is ignored", exc_info=ignored.exc_value)
+    sys.excepthook = lambda _, error, __: _log.critical(
+        "the process is exiting because of an uncaught exception", exc_info=error
+    )
+    threading.excepthook = lambda ended: _log.error(
+        "a thread ended with an uncaught exception", exc_info=ended.exc_value
+    )
+    sys.unraisablehook = lambda ignored: _log.warning(
+        "an exception could not be raised and was ignored", exc_info=ignored.exc_value
+    )
 
 
 def log_refusal(service: str, error: BaseException) -> None:

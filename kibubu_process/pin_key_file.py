@@ -45,11 +45,11 @@ def keys_in(content: bytes) -> tuple[bytes, ...]:
 def _listed(content: bytes) -> tuple[bytes, ...]:
     heading, *lines = content.splitlines()
     if heading != _NAME + _VERSION:
-        raise ValueError("is of a version that this release does not know")
+        raise ValueError("has a format version that this release does not support")
     try:
         keys = tuple(bytes.fromhex(line.decode()) for line in lines[:-1])
     except ValueError:
         keys = ()
     if content_of(keys).splitlines()[1:] != lines:
-        raise ValueError("is damaged, or not whole")
+        raise ValueError("is damaged or truncated")
     return keys

@@ -45,7 +45,7 @@ def secret_in(file: Path | None, key: str) -> bytes:
     except OSError as error:
         raise ConfigError(f"{key}: {file}: {error.strerror}") from error
     if not secret or stat.S_IMODE(mode) & 0o077:
-        raise ConfigError(f"{key}: {file}: must hold a secret and be closed to other users")
+        raise ConfigError(f"{key}: {file}: must hold a secret and be inaccessible to other users (chmod 600)")
     return secret
 
 

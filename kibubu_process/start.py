@@ -66,7 +66,7 @@ def begin(
     survive_sighup()
     os.umask(0o077)
     parser = argparse.ArgumentParser(prog=program, description=about)
-    parser.add_argument("--config", type=Path, required=True, help="its TOML file")
+    parser.add_argument("--config", type=Path, required=True, help="the process's TOML configuration file")
     for argument, (flag, help_text) in options.items():
         parser.add_argument(flag, dest=argument, help=help_text)
     given = {argument: value for argument, value in vars(parser.parse_args()).items() if value is not None}

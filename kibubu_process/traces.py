@@ -59,9 +59,9 @@ class _Exporter(OTLPSpanExporter):
         if result is not self._last_result:
             self._last_result = result
             if result is SpanExportResult.SUCCESS:
-                _log.info("the collector takes traces again")
+                _log.info("the trace collector accepts traces again")
             else:
-                _log.warning("the collector at traces.url takes no traces: they are dropped until it does")
+                _log.warning("the trace collector at traces.url does not accept traces; they are dropped until it does")
         return result
 
 

@@ -56,7 +56,7 @@ class Header:
             places = [at for at in places if folded(self.titles[at]) == folded(column.name)] or places
         if len(places) > 1:
             both = " and ".join(quoted(self.titles[at]) for at in places[:2])
-            raise TableError(f"line {self.line}: {both} may both be the {column.name}: give one another title")
+            raise TableError(f"line {self.line}: {both} may both be the {column.name} column: rename one of them")
         return places[0]
 
 

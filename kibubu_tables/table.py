@@ -77,7 +77,7 @@ class Table:
             return values.amount_minor(text, letters, decimal_mark)
         except values.AmbiguousError as error:
             mark = "comma" if re.search(r"[0-9]\.[0-9]", text) else "point"
-            raise ValueError(f"{error}, or for the first say --decimal-mark {mark}") from error
+            raise ValueError(f"{error}, or pass --decimal-mark {mark} if the first is meant") from error
 
     def _decimal_mark(self, column: Column, letters: str) -> str:
         title = self.header.titles[self.places[column]]
@@ -147,7 +147,9 @@ def read_table(path: Path, columns: Sequence[Column], saved: Saved = AS_FOUND) -
     if missing := header.missing(known):
         there = f"it has {', '.join(map(quoted, header.titles[:12]))}" if lines else "the file is empty"
         ours = ", ".join(column.name for column in columns)
-        raise TableError([f"line {header.line}: has no column {one} ({there}); ours are {ours}" for one in missing])
+        raise TableError(
+            [f"line {header.line}: has no column {one} ({there}); the expected columns are {ours}" for one in missing]
+        )
     # A printed report repeats its header on each page.
     below = [line for line in lines if line.number > header.line and line.cells != header.titles]
     table = Table(header, below, separator, saved)
@@ -156,7 +158,10 @@ def read_table(path: Path, columns: Sequence[Column], saved: Saved = AS_FOUND) -
         raise TableError("the file has no rows")
     for line in below:
         if len(line.cells) > len(header.titles):
-            rule = "the line has more fields than the first: give each column a title, and put 2,000 in quotes"
+            rule = (
+                "the line has more fields than the header: give each column a title, and put amounts such as "
+                "2,000 in quotes"
+            )
             table.refuse(line, columns[0], rule)
     return table
 
@@ -211,7 +216,10 @@ def _check_above(table: Table, above: list[Line]) -> None:
         cells = [table.text(line, column) for column in needed]
         for row in table.lines[:1]:
             if all(cells) and _shape(cells) == _shape(table.text(row, column) for column in needed):
-                raise TableError(f"line {line.number}: looks like a row, above the header: move it, or take it out")
+                raise TableError(
+                    f"line {line.number}: looks like a row, but is above the header: move it below the "
+                    "header, or delete it"
+                )
 
 
 def _shape(cells: Iterable[str]) -> list[bool]:

@@ -34,7 +34,9 @@ def decoded(saved: bytes, encoding: str = "") -> str:
     try:
         return saved.decode(encoding or unicode_encoding(saved)).removeprefix("\ufeff")
     except LookupError as error:
-        raise TableError(f"--encoding: {encoding!r} is none; there are cp1252, mac-roman, cp850 and more") from error
+        raise TableError(
+            f"--encoding: {encoding!r} is not a known encoding; examples are cp1252, mac-roman and cp850"
+        ) from error
     except UnicodeDecodeError as error:
         western = saved.decode("cp1252", "replace")
         if not (encoding or _NOT_WESTERN.search(western) or saved.startswith(codecs.BOM_UTF8)):
@@ -72,7 +74,7 @@ def lines_of(text: str, separator: str) -> Iterator[Cells]:
             yield line, cells
             line = reader.line_num + 1
     except csv.Error as error:
-        raise TableError(f"line {line}: is no CSV: {error}; is a quotation mark missing?") from error
+        raise TableError(f"line {line}: is not valid CSV: {error}; is a quotation mark missing?") from error
 
 
 def _bounded(file: TextIO, separator: str) -> Iterator[str]:

@@ -84,7 +84,7 @@ def amount_minor(text: str, letters: str, decimal_mark: str) -> int:
         form = (
             f"with at most {exponent} decimals, such as 500 or 49.50" if exponent else "without decimals, such as 500"
         )
-        raise ValueError(f"{quoted(text)} is no amount: write {letters} {form}")
+        raise ValueError(f"{quoted(text)} is not a valid amount: write {letters} {form}")
     if minor > AMOUNT_MINOR_MAX:
         raise ValueError(f"{quoted(text)} is more than the ledger can hold")
     return minor

@@ -48,8 +48,8 @@ def sheet_lines(
         raise
     except Exception as error:  # a damaged file can make openpyxl raise anything
         raise TableError(
-            f"{path.name}: is no .xlsx that can be read: save it as .xlsx or CSV, without a password;"
-            " if it is a ZIP archive: unpack it first"
+            f"{path.name}: is not a readable .xlsx file: save it as .xlsx or CSV, without a password; if "
+            "it is a ZIP archive: unpack it first"
         ) from error
 
 

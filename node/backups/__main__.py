@@ -35,9 +35,13 @@ _log = logging.getLogger("kibubu.backup")
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m node.backups", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the node's TOML file")
-    parser.add_argument("--work", type=Path, required=True, help="a folder with room for two copies of the ledger")
-    parser.add_argument("--copy", default=LATEST, help="plan, restore: the id of a copy")
-    parser.add_argument("--join", action="store_true", help="plan, restore: go on with the first node's restore")
+    parser.add_argument(
+        "--work", type=Path, required=True, help="a folder with enough free space for two copies of the ledger"
+    )
+    parser.add_argument("--copy", default=LATEST, help="for plan and restore: the ID of the backup copy")
+    parser.add_argument(
+        "--join", action="store_true", help="for plan and restore: join the restore that the first node began"
+    )
     parser.add_argument("action", choices=("store", "init", "list", "check", "repair", "plan", "restore"))
     arguments = parser.parse_args()
     try:
@@ -81,7 +85,9 @@ def run_timed_backup(site: Site, environment: Mapping[str, str]) -> None:
         check_store(site)
     try:
         if not remove_outdated(site, retention):
-            _log.info("old copies stay while another host works in the store")
+            _log.info(
+                "old copies were not removed, because another host has locked the store; a later run will remove them"
+            )
     except ResticError as error:
         raise BackupError(f"{error}; {_diagnose(site, is_check_due=is_due)}") from error
 

@@ -121,9 +121,9 @@ class Catalog:
         found = next((one for one in candidates if copy_id in (LATEST, one.id)), None)
         if found is None:
             named = "" if copy_id == LATEST else f" {copy_id!r}"
-            raise BackupError(f"the store has no checked copy{named} of the cluster {self._cluster!r}")
+            raise BackupError(f"the store has no verified copy{named} of the cluster {self._cluster!r}")
         if copy_id == LATEST and (doubt := self._doubt_of_newest(found)):
-            raise BackupError(f"{doubt}: name a copy by its id")
+            raise BackupError(f"{doubt}: name a copy by its ID instead of `latest`")
         return found
 
     def youngest(self) -> Copy:
@@ -136,12 +136,12 @@ class Catalog:
         for copy in self.copies:
             generation = self.given_up_by(copy)
             if generation and copy is newest:
-                return f"the newest copy, {copy.id}, holds payments that the restore of {generation.time} gave up"
+                return f"the newest copy, {copy.id}, holds payments that the restore of {generation.time} discarded"
             is_rival = copy.end.time_s > newest.end.time_s - RIVAL_S
             if generation and is_rival and copy.end.time_s > generation.restored_at_s + CLOCK_BEHIND_S_MAX:
                 return (
-                    f"the ledger of copy {copy.id} went on to {copy.end.time}, though the restore of "
-                    f"{generation.time} gave it up, so two clusters have used this store"
+                    f"the ledger of copy {copy.id} kept running until {copy.end.time}, although the "
+                    f"restore of {generation.time} replaced it, so two clusters have used this store"
                 )
         return ""
 
@@ -190,7 +190,7 @@ def _record_in(snapshot: Snapshot, cluster: str) -> Record | None:
     if "kibubu" not in fields or fields.get("cluster") != cluster:
         return None
     if fields.get("format") != str(FORMAT):
-        raise BackupError(f"snapshot {snapshot.id} is of a newer release: use that one")
+        raise BackupError(f"snapshot {snapshot.id} was written by a newer release of Kibubu: use that release")
     try:
         record: Record = msgspec.convert(fields, Record, strict=False)
     except msgspec.ValidationError as error:

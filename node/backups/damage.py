@@ -35,7 +35,9 @@ def check_store(site: Site) -> Catalog:
         catalog = site.catalog()
         unreadable: set[str] = set()
         if errors := site.store.check():
-            _log.warning("the store has errors, so each copy is read: %s", errors)
+            _log.warning(
+                "restic found errors in the store, so each copy is now read to find the damaged ones: %s", errors
+            )
             unreadable = {one.id for one in catalog.copies if not site.store.can_read(one.id)}
         catalog = _mark_damaged(site, catalog, unreadable)
         (site.work_folder / _LAST_CHECK).touch()

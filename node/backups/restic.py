@@ -124,7 +124,7 @@ def _run(
             command, cwd=folder, input=text, stdout=output, stderr=subprocess.PIPE, text=True, check=False
         )
     except FileNotFoundError as error:
-        raise BackupError("restic is not installed: take your distribution's package") from error
+        raise BackupError("restic is not installed: install your distribution's restic package") from error
     if done.returncode:
         reason = " ".join(done.stderr.split())[-600:] or f"it ended with code {done.returncode}"
         is_locked = done.returncode == _LOCKED_EXIT_CODE or "already locked" in done.stderr

@@ -50,7 +50,10 @@ def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
         others[f"The ledger of {site.config.node_id}"] = own
     loss = loss_of(copy.end, others, time.time())
     if generation := catalog.given_up_by(copy):
-        loss += f"\nIt brings back payments that the restore of {generation.time} gave up, and loses all made since."
+        loss += (
+            f"\nIt brings back payments that the restore of {generation.time} discarded, and loses all "
+            "payments made since that restore."
+        )
     beginnings = [LedgerEnd(one.position, one.restored_at_s * 10**9) for one in catalog.generations if one != begun]
     return RestorePlan(copy, begun, (*others.values(), *beginnings), loss)
 
@@ -62,8 +65,9 @@ def _open_restore(catalog: Catalog, node: str) -> tuple[str, Generation]:
         raise BackupError("there is no restore to join: name a copy at the first node")
     if node in {one.node for one in restores} or str(newest) in {one.generation for one in catalog.copies}:
         raise BackupError(
-            f"the restore of {newest.time} is over for {node}, and beginning there again could give receipts twice. "
-            "Name a copy at the first node to restore anew; a cluster that runs is joined with an empty data folder"
+            f"the restore of {newest.time} is over for {node}, and joining it again could issue receipt "
+            "codes twice. To restore again, name a copy at the first node. To join a running cluster, "
+            "start this node with an empty data folder"
         )
     return restores[0].copy_id, newest
 
@@ -88,7 +92,7 @@ def restore_copy(site: Site, plan: RestorePlan) -> tuple[Generation, Path]:
 
 def _refuse_running(site: Site) -> None:
     if is_running(site.data_folder):
-        raise BackupError(f"{site.config.node_id} still runs: stop the nodes of all hosts first")
+        raise BackupError(f"{site.config.node_id} is still running: stop the nodes on all hosts first")
 
 
 def _take_place(prepared: Path, folder: Path) -> Path:
@@ -125,5 +129,5 @@ def loss_of(backup: LedgerEnd, others: Mapping[str, LedgerEnd], now_s: float) ->
         if end.timestamp_ns > backup.timestamp_ns:
             more = end.transfers_total - backup.transfers_total
             counted = f", with at least {more:,} more transfer{'s' * (more > 1)}" if more > 0 else ""
-            lines.append(f"{name} goes on to {end.time}{counted}.")
+            lines.append(f"{name} continues until {end.time}{counted}.")
     return "\n".join(lines)

@@ -50,7 +50,7 @@ class Site:
 def store_copy(site: Site) -> Copy:
     # A stopped node's journal may hold uncommitted entries, and copying it would prevent the node from starting.
     if not is_running(site.data_folder):
-        raise BackupError(f"{site.config.node_id} does not run, so its ledger is not today's: no copy is stored")
+        raise BackupError(f"{site.config.node_id} is not running, so its ledger may be out of date: no copy is stored")
     with site.scratch() as scratch:
         origins = {one.origin for one in site.catalog().copies}
         taken = take(site.data_folder, scratch / "taken", site.config, is_passed_on=True)
@@ -61,8 +61,8 @@ def store_copy(site: Site) -> Copy:
         copy = _check(site, copy_id, taken, scratch)
         if origins - {copy.origin}:
             raise BackupError(
-                f"the store holds copies of another cluster that is also named {copy.cluster!r}: give this one a "
-                "repository of its own"
+                f"the store holds copies of another cluster that is also named {copy.cluster!r}: give "
+                "this cluster a repository of its own"
             )
         site.store.note(tag_of(copy))
         for name in (LAST_BACKUP, LAST_CHECKED_BACKUP):
@@ -87,11 +87,13 @@ def _check(site: Site, copy_id: str, taken: Manifest, scratch: Path) -> Copy:
     trial = restore(scratch / "fetched", scratch / "restored", site.config)
     shutil.rmtree(scratch / "fetched")
     if trial.behind != taken.position:
-        raise BackupError(f"copy {copy_id} ends at position {trial.behind}, and {taken.position} was uploaded")
+        raise BackupError(
+            f"copy {copy_id} ends at position {trial.behind}, but the uploaded ledger ended at {taken.position}"
+        )
     data = open_data_folder(scratch / "restored", site.config, alone=True)
     with closing(data.log), closing(data.store) as ledger:
         if problems := ledger.verify().problems:
-            raise BackupError(f"the books of copy {copy_id} are not right: {problems[0]}")
+            raise BackupError(f"the ledger in copy {copy_id} failed verification: {problems[0]}")
         origin = ledger.chain_hash_at(ledger.position_at(1)) or b""
         own = _generation_before(trial, ledger)
         return Copy(

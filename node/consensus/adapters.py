@@ -28,7 +28,7 @@ class CoreTransport(Transport):  # type: ignore[misc]  # the library has no type
             case "response_vote":
                 self._send(node.id, Vote(message["term"]))
             case other:
-                raise FatalRaftError(f"pysyncobj sent {other!r}, which is never used")
+                raise FatalRaftError(f"internal error: pysyncobj sent an unexpected message of type {other!r}")
         return True
 
 
@@ -81,8 +81,9 @@ def check_members(config: ConsensusConfig, log: RaftLog) -> None:
     configured, stored = tuple(sorted({config.node_id, *config.peers})), log.member.cluster
     if stored and stored != configured:
         raise FatalRaftError(
-            f"the members of this cluster are {', '.join(stored)}, and never change; the configuration names "
-            f"{', '.join(configured)}. A new machine takes the id of the one that it replaces"
+            f"the members of this cluster are {', '.join(stored)}, and cannot be changed, but the "
+            f"configuration names {', '.join(configured)}. A replacement machine must use the ID of the "
+            "node that it replaces"
         )
     if not stored:
         log.set_member(replace(log.member, cluster=configured))
@@ -92,11 +93,11 @@ def check_disks(log: RaftLog, state_machine: StateMachine) -> None:
     applied = state_machine.applied_position
     if applied > log.last_index:
         raise FatalRaftError(
-            f"the state has applied entry {applied}, but the log ends at {log.last_index}: "
-            "these two folders do not belong together (was one of them replaced or restored?)"
+            f"the ledger has applied entry {applied}, but the log ends at {log.last_index}: these two "
+            "folders do not belong together (was one of them replaced or restored?)"
         )
     if applied < log.base_index:
         raise FatalRaftError(
-            f"the state has applied only entry {applied}, but the log starts behind {log.base_index}: "
-            "entries in between are gone, so this state cannot be continued"
+            f"the ledger has applied only entry {applied}, but the log starts after {log.base_index}: "
+            "entries in between are gone, so this ledger cannot be brought up to date"
         )

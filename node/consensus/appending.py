@@ -42,7 +42,9 @@ def append_entries(log: RaftLog, message: Append, commit_index: int) -> tuple[bo
     first = prev_index + 1 + known
     if entries and first <= log.last_index:
         if first <= commit_index:
-            raise FatalRaftError(f"the leader of term {message.term} contradicts committed entry {first}")
+            raise FatalRaftError(
+                f"the leader of term {message.term} sent an entry that conflicts with committed entry {first}"
+            )
         log.truncate(first)
     for term, data in entries:
         log.append(term, data)

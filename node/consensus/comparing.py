@@ -87,7 +87,8 @@ class StateComparison:
         state, count = Counter(others.values()).most_common(1)[0]
         if state != mine and count >= self._majority:
             raise StateDiffersError(
-                f"{' and '.join(differing)} agree on another ledger at position {position} than this node has"
+                f"this node's ledger has diverged: {' and '.join(differing)} agree on a different ledger "
+                f"at position {position}"
             )
 
     def _note(self, peer: str, position: int, *, differs: bool) -> None:
@@ -97,7 +98,7 @@ class StateComparison:
             return
         if peer not in self.differing:
             _log.error(
-                f"{peer} has another ledger at position {position} than this node: one of the two is wrong, so have "
-                "somebody look"
+                f"the ledger of {peer} differs from this node's at position {position}: one of the two is "
+                "wrong, and an operator must investigate"
             )
         self.differing = {**self.differing, peer: position}

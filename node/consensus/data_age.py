@@ -48,9 +48,10 @@ def must_stop(peer: str, theirs: DataAge, mine: DataAge) -> str:
     if theirs.generation >= restored:
         return ""
     return (
-        f"this cluster was restored from a backup on {restored.time}, and the log of {peer} is one of before: it "
-        f"{theirs}. Move its data folder away, and {peer} joins anew; or, while no majority runs, restore the same "
-        f"backup there with --generation {restored}"
+        f"this cluster was restored from a backup on {restored.time}, but the log of {peer} is from "
+        f"before the restore: it {theirs}. Move its data folder away, and {peer} rejoins as an empty "
+        "node. Or, while no majority is running, restore the same backup there with --generation "
+        f"{restored}"
     )
 
 
@@ -60,9 +61,12 @@ def must_wait(peer: str, theirs: DataAge, mine: DataAge, *, joins: bool) -> str:
     `joins` means that this node has no vote and will adopt the other nodes' data.
     """
     if theirs.generation > mine.generation and not joins:
-        return f"the data of this node is of before the restore of {theirs.generation.time}, with which {peer} comes"
+        return (
+            f"this node's data is from before the restore of {theirs.generation.time}, and {peer} has the restored data"
+        )
     if not theirs.knows_generations and mine.generation != Generation():
         return (
-            f"the program of {peer} cannot go on with a restored ledger: install the release that the other nodes run"
+            f"{peer} runs a release that does not support a restored ledger: install the release that the "
+            "other nodes run"
         )
     return ""

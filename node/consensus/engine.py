@@ -107,7 +107,9 @@ class RaftEngine:
         randomness: random.Random | None = None,
         on_fatal: Callable[[str], None] = exit_at_once,
         on_fatal_error: Callable[[BaseException], None] | None = None,
-        on_install: Callable[[], None] = lambda: exit_at_once("a snapshot waits to be installed"),
+        on_install: Callable[[], None] = lambda: exit_at_once(
+            "a received snapshot must be installed: restart the node"
+        ),
         snapshots: Snapshots | None = None,
         room: Callable[[], Room] = room_enough,
         rules: Callable[[], int] = lambda: ruleset.FIRST,
@@ -225,8 +227,9 @@ class RaftEngine:
             return ""  # a non-voter relies on no earlier votes or acknowledgements, so it cannot be outdated
         if self._log.member.is_outdated(peer_id, seen):
             return (
-                f"{peer_id} comes with a data folder older than one that it had before, so it may have forgotten votes "
-                "and acknowledgements; move the folder away, and it joins anew"
+                f"the data folder of {peer_id} is older than one that it had before, so it may have "
+                "forgotten votes and acknowledgements; move the folder away, and it rejoins as an empty "
+                "node"
             )
         self._deliver(lambda: self.core.sync_counts.record_life(peer_id, seen))
         return ""
@@ -235,8 +238,8 @@ class RaftEngine:
         in_force = self._rules_in_force()
         if newest < in_force:
             return (
-                f"the program of {peer_id} knows the ledger's rules up to version {newest}, but version {in_force} is "
-                "in force: install the release that the other nodes run"
+                f"the release on {peer_id} supports the ledger's rules up to version {newest}, but "
+                f"version {in_force} is in force: install the release that the other nodes run"
             )
         self._rules_known[peer_id] = newest
         return ""
@@ -275,7 +278,7 @@ class RaftEngine:
 
     def start(self) -> None:
         if self._thread is not None:
-            raise RuntimeError("the engine was started before")
+            raise RuntimeError("the engine has already been started")
         self._transport.start(self)
         self._thread = threading.Thread(target=self._run, name="raft", daemon=True)
         self._thread.start()

@@ -87,6 +87,6 @@ class Follower:
 
     def _follow(self, peer: str, term: int) -> None:
         if self._raft.is_leader() and term == self._raft.term():
-            raise FatalRaftError(f"{peer} leads term {term}, and so does this node")
+            raise FatalRaftError(f"two leaders in one term: both {peer} and this node lead term {term}")
         self._raft.follow(peer, term)
         self._elections.on_leader_contact(term)

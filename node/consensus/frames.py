@@ -123,7 +123,7 @@ def decode(frame: bytes) -> Message:
     if kind == _APPEND_REPLY:
         _, term, read_round, prev_index, flags, match_index, sync_us = _unpack_whole(_APPEND_REPLY_FORM, frame)
         if flags >> 2 > 2:
-            raise MalformedFrameError(f"flags {flags:#x} are unknown")
+            raise MalformedFrameError(f"flags {flags:#x} are unknown in an append reply")
         return AppendReply(
             term, read_round, prev_index, bool(flags & 1), match_index, not flags & 2, flags >> 2, sync_us
         )
@@ -131,7 +131,7 @@ def decode(frame: bytes) -> Message:
         _, term, digest, offset, crc = _unpack(_SNAPSHOT_CHUNK_FORM, frame)
         data = frame[_SNAPSHOT_CHUNK_FORM.size :]
         if crc32(data) != crc:
-            raise MalformedFrameError("snapshot chunk does not fit its checksum")
+            raise MalformedFrameError("snapshot chunk does not match its checksum")
         return SnapshotChunk(term, digest, offset, data)
     if kind == _SYNCS:
         return _decode_syncs(frame)
@@ -201,7 +201,7 @@ def _decode_syncs(frame: bytes) -> Syncs:
         at += _COUNT_FORM.size + length
         counts.append((_name(frame[at - length : at]), since, starts, syncs))
     if at != len(frame):
-        raise MalformedFrameError("syncs do not fit their frame")
+        raise MalformedFrameError("sync counts do not match the length of their frame")
     return Syncs(term, tuple(counts))
 
 

@@ -69,11 +69,13 @@ def check_hello(hello: Hello, certified_id: str, config: ConsensusConfig) -> Non
     if hello.cluster_id != config.cluster_id:
         raise LinkRefusedError(f"cluster {hello.cluster_id!r} is not this cluster, {config.cluster_id!r}")
     if hello.node_id != certified_id:
-        raise LinkRefusedError(f"node {hello.node_id!r} shows the certificate of {certified_id!r}")
+        raise LinkRefusedError(f"node {hello.node_id!r} presented the certificate of {certified_id!r}")
     if hello.node_id not in config.other_peers():
-        raise LinkRefusedError(f"node {hello.node_id!r} is no peer of this node")
+        raise LinkRefusedError(f"node {hello.node_id!r} is not a configured peer of this node")
     if hello.target_id != config.node_id:
-        raise LinkRefusedError(f"node {hello.node_id!r} looks for {hello.target_id!r}, this is {config.node_id!r}")
+        raise LinkRefusedError(
+            f"node {hello.node_id!r} tried to reach {hello.target_id!r}, but this node is {config.node_id!r}"
+        )
 
 
 def check_life(hello: Hello, theirs: DataAge, events: TransportEvents) -> None:
@@ -89,7 +91,7 @@ def check_life(hello: Hello, theirs: DataAge, events: TransportEvents) -> None:
     seen = Seen(Life(hello.since, hello.starts), hello.incarnation, found, hello.began)
     reason = events.introduced(hello.node_id, seen, voter=hello.voter)
     if reason:
-        raise LinkRefusedError(f"{OUTDATED}: {reason}. Its log {theirs}, that of this node {mine}")
+        raise LinkRefusedError(f"{OUTDATED}: {reason}. Its log {theirs}, and this node's log {mine}")
 
 
 _End = tuple[grpc.StatusCode, str]  # why a stream must be closed
@@ -130,7 +132,7 @@ class LinkServer(grpc.GenericRpcHandler):
             # Check the certificate first, so that a caller with another role cannot occupy a thread by sending nothing.
             certified_id = node_of_certificate(context.auth_context())
             if self._is_withdrawn(context.auth_context()):
-                raise LinkRefusedError(f"the certificate of {certified_id!r} was withdrawn")
+                raise LinkRefusedError(f"the certificate of {certified_id!r} was revoked")
             hello = decode_hello(next(requests, raft_pb2.LinkFrame()).frame)
             check_hello(hello, certified_id, self._config)
             self._config.settings.record(hello.node_id, context.invocation_metadata())
@@ -182,7 +184,7 @@ class LinkServer(grpc.GenericRpcHandler):
             if self._newest.get(hello.node_id) != (hello.incarnation, hello.epoch):
                 return grpc.StatusCode.ABORTED, "a newer stream of this peer has taken over"
             if not events.received(hello.node_id, frame):
-                return grpc.StatusCode.RESOURCE_EXHAUSTED, "this node cannot take more now"
+                return grpc.StatusCode.RESOURCE_EXHAUSTED, "this node's inbox is full, or the node is stopping"
         events.handle_received()
         return None
 
@@ -195,7 +197,9 @@ class LinkServer(grpc.GenericRpcHandler):
         with self._lock:
             incarnation, epoch = self._newest.get(hello.node_id, (0, 0))
             if hello.incarnation == incarnation and hello.epoch <= epoch:
-                raise LinkRefusedError(f"stream {hello.epoch} of {hello.node_id!r} is older than {epoch}")
+                raise LinkRefusedError(
+                    f"stream {hello.epoch} of {hello.node_id!r} is older than {epoch}, its current stream"
+                )
             if events is not None:
                 check_life(hello, age_in(call.invocation_metadata()), events)
             self._newest[hello.node_id] = (hello.incarnation, hello.epoch)

@@ -38,7 +38,9 @@ def check_sources(folder: Path) -> None:
     for name, expected in SOURCES_SHA256.items():
         actual = hashlib.sha256((folder / name).read_bytes()).hexdigest()
         if actual != expected:
-            raise UnexpectedEngineError(f"pysyncobj {name} has sha256 {actual}, pinned is {expected} ({VERSION})")
+            raise UnexpectedEngineError(
+                f"pysyncobj's {name} has sha256 {actual}, but {expected} is pinned: install pysyncobj {VERSION}"
+            )
 
 
 def _checked_folder() -> Path:

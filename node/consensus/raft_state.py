@@ -215,7 +215,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         return self._log.last_term
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: N803
-        raise FatalRaftError("dump files are never used")
+        raise FatalRaftError("internal error: pysyncobj tried to load a dump file, which Kibubu never uses")
 
     def _checkCommandsToApply(self) -> None:
         """Do nothing. `Leader.admit` appends proposals before the sync, so the library's own queue stays empty."""

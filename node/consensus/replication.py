@@ -252,7 +252,9 @@ class Replicator:
 
     def _matched(self, peer: str, progress: Progress, match_index: int) -> None:
         if match_index > self._log.last_index:
-            raise FatalRaftError(f"{peer} acknowledges entry {match_index}, the log ends at {self._log.last_index}")
+            raise FatalRaftError(
+                f"{peer} acknowledges entry {match_index}, but the leader's log ends at {self._log.last_index}"
+            )
         progress.match_index = max(progress.match_index, match_index)
         while progress.in_flight and progress.in_flight[0][0] <= progress.match_index:
             _, size, sent_at = progress.in_flight.popleft()
@@ -289,7 +291,7 @@ class Replicator:
         prev_index = progress.next_index - 1
         prev_term = self._log.term_at(prev_index)
         if prev_term is None:
-            raise FatalRaftError(f"entry {prev_index}, after which {peer} goes on, is not in the log")
+            raise FatalRaftError(f"entry {prev_index}, which precedes the next entry for {peer}, is not in the log")
         message = Append(view.term, view.read_round, prev_index, prev_term, view.commit_index, self.safe_index, entries)
         if not self._send_message(peer, message):
             progress.probe(progress.match_index + 1)

@@ -283,4 +283,4 @@ class _Link:
             return
         is_older = age_in(end.trailing_metadata()).generation < self._events.data_age().generation
         if str(end.details()).startswith(OUTDATED) and not is_older:
-            self._events.outdated(f"{self._peer} says: {end.details()}")
+            self._events.outdated(f"{self._peer} refused this node: {end.details()}")

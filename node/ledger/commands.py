@@ -111,7 +111,7 @@ def _apply(
         return C.OK, 0  # their only effect is that the request ID is stored
     if kind is None:
         if len(UnknownFieldSet(command)):
-            raise UnknownRulesError("the log has a command that this program does not know: install a newer release")
+            raise UnknownRulesError("the log has a command that this release does not support: install a newer release")
         return C.COMMAND_UNKNOWN, 0
     action = getattr(command, kind)
     number = action.account_number

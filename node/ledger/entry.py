@@ -101,7 +101,7 @@ def decode_entry(data: bytes | memoryview) -> Entry:
     payments_at = HEADER.size + commands_bytes
     transfers_at = payments_at + n_payments * PAYMENT.itemsize
     if len(data) != transfers_at + n_transfers * TRANSFER.itemsize:
-        raise MalformedEntryError(f"entry of {len(data)} bytes does not fit its section lengths")
+        raise MalformedEntryError(f"entry of {len(data)} bytes does not match its section lengths")
     return Entry(
         timestamp_ns=timestamp_ns,
         commands=bytes(data[HEADER.size : payments_at]),

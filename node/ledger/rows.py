@@ -53,7 +53,7 @@ class _NoShelf:
     def ask_for(self, places: Int32s, numbers: Int64s) -> None: ...
 
     def complain(self, number: int) -> NoReturn:
-        raise BrokenHistoryError(f"the row of account {number} is nowhere")
+        raise BrokenHistoryError(f"the row of account {number} is neither in memory nor stored")
 
 
 class Rows:
@@ -84,7 +84,9 @@ class Rows:
 
     def _check_room(self, rows: int) -> None:
         if rows > self._rows_max:
-            raise MemoryError(f"{rows} account rows, where the system gives address space for {self._rows_max}")
+            raise MemoryError(
+                f"{rows} account rows are needed, but the system allows address space for only {self._rows_max}"
+            )
 
     # --- changes ---------------------------------------------------------------------------------------------------
 

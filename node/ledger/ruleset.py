@@ -37,7 +37,7 @@ def parse_version(body: bytes) -> int:
     """Parse a rules document. Raise UnknownRulesError if this release does not support the version."""
     if not body.isdigit() or not FIRST < int(body) <= NEWEST:
         raise UnknownRulesError(
-            f"the cluster's rules are of version {body[:20].decode(errors='replace')!r}, this program knows those up "
-            f"to {NEWEST}: install the release that the other nodes run"
+            f"the cluster uses rules version {body[:20].decode(errors='replace')!r}, but this release "
+            f"supports versions up to {NEWEST}: install the release that the other nodes run"
         )
     return int(body)

@@ -197,7 +197,7 @@ class LedgerState:
         else:
             state = history.pending_end(reference)
             if not state:
-                raise BrokenHistoryError(f"pending transfer {reference:#x} is neither waiting nor ended")
+                raise BrokenHistoryError(f"pending transfer {reference:#x} is neither active nor recorded as ended")
             fields[layout.P_STATE] = state
         fields[layout.P_DEBIT], fields[layout.P_CREDIT] = first.words[layout.DEBIT], first.words[layout.CREDIT]
         fields[layout.P_AMOUNT] = first.words[layout.AMOUNT]

@@ -99,7 +99,7 @@ def parse_tiers(body: bytes, before: Tiers | None = None) -> Tiers:
     for number, old in (before.by_number if before is not None else {}).items():
         if number not in found:
             raise TierError(
-                f"tier: {number} is missing; accounts may have it, so a tier is changed but never taken away"
+                f"tier: {number} is missing; a tier can be changed but never removed, because accounts may have it"
             )
         if found[number].ledger != old.ledger:
             raise TierError(f"tier: {number} must keep its currency")

@@ -51,7 +51,10 @@ def compare_clocks(changes: Changes, setting: str, currency: str, before: Clock 
     """
     country = COUNTRY_CLOCKS.get(currency, after)
     if after != country:
-        line = f"{setting}: is {after.offset_minutes}, but the days of {currency} end by {country.offset_minutes}"
+        line = (
+            f"{setting}: is {after.offset_minutes}, but the country of {currency} has the UTC offset "
+            f"{country.offset_minutes}"
+        )
         changes.add(line, unusual=after != before)
     elif before is not None and before != after:
         changes.add(f"{setting}: {before.offset_minutes} -> {after.offset_minutes}")

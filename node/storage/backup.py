@@ -67,7 +67,7 @@ def take(
     if reason := why_kept_away(data_folder):
         raise BackupError(reason)
     if target.exists():
-        raise BackupError(f"{target} is there already")
+        raise BackupError(f"{target} already exists")
     with _nobody_else_starts(data_folder / "raft") as has_stopped, _made_beside(target) as partial:
         copied = ("ledger", "raft") if has_stopped else ("ledger",)
         check_room(partial, sum(_size_of(data_folder / name) for name in copied))
@@ -192,14 +192,15 @@ def restore(
     found = check_backup(backup)
     if found.cluster != config.cluster_id:
         raise BackupError(
-            f"{backup} is of the cluster {found.cluster!r}, and this node is one of {config.cluster_id!r}"
+            f"{backup} is a backup of the cluster {found.cluster!r}, but this node belongs to {config.cluster_id!r}"
         )
     if any((data_folder / name).exists() for name in (*FOLDERS, MARK)):
-        raise BackupError(f"{data_folder} has data of its own; move it away first")
+        raise BackupError(f"{data_folder} already contains a node's data; move it away first")
     if begun is not None and begun.mark.startswith(_mark_of(config.node_id, begun.mark[:4])):
         raise BackupError(
-            f"{config.node_id} itself began generation {begun}, and beginning there again would give receipts twice: "
-            "restore here without --generation, then at all other nodes with the new one"
+            f"{config.node_id} itself began generation {begun}, and starting it again would issue receipt "
+            "codes twice: restore here without --generation, then restore all other nodes with the new "
+            "generation"
         )
     make_parents(data_folder)
     data_folder.mkdir(mode=0o700, exist_ok=True)
@@ -241,15 +242,18 @@ def _next_generation(found: Manifest, known: Sequence[LedgerEnd]) -> Generation:
 
 
 def _younger_than(generation: Generation) -> BackupError:
-    return BackupError(f"the backup is younger than {generation.time}: is the clock of this machine right?")
+    return BackupError(
+        f"the backup is newer than the restore time {generation.time}: is the clock of this machine right?"
+    )
 
 
 def _check_is_later(generation: Generation, end: LedgerEnd) -> None:
     earliest = Generation(max(first_second_behind(end.position), end.time_s - CLOCK_BEHIND_S_MAX))
     if generation.restored_at_s < earliest.restored_at_s or generation.position <= end.position:
         raise BackupError(
-            f"a log of this cluster has been further than one that begins at {generation.time}, so receipts could be "
-            f"given twice. Set the clock right, or wait until {earliest.time}; then restore anew from the first node on"
+            f"a log of this cluster has already passed the point at which a restore at {generation.time} "
+            "would start, so receipt codes could be issued twice. Correct the clock, or wait until "
+            f"{earliest.time}; then restore again, starting with the first node"
         )
 
 

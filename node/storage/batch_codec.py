@@ -37,7 +37,7 @@ def decode_batch(value: bytes) -> AppliedBatch:
     outcomes_at = _HEADER.size + entry_bytes
     expired_at = outcomes_at + n * OUTCOME.itemsize
     if version != _VERSION or zero or len(value) != expired_at + n_expired * 8:
-        raise BrokenHistoryError(f"stored batch at {position} does not fit its own lengths")
+        raise BrokenHistoryError(f"the stored batch at position {position} has inconsistent lengths")
     outcomes = np.frombuffer(value, np.int64, n * OUTCOME_WORDS, outcomes_at).reshape(n, OUTCOME_WORDS)
     if not outcomes.flags.aligned:  # the kernels need aligned words, and commands can have any length
         outcomes = outcomes.copy()

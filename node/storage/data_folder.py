@@ -56,7 +56,7 @@ def open_data_folder(folder: Path, config: StoreConfig, *, alone: bool) -> DataF
     SnapshotError or DamagedFolderError if the folder cannot be used.
     """
     if (folder / RESTORING).exists():
-        raise SnapshotError(f"a restore broke off in {folder}: restore the backup again, and this node starts")
+        raise SnapshotError(f"a restore broke off in {folder}: restore the backup again before starting this node")
     if reason := why_kept_away(folder):
         raise DamagedFolderError(reason)
     reason = damage_of(folder)
@@ -68,7 +68,9 @@ def open_data_folder(folder: Path, config: StoreConfig, *, alone: bool) -> DataF
             mark_damaged(folder, reason)
     if alone:
         raise DamagedFolderError(f"{folder} is damaged ({reason}), and no other node has the data: restore a backup")
-    _log.error("%s is damaged (%s): it is set aside, and this node joins anew", folder, reason)
+    _log.error(
+        "%s is damaged (%s): its data is set aside, and this node rejoins the cluster as an empty node", folder, reason
+    )
     (folder / NEW_CLUSTER).unlink(missing_ok=True)
     set_aside(folder)
     return _open(folder, config, alone=alone)
@@ -84,7 +86,7 @@ def keep_first_release_out(folder: Path, rules: int) -> None:
         try:
             mark_later_rules(SystemFolder(folder / "raft"))
         except (OSError, *DAMAGE) as error:  # The ledger still refuses that release.
-            _log.warning("the journal's format was not raised: %s", error)
+            _log.warning("the journal's format version could not be raised: %s", error)
 
 
 def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:

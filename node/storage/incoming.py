@@ -106,7 +106,7 @@ class Incoming:
                     self._sync(self.have)
                 data = self._file.read(min(_READ_AT_ONCE, upto - self._settled), self._settled)
                 if not data:
-                    raise SnapshotError(f"{DATA} ends at {self._settled}, and {upto} bytes were written")
+                    raise SnapshotError(f"{DATA} ends at {self._settled} bytes, but {upto} were written")
                 self._hash.update(data)
                 self._settled += len(data)
         except Exception as error:
@@ -155,5 +155,5 @@ def checksummed(content: bytes) -> bytes:
 def unchecked(raw: bytes, where: object) -> bytes:
     """Verify and remove the checksum that `checksummed` added. Raise SnapshotError if it is wrong."""
     if crc32(raw[4:]).to_bytes(4, "little") != raw[:4]:
-        raise SnapshotError(f"{where} does not fit its checksum")
+        raise SnapshotError(f"{where} does not match its checksum")
     return raw[4:]

@@ -73,7 +73,7 @@ def check_backup(folder: Path) -> Manifest:
     """
     data = folder / DATA
     if folder.name.endswith(PARTIAL):
-        raise BackupError(f"{folder} is a backup that broke off; take another one")
+        raise BackupError(f"{folder} is a backup that broke off before it was complete; take another one")
     if not data.exists():
         raise BackupError(f"{folder} holds no backup")
     promised, size = _read_manifest(folder / MANIFEST), data.stat().st_size
@@ -100,7 +100,7 @@ def _read_manifest(path: Path) -> Manifest | None:
     try:
         found = json.loads(path.read_bytes())
         if found["format"] > FORMAT:
-            raise BackupError(f"{path} is of a newer release: restore with that one")
+            raise BackupError(f"{path} was written by a newer release: restore it with that release")
         return Manifest(**{field.name: found[field.name] for field in fields(Manifest)})
     except FileNotFoundError:
         return None

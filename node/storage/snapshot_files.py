@@ -117,7 +117,7 @@ class SnapshotFiles:
         except ReaderCancelledError as error:
             self._give_up()
             self._again_at = self._host.monotonic() + AGAIN_S
-            _log.warning("a snapshot is given up before another node has all of it: %s", error)
+            _log.warning("a snapshot was abandoned before the other node had received all of it: %s", error)
 
     def _check_growth(self, state: SnapshotState) -> None:
         grown, left = state.growth()
@@ -196,7 +196,7 @@ class SnapshotFiles:
             return self._newest[1].bytes_at(offset, size)
         except ArchiveError as error:
             self._give_up()
-            _log.error("a snapshot is given up: %s", error)
+            _log.error("a snapshot was abandoned: %s", error)
             return b""
 
     def _give_up(self) -> None:
@@ -224,7 +224,11 @@ class SnapshotFiles:
 
     def _what_would_help(self) -> str:
         damaged = self._folder.parent / SET_ASIDE
-        return f"move {damaged} to another disk" if damaged.exists() else "without its own data, it would join anew"
+        return (
+            f"move {damaged} to another disk"
+            if damaged.exists()
+            else ("move its own data away, and it rejoins as an empty node")
+        )
 
     def received(self, info: SnapshotInfo) -> int:
         if self._incoming is not None:
@@ -268,8 +272,8 @@ def check_room(folder: Path, bytes_needed: int, host: Host = SYSTEM_HOST) -> Non
     free, wanted = host.free_bytes(folder), int(bytes_needed * ROOM_SHARE)
     if free < wanted:
         raise SnapshotError(
-            f"{folder} has no room for a copy of {bytes_needed >> 20} MiB: {wanted >> 20} MiB must be free, and "
-            f"{free >> 20} are"
+            f"{folder} has no room for a copy of {bytes_needed >> 20} MiB: {wanted >> 20} MiB must be "
+            f"free, but only {free >> 20} MiB are"
         )
 
 

@@ -43,9 +43,9 @@ def test_the_last_restore_decides_which_copies_are_given_up(restored, given_up):
 
 def test_a_note_is_no_copy_and_a_newer_format_is_not_guessed_at():
     _, note = checked(1)
-    with pytest.raises(BackupError, match="no checked copy '1'"):
+    with pytest.raises(BackupError, match="no verified copy '1'"):
         Catalog([note], CLUSTER).find("1")
-    with pytest.raises(BackupError, match="of a newer release"):
+    with pytest.raises(BackupError, match="by a newer release"):
         Catalog([Snapshot("x", note.tag.replace("format=1", "format=2"))], CLUSTER)
 
 

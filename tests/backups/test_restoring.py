@@ -31,8 +31,8 @@ def test_it_says_what_is_lost_and_keeps_the_data_of_before(site):
     plan = plan_restore(site, old.id, joins=False)
     assert plan.loss.splitlines() == [
         "The backup ends at 2026-11-24 06:00:00 UTC, 5 h 0 min ago. Every later payment is lost.",
-        f"Copy {newer.id} goes on to 2026-11-24 07:00:00 UTC, with at least 1 more transfer.",
-        "The ledger of n1 goes on to 2026-11-24 08:00:00 UTC, with at least 2 more transfers.",
+        f"Copy {newer.id} continues until 2026-11-24 07:00:00 UTC, with at least 1 more transfer.",
+        "The ledger of n1 continues until 2026-11-24 08:00:00 UTC, with at least 2 more transfers.",
     ]
     before = end_of(site.data_folder / "ledger")
     _, aside = restore_copy(site, plan)
@@ -67,13 +67,13 @@ def test_a_new_host_whose_clock_is_before_the_last_restore_is_refused(site, tmp_
     stored(site)
     restored(site)
     clock.now_s -= 3_600
-    with pytest.raises(BackupError, match="receipts could be given twice"):
+    with pytest.raises(BackupError, match="receipt codes could be issued twice"):
         restored(empty_site(tmp_path / "new", site.store))
 
 
 def test_a_running_node_is_not_restored(site):
     stored(site)
-    with running(site), pytest.raises(BackupError, match="n1 still runs"):
+    with running(site), pytest.raises(BackupError, match="n1 is still running"):
         restored(site)
 
 
@@ -99,6 +99,6 @@ def test_a_rehearsal_on_the_real_store_does_not_become_the_latest(site, tmp_path
     stale = stored(rehearsal)
     go_on(site, hour=20)
     real = stored(site)
-    with pytest.raises(BackupError, match=f"the ledger of copy {real.id} went on"):
+    with pytest.raises(BackupError, match=f"the ledger of copy {real.id} kept running"):
         plan_restore(site, "latest", joins=False)
-    assert f"Copy {real.id} goes on to" in plan_restore(rehearsal, stale.id, joins=False).loss
+    assert f"Copy {real.id} continues until" in plan_restore(rehearsal, stale.id, joins=False).loss

@@ -31,7 +31,7 @@ def test_the_fresh_upload_of_a_node_that_is_cut_off_is_old(site, tmp_path):
     assert (reported_hours(site), reported_hours(cut_off)) == ({4}, {0})
 
 
-@pytest.mark.parametrize("reason", ["no route", "is damaged", "was uploaded", "are not right"])
+@pytest.mark.parametrize("reason", ["no route", "is damaged", "the uploaded ledger", "failed verification"])
 def test_a_copy_that_fails_does_not_count(site, monkeypatch, reason):
     first = stored(site)
     go_on(site, hour=4)
@@ -48,8 +48,8 @@ def test_a_copy_that_fails_does_not_count(site, monkeypatch, reason):
     faults = {
         "no route": (site.store, "upload", no_route),
         "is damaged": (site.store, "download", damaged),
-        "was uploaded": (site.store, "download", lambda _, folder: download(first.id, folder)),
-        "are not right": ("node.backups.storing.LedgerStore.verify", lambda _: VerifyReport(problems=["a sum"])),
+        "the uploaded ledger": (site.store, "download", lambda _, folder: download(first.id, folder)),
+        "failed verification": ("node.backups.storing.LedgerStore.verify", lambda _: VerifyReport(problems=["a sum"])),
     }
     monkeypatch.setattr(*faults[reason])
     with pytest.raises(BackupError, match=reason):
@@ -61,7 +61,7 @@ def test_a_copy_that_fails_does_not_count(site, monkeypatch, reason):
 
 
 def test_a_stopped_or_empty_node_stores_nothing(site, tmp_path):
-    with pytest.raises(BackupError, match="n1 does not run"):
+    with pytest.raises(BackupError, match="n1 is not running"):
         store_copy(site)
     joining = empty_site(tmp_path / "new", site.store)
     OneNode(joining.data_folder / "ledger").store.close()

@@ -34,10 +34,10 @@ def test_who_is_alone_stops(caplog: pytest.LogCaptureFixture) -> None:
     Ledger(node, WRONG, 5_500)
     node.tell("b", StateHash(0, 5_000, RIGHT))
     assert node.engine.status().differing == 1
-    assert "b has another ledger at position 5000" in caplog.text
+    assert "the ledger of b differs from this node's at position 5000" in caplog.text
     assert [peer for peer, position in told(node) if position == 5_000] == ["b", "c"]  # c learns whom it agrees with
     node.tell("c", StateHash(0, 4_000, WRONG))
-    with pytest.raises(StateDiffersError, match="b and c agree on another ledger at position 5000"):
+    with pytest.raises(StateDiffersError, match="b and c agree on a different ledger at position 5000"):
         node.tell("c", StateHash(0, 5_000, RIGHT))
 
 

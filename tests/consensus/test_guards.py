@@ -218,7 +218,7 @@ def test_conflict_is_truncated_and_replaced() -> None:
 def test_contradiction_of_a_committed_entry_is_fatal() -> None:
     node = Alone()
     node.tell("b", Append(1, 0, 0, 0, 3, 0, entries(1, b"1", b"2", b"3")))
-    with pytest.raises(FatalRaftError, match="contradicts committed entry 2"):
+    with pytest.raises(FatalRaftError, match="conflicts with committed entry 2"):
         node.tell("c", Append(2, 0, 1, 1, 0, 0, entries(2, b"two")))
 
 
@@ -359,7 +359,7 @@ def test_state_behind_the_start_of_the_log_is_refused() -> None:
     node.tell("b", Append(1, 0, 0, 0, 3, 0, entries(1, b"1", b"2", b"3")))
     node.log.compact(2)
     node.log.sync()
-    with pytest.raises(FatalRaftError, match="cannot be continued"):
+    with pytest.raises(FatalRaftError, match="cannot be brought up to date"):
         Alone(disk=node.disk)
 
 

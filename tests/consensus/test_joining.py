@@ -338,7 +338,7 @@ def test_members_never_change(peers: str) -> None:
     """A node that is told of other members would count majorities that the others do not."""
     disk = Alone("bc").disk
     assert Alone("bc", disk=disk).log.member.cluster == ("a", "b", "c")
-    with pytest.raises(FatalRaftError, match="the members of this cluster are a, b, c, and never change"):
+    with pytest.raises(FatalRaftError, match="the members of this cluster are a, b, c, and cannot be changed"):
         Alone(peers, disk=disk)
 
 

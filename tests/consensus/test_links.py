@@ -172,12 +172,12 @@ def test_certificate_of_another_role_is_refused(server: Node, authority: Authori
 @pytest.mark.parametrize(
     ("certified", "said", "reason"),
     [
-        ("b", hello(node="x"), "node 'x' shows the certificate of 'b'"),
-        ("x", hello(node="b"), "node 'b' shows the certificate of 'x'"),
-        ("x", hello(node="x"), "node 'x' is no peer of this node"),
-        ("a", hello(node="a"), "node 'a' is no peer of this node"),
+        ("b", hello(node="x"), "node 'x' presented the certificate of 'b'"),
+        ("x", hello(node="b"), "node 'b' presented the certificate of 'x'"),
+        ("x", hello(node="x"), "node 'x' is not a configured peer of this node"),
+        ("a", hello(node="a"), "node 'a' is not a configured peer of this node"),
         ("b", hello(cluster="other"), "cluster 'other' is not this cluster, 'c'"),
-        ("b", hello(target="z"), "node 'b' looks for 'z', this is 'a'"),
+        ("b", hello(target="z"), "node 'b' tried to reach 'z', but this node is 'a'"),
     ],
 )
 def test_wrong_name_or_cluster_is_refused(
@@ -268,8 +268,9 @@ def test_of_two_generations_the_older_node_stops(authority: Authority, older: Ge
     pair = Pair(authority, (DataAge(older, 1_797_000_000), DataAge(AGAIN, 1_797_800_001)))
     pair.a.heard.wait(lambda heard: bool(heard.reasons))
     assert pair.a.heard.reasons[0].startswith(
-        "b says: outdated data folder: this cluster was restored from a backup on 2026-12-20 20:53:20 UTC, and the log "
-        "of a is one of before: it ends at 2026-12-11 14:40:00 UTC. Move its data folder away, and a joins anew"
+        "b refused this node: outdated data folder: this cluster was restored from a backup on 2026-12-20 20:53:20 "
+        "UTC, but the log of a is from before the restore: it ends at 2026-12-11 14:40:00 UTC. Move its data folder "
+        "away, and a rejoins as an empty node"
     )
     pair.stop()
     assert not pair.b.heard.reasons
@@ -294,7 +295,7 @@ def test_a_restored_node_does_not_stop_for_one_that_knows_of_no_restore(authorit
     pair.a.heard.data_age = data_age  # type: ignore[method-assign]
     pair.a.heard.wait(lambda _: len(asked) > 9)  # b was refused, has called again, and so on
     pair.stop()
-    assert any("b is one of before" in line for line in list(pair.a.transport._server._logged))
+    assert any("b is from before the restore" in line for line in list(pair.a.transport._server._logged))
     assert not pair.b.heard.reasons
 
 
@@ -311,8 +312,8 @@ def test_within_a_generation_an_outdated_folder_is_told_with_both_ages(authority
     pair = Pair(authority, (DataAge(RESTORED, 1_797_775_540), DataAge(RESTORED, 1_797_800_001)))
     pair.a.heard.wait(lambda heard: bool(heard.reasons))
     assert pair.a.heard.reasons[0] == (
-        "b says: outdated data folder: a folder older than one of before. Its log ends at 2026-12-20 14:05:40 UTC, "
-        "that of this node ends at 2026-12-20 20:53:21 UTC"
+        "b refused this node: outdated data folder: a folder older than one of before. Its log ends at 2026-12-20 "
+        "14:05:40 UTC, and this node's log ends at 2026-12-20 20:53:21 UTC"
     )
     pair.stop()
 
@@ -323,8 +324,8 @@ def test_the_first_release_cannot_go_on_with_a_restored_ledger(server: Node, aut
     assert call(server, tls, hello(), FRAME).startswith("PERMISSION_DENIED: outdated data folder: this cluster was")
     joining = Hello("c", "b", "a", 7, 2, voter=False)
     assert call(server, tls, joining, FRAME) == (
-        "PERMISSION_DENIED: the program of b cannot go on with a restored ledger: install the release that the other "
-        "nodes run"
+        "PERMISSION_DENIED: b runs a release that does not support a restored ledger: install the release that the "
+        "other nodes run"
     )
     assert not server.heard.frames
 
@@ -356,7 +357,7 @@ def test_rubbish_behind_the_hello_ends_the_stream_and_not_the_server(server: Nod
 def test_older_stream_of_the_same_process_is_refused(server: Node, authority: Authority) -> None:
     tls = authority.issue("node", "b")
     assert call(server, tls, hello(epoch=5)) == "open"
-    assert call(server, tls, hello(epoch=5)) == "PERMISSION_DENIED: stream 5 of 'b' is older than 5"
+    assert call(server, tls, hello(epoch=5)) == "PERMISSION_DENIED: stream 5 of 'b' is older than 5, its current stream"
     assert call(server, tls, hello(epoch=6)) == "open"
 
 
@@ -422,7 +423,7 @@ def test_message_over_the_limit_is_refused(server: Node, authority: Authority) -
 def test_full_engine_ends_the_stream(server: Node, authority: Authority) -> None:
     server.heard.is_full = True
     answer = call(server, authority.issue("node", "b"), hello(), FRAME)
-    assert answer == "RESOURCE_EXHAUSTED: this node cannot take more now"
+    assert answer == "RESOURCE_EXHAUSTED: this node's inbox is full, or the node is stopping"
 
 
 def test_two_nodes_connect_send_in_order_and_connect_again(authority: Authority) -> None:
@@ -509,7 +510,9 @@ def test_node_with_an_older_data_folder_is_refused_and_hears_why(authority: Auth
     second = Node("b", tls["b"], {"a": first.address, "b": "127.0.0.1:0"})
     second.start()
     second.heard.wait(lambda heard: bool(heard.reasons))
-    assert second.heard.reasons[0].startswith("a says: outdated data folder: b has been here in a later life. Its log ")
+    assert second.heard.reasons[0].startswith(
+        "a refused this node: outdated data folder: b has been here in a later life. Its log "
+    )
     assert not second.heard.connections
     for node in (first, second):
         node.transport.stop()

@@ -235,7 +235,7 @@ def test_what_only_the_log_holds_is_not_compacted(core_class: type[SafeRaft], lo
     for node in cluster.ids:
         cluster.crash(node)
     if lost:
-        with pytest.raises(Exception, match="cannot be continued"):
+        with pytest.raises(Exception, match="cannot be brought up to date"):
             cluster.restart("a")
         return
     cluster.finish()

@@ -40,7 +40,7 @@ def load(config_file):
         (sso("http://id.example"), "sso.issuer: must begin with https://"),
         (sso("https://[id"), "sso.issuer: must be a URL"),
         (sso(secret_file="nowhere"), "sso.secret_file: .*No such file"),
-        (sso(secret_file="open"), "sso.secret_file: .*closed to other users"),
+        (sso(secret_file="open"), "sso.secret_file: .*inaccessible to other users"),
     ],
 )
 def test_a_wrong_configuration_names_its_key(load, change, complaint):

@@ -120,7 +120,7 @@ def backups(site: Site) -> None:
         page.follow("Back up the keys separately")
         _look_at_the_copy(site)
         _pay_a_while(site)
-        assert "The ledger of host1 goes on to" in page.follow()
+        assert "The ledger of host1 continues until" in page.follow()
     _pay_a_while(site)
     given_up = site.paid()[kept:]
     _restore_on_new_hosts(site)
@@ -141,7 +141,7 @@ def _restore_on_new_hosts(site: Site) -> None:
         site.page("install.md").follow_only(section)
     site.page("backups.md").follow_only("Enable the timer")
     code, shown = site.host2.call("kibubu backups restore --join")  # too early: it would be the first restore again
-    assert (code, "could give receipts twice" in shown) == (1, True), shown
+    assert (code, "could issue receipt codes twice" in shown) == (1, True), shown
     site.page("backups.md").follow_only("Restore")
 
 

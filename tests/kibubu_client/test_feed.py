@@ -35,7 +35,7 @@ async def test_each_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> N
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
         positions = [page.next_position async for page in Feed([channel], only_stored=True)]
     await server.stop(None)
-    outage = ["the feed is interrupted (unavailable): trying the nodes in turn", "the feed has resumed"]
+    outage = ["the change feed is interrupted (unavailable); trying the other nodes", "the feed has resumed"]
     assert (positions, caplog.messages) == ([2, 3], outage * 2)
 
 

@@ -53,7 +53,7 @@ def test_an_amount_that_does_not_fit_is_not_wrapped(amount_minor: int) -> None:
 
 
 def test_a_long_narrative_is_not_cut() -> None:
-    with pytest.raises(ValueError, match="narrative: at most 32 bytes, is 33"):
+    with pytest.raises(ValueError, match="narrative: must be at most 32 bytes, but has 33"):
         pack_transfer(1, 2, 3, 4, ledger=404, code=9, narrative=b"x" * 33)
 
 

@@ -66,15 +66,15 @@ def test_bad_files_leave_the_former_ones_in_use_and_are_logged_once(
         return (folder / f"{name}.crt").read_bytes(), (folder / f"{name}.key").read_bytes()
 
     for problem, contents in {
-        "tls.cert: holds no whole": (good.ca, good.cert[:300], good.key),
-        "tls.key: holds no whole": (good.ca, good.cert, b""),
+        "tls.cert: contains no complete": (good.ca, good.cert[:300], good.key),
+        "tls.key: must contain a complete": (good.ca, good.cert, b""),
         "tls.ca: ": (good.ca + other_ca[:300], good.cert, good.key),
         "does not belong": (good.ca, good.cert, pair("old/node-b")[1]),
-        "ended on 2022": (good.ca, *pair("2020/node-a")),
-        "begins only at 2090": (good.ca, *pair("2090/node-a")),
-        "is that of edge/a": (good.ca, *pair("old/edge-a")),
-        "is that of node/b": (good.ca, *pair("old/node-b")),
-        "no authority in tls.ca": (other_ca, good.cert, good.key),
+        "expired on 2022": (good.ca, *pair("2020/node-a")),
+        "not valid until 2090": (good.ca, *pair("2090/node-a")),
+        "was issued to edge/a": (good.ca, *pair("old/edge-a")),
+        "was issued to node/b": (good.ca, *pair("old/node-b")),
+        "not signed by any CA in tls.ca": (other_ca, good.cert, good.key),
     }.items():
         caplog.clear()
         for path, content in zip((files.ca, files.cert, files.key), contents, strict=True):

@@ -31,7 +31,7 @@ async def test_an_open_chain_is_closed_by_the_end_of_its_call(client: Client, no
 
 @pytest.mark.parametrize("size", [0, 1, 127, 129, (BATCH_TRANSFERS_MAX + 1) * 128])
 async def test_malformed_bytes_are_not_even_sent(client: Client, nodes: list[ScriptedNode], size: int) -> None:
-    with pytest.raises(InvalidRequestError, match="transfers: 1 to 8190 whole records"):
+    with pytest.raises(InvalidRequestError, match="transfers: must be 1 to 8190 whole records"):
         await client.transfer(bytes(size))
     assert nodes[0].batches == []
 

@@ -62,7 +62,7 @@ def test_a_new_one_in_its_place_counts_once_it_is_in_use(tmp_path: Path, monkeyp
 def test_one_that_has_ended_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(certificates, "_now", lambda: datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC))
     path = certificate(tmp_path)
-    with pytest.raises(ConfigError, match=re.escape(f"tls.cert: {path.cert} ended on 2022-04-05; no other process")):
+    with pytest.raises(ConfigError, match=re.escape(f"tls.cert: {path.cert} expired on 2022-04-05, so no other")):
         note_certificate(source_of(path), CollectorRegistry())
 
 
@@ -81,13 +81,16 @@ def test_the_end_of_its_authority_is_a_metric_and_one_that_has_ended_is_refused(
     assert days_left() == 20 * 365
     released_certificates.make(tmp_path / "old", [], days_ago=830)
     (tmp_path / "old" / "ca.crt").replace(files.ca)
-    with pytest.raises(ConfigError, match=r"tls.ca: the authority in .* ended on .*`kibubu certificate renew`"):
+    with pytest.raises(ConfigError, match=r"tls.ca: the CA certificate in .* expired on .*`kibubu certificate renew`"):
         note_certificate(TlsSource(files), CollectorRegistry())
 
 
 def test_what_is_none_is_refused(tmp_path: Path) -> None:
     (tmp_path / "e.crt").write_text("no certificate", encoding="utf-8")
-    for name, error in (("e.crt", ConfigError), ("missing.crt", FileNotFoundError)):
+    for name, error, reason in (
+        ("e.crt", ConfigError, "e.crt is not a valid certificate"),
+        ("missing.crt", FileNotFoundError, "cannot read the certificate file .*missing.crt"),
+    ):
         files = TlsPaths(tmp_path / "e.crt", tmp_path / name, tmp_path / "e.crt")
-        with pytest.raises(error, match=rf"tls.cert: .*{name} is no certificate"):
+        with pytest.raises(error, match=f"tls.cert: .*{reason}"):
             note_certificate(source_of(files), CollectorRegistry())

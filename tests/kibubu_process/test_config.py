@@ -89,4 +89,4 @@ def test_a_file_that_is_no_toml_is_named(tmp_path: Path, content: bytes) -> None
 
 def test_a_value_in_place_of_a_lenient_table_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert read(tmp_path, "lenient = false") == File()
-    assert caplog.messages == ["lenient: is ignored, because it is no table"]
+    assert caplog.messages == ["lenient: is ignored, because it is not a table"]

@@ -25,7 +25,7 @@ async def test_new_connections_see_the_newest_good_pair(tmp_path: Path, monkeypa
         for of_cert, length, of_key, problem in (
             ("node-next", 300, "node-next", "whole certificates"),
             ("node-next", None, "edge-caller", "mismatch"),
-            ("node-ended", None, "node-ended", "good only from"),
+            ("node-ended", None, "node-ended", "valid only from"),
             ("edge-caller", None, "edge-caller", "server usage"),
             ("node-next", None, "node-next", ""),
         ):

@@ -179,7 +179,7 @@ def test_kernels_work_where_nothing_can_be_kept(cache: KernelCache, monkeypatch:
     with cache.one_at_a_time():
         assert cache.njit()(twice)(21) == 42
     cache.remove_unused()
-    assert "KIBUBU_CACHE may name a folder" in cache.place()
+    assert "set KIBUBU_CACHE to a folder" in cache.place()
 
 
 def twice(number: int) -> int:

@@ -20,5 +20,5 @@ def test_a_file_that_broke_off_was_changed_or_is_newer_is_refused() -> None:
     whole = content_of(KEYS[:3])
     parts = [whole[:length] for length in range(len(whole) - 1)]
     for content in (*parts, whole.replace(b"0101", b"0102", 1), whole.replace(b"keys 1", b"keys 2")):
-        with pytest.raises(ValueError, match=r"at least 32|not whole|does not know"):
+        with pytest.raises(ValueError, match=r"at least 32|truncated|does not support"):
             keys_in(content)

@@ -52,7 +52,8 @@ def test_a_decimal_mark_is_not_guessed(path: Path) -> None:
     table = read_table(path, [FEE])
     assert table.amount_minor(table.lines[0], FEE, "UGX") is None
     assert str(table.error()) == (
-        "line 2, fee: '1.234' may be 1234 or about 1.23: write one of these, or for the first say --decimal-mark comma"
+        "line 2, fee: '1.234' may be 1234 or about 1.23: write one of these, or pass --decimal-mark comma "
+        "if the first is meant"
     )
     assert read_table(path, [FEE], Saved(decimal_mark=",")).amount_minor(table.lines[0], FEE, "UGX") == 1_234
 
@@ -75,7 +76,7 @@ def test_the_cells_of_a_workbook_keep_their_meaning(path: Path) -> None:
     assert cells(path, path.read_bytes()) == ["1%", "USD 5", "3.3", "1.2340", "2026-04-03"]
     with pytest.raises(TableError, match="'A2': a formula without its value"):
         cells(path, workbook(a=[["fee"], ["=1+1"]]))
-    with pytest.raises(TableError, match=r"is no \.xlsx that can be read"):
+    with pytest.raises(TableError, match=r"is not a readable \.xlsx file"):
         cells(path, path.read_bytes()[:-30])
 
 

@@ -141,7 +141,7 @@ def test_the_newest_tariff_in_force_on_the_local_day_applies(tmp_path: Path) -> 
         ("send_money", {"bands": [[1, 100, "much"]]}, "send_money.bands[0]: the fee must be an amount in KES"),
         ("send_money", {"bands": [[1, 100, 7], [101, 200, 6]]}, "send_money.bands[1]: the fee must not be less than"),
         ("send_money", {"bands": [[1, 100, 7]], "bearers": 1}, "send_money.bearers: unknown; there are"),
-        ("send_mony", {"bands": [[1, 100, 7]]}, "send_mony: is no kind of payment"),
+        ("send_mony", {"bands": [[1, 100, 7]]}, "send_mony: is not a kind of payment"),
         ("send_money", {"bands": [[0, 100, 0]]}, "send_money.bands[0]: must go up from 1"),
         ("send_money", {"bands": [[1, 100, 0], [102, 500, 7]]}, "send_money.bands[1]: must begin at 101"),
         ("send_money", {"bands": [[1, 100, 0], [100, 500, 7]]}, "send_money.bands[1]: must begin at 101"),
@@ -155,9 +155,9 @@ def test_the_newest_tariff_in_force_on_the_local_day_applies(tmp_path: Path) -> 
             {"bearer": "shared", "customer_percent": 101, "bands": [[1, 2, 3]]},
             "pay_bill.customer_percent: must be a whole number from 0 to 100",
         ),
-        ("commission", {"cash_up": {"bands": [[1, 2, 3]]}}, "commission.cash_up: is no kind of payment"),
+        ("commission", {"cash_up": {"bands": [[1, 2, 3]]}}, "commission.cash_up: is not a kind of payment"),
         ("redeem_voucher", {"bands": [[1, 2, 3]]}, "redeem_voucher.bands: must be free"),
-        ("commission", 7, "commission: must be tables, one a kind"),
+        ("commission", 7, "commission: must be one table for each kind"),
         ("commission", {"cash_in": {"bearer": "business"}}, "commission.cash_in.bands: missing"),
     ],
 )
@@ -291,5 +291,5 @@ def test_only_a_send_waits_to_be_stopped_and_not_for_long() -> None:
     for bad in (str(STOP_S_MAX + 1), "-1", "true", '"15"', "1.5"):
         with pytest.raises(TariffError, match=r"t: send_money.stop_s: must be a whole number of seconds"):
             tariff_of(sample.replace("stop_s = 0", f"stop_s = {bad}").encode(), "t")
-    with pytest.raises(TariffError, match=r"t: pay_till.stop_s: only of send_money"):
+    with pytest.raises(TariffError, match=r"t: pay_till.stop_s: is allowed only for send_money"):
         tariff_of(sample.replace("[pay_till]", "[pay_till]\nstop_s = 15").encode(), "t")

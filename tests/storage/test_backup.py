@@ -85,9 +85,9 @@ def test_of_a_running_node_it_is_the_last_checkpoint(node: Kept, tmp_path: Path)
 
 
 def test_nothing_is_written_over(backup: Path, tmp_path: Path) -> None:
-    with pytest.raises(BackupError, match="is there already"):
+    with pytest.raises(BackupError, match="already exists"):
         take(tmp_path / "n1", backup, config())
-    with pytest.raises(BackupError, match="has data of its own"):
+    with pytest.raises(BackupError, match="already contains a node's data"):
         restore(backup, tmp_path / "n1", config())
     with pytest.raises(BackupError, match="holds no ledger"):
         take(tmp_path / "n2", tmp_path / "other", config())

@@ -102,7 +102,7 @@ def test_each_restore_begins_a_generation_of_its_own(
         restore(backup, tmp_path / "third", config())
     with pytest.raises(BackupError, match="began with another backup"):
         restore(backup, tmp_path / "third", config(), replace(first, mark="0" * 16))
-    with pytest.raises(BackupError, match="is of the cluster 'test', and this node is one of 'other'"):
+    with pytest.raises(BackupError, match="of the cluster 'test', but this node belongs to 'other'"):
         restore(backup, tmp_path / "third", config(cluster_id="other"))
     assert not (tmp_path / "third").exists() or not any((tmp_path / "third").iterdir())
 
@@ -126,7 +126,7 @@ def test_no_generation_begins_where_a_known_log_has_been(
     far = LedgerEnd(Generation(now_s + 86_400).position, (now_s + 60) * 10**9)
     begun = restore(backup, tmp_path / "new", config(), known=[far])
     assert begun.position == far.position + POSITIONS_PER_S
-    with pytest.raises(BackupError, match="a log of this cluster has been further"):
+    with pytest.raises(BackupError, match="a log of this cluster has already passed"):
         restore(backup, tmp_path / "other", config(node_id="n2"), begun, known=[LedgerEnd(begun.position)])
 
 

@@ -282,7 +282,7 @@ def test_state_that_would_fill_the_disk_is_given_up(
     free[0] = 4_096
     files.tidy()
     assert files.newest() is None
-    assert "given up" in caplog.text
+    assert "abandoned" in caplog.text
     files.prepare()
     assert files.newest() is None  # not at once again
 
@@ -315,7 +315,7 @@ def test_only_what_the_disk_gives_back_is_installed(files: SnapshotFiles, tmp_pa
 def test_missing_room_is_told_exactly(tmp_path: Path) -> None:
     host = replace(SYSTEM_HOST, free_bytes=lambda path: 1_100 << 20)
     check_room(tmp_path, 900 << 20, host)
-    with pytest.raises(SnapshotError, match="a copy of 1000 MiB: 1200 MiB must be free, and 1100 are"):
+    with pytest.raises(SnapshotError, match="a copy of 1000 MiB: 1200 MiB must be free, but only 1100 MiB are"):
         check_room(tmp_path, 1_000 << 20, host)
 
 

@@ -115,8 +115,8 @@ MISTAKES = [
     ('key_file = "session.key"', 'key_file = "session.key"\nredis_url = 5', "sessions.redis_url: must be a URL"),
     ('secret_file = "secret"', "", "gateways.africastalking: needs secret_file"),
     ('secret_file = "secret"', 'secret_file = "none"', "gateways.africastalking.secret_file: "),
-    ('secret_file = "secret"', 'secret_file = "empty"', "must hold a secret and be closed"),
-    ('secret_file = "secret"', 'secret_file = "bare"', "must hold a secret and be closed"),
+    ('secret_file = "secret"', 'secret_file = "empty"', "must hold a secret and be inaccessible"),
+    ('secret_file = "secret"', 'secret_file = "bare"', "must hold a secret and be inaccessible"),
     ('secret_file = "secret"', 'secret = "s3cret"', "gateways.africastalking.secret: unknown; there are secret_file"),
     ('secret_file = "secret"', 'secret_file = "secret"\nopen = true', "gateways.africastalking: needs secret_file"),
     (

@@ -191,7 +191,7 @@ def parse_tariff(raw: dict[str, Any], name: str) -> Tariff:
 
     unknown = sorted(set(raw) - _OTHER_KEYS - set(_KINDS))
     if unknown:
-        raise TariffError(f"{name}: {unknown[0]}: is no kind of payment; there are {', '.join(_KINDS)}")
+        raise TariffError(f"{name}: {unknown[0]}: is not a kind of payment; the kinds are {', '.join(_KINDS)}")
     currency, effective = CURRENCIES.get(str(raw.get("currency"))), raw.get("effective_date")
     if currency is None:
         raise TariffError(f"{name}: currency: must be one of {', '.join(CURRENCIES)}, is {raw.get('currency')!r}")
@@ -207,10 +207,12 @@ def parse_tariff(raw: dict[str, Any], name: str) -> Tariff:
         raise TariffError(f"{name}: redeem_voucher.bands: must be free, since the sender has paid")
     raw_commissions = raw.get("commission", {})
     if not isinstance(raw_commissions, dict):
-        raise TariffError(f"{name}: commission: must be tables, one a kind, is {raw_commissions!r}")
+        raise TariffError(f"{name}: commission: must be one table for each kind of payment, is {raw_commissions!r}")
     unknown = sorted(set(raw_commissions) - set(_KINDS))
     if unknown:
-        raise TariffError(f"{name}: commission.{unknown[0]}: is no kind of payment; there are {', '.join(_KINDS)}")
+        raise TariffError(
+            f"{name}: commission.{unknown[0]}: is not a kind of payment; the kinds are {', '.join(_KINDS)}"
+        )
     commissions = {
         _KINDS[key]: _parse_table(table, f"{name}: commission.{key}", currency, bearers=("customer",))
         for key, table in raw_commissions.items()
@@ -288,7 +290,9 @@ def _stop_s(raw: dict[str, Any], where: str) -> int:
     if type(stop_s) is not int or not 0 <= stop_s <= STOP_S_MAX:
         raise TariffError(f"{where}.stop_s: must be a whole number of seconds from 0 to {STOP_S_MAX}, is {stop_s!r}")
     if stop_s and not where.endswith(f": {_STOPPABLE}"):
-        raise TariffError(f"{where}.stop_s: only of {_STOPPABLE}; who else is paid gives something for it at once")
+        raise TariffError(
+            f"{where}.stop_s: is allowed only for {_STOPPABLE}, because other payees hand over goods or cash at once"
+        )
     return stop_s
 
 

@@ -63,7 +63,7 @@ class KeyFile:
                 raise KeyFileError(f"pin.key_file: {self._path} lacks a key that this node holds")
         except KeyFileError as error:
             if str(error) != self.problem:
-                _log.warning("the file is not taken up, and the former keys stay in use: %s", error)
+                _log.warning("the PIN key file was not loaded, and the previous keys stay in use: %s", error)
             self.problem = str(error)
             return
         self.problem = ""

@@ -131,7 +131,9 @@ class Mover:
         Under later rules, nodes refuse peers of release 0.1.0, so no such peer can be sent a ledger with an archive.
         """
         if self._db.document(ruleset.KIND, ruleset.KEY) is None:
-            raise NotMovedError("a node may still run release 0.1.0, which cannot read an archive: upgrade all first")
+            raise NotMovedError(
+                "a node may still run release 0.1.0, which cannot read an archive: upgrade all nodes first"
+            )
 
     def _write(self, draft: _Draft) -> Segment:
         self._check_rules()
@@ -181,14 +183,20 @@ class Mover:
         """Raise NotMovedError unless twice the reserve would stay free, so that the node keeps taking payments."""
         free, needed = free_bytes(self._folder.parent), size + 2 * self._reserve_bytes
         if free < needed:
-            raise NotMovedError(f"{self._folder} has no room: {needed >> 20:,} MiB must be free, {free >> 20:,} are")
+            raise NotMovedError(
+                f"{self._folder} has too little free space: {needed >> 20:,} MiB are needed, and "
+                f"{free >> 20:,} MiB are free"
+            )
 
     def _read_back(self, segment: Segment, draft: _Draft) -> None:
         self._check_files(segment)
         for number, values in enumerate(draft.groups):
             group = self._db.archive.group(segment, number)
             if [group.batch(position) for position in group.positions] != values:
-                raise NotMovedError(f"{segment.files[0].name} does not give back the entries that were written")
+                raise NotMovedError(
+                    f"the entries read back from {segment.files[0].name} differ from those that were written; "
+                    "nothing was deleted"
+                )
             self._pause()
 
     def _check_files(self, segment: Segment) -> None:

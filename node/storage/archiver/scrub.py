@@ -59,7 +59,7 @@ class ArchiveScrubber:
             self._problems.pop(name, None)
         for name in names - known:
             if not files.is_unfinished(name, next_position):
-                self._note(name, f"{self._folder / name} is no file of this ledger: move it away")
+                self._note(name, f"{self._folder / name} does not belong to this ledger: move it away")
         return sorted(listed, key=lambda file: file.name in names)
 
     def _read(self, file: ArchiveFile) -> None:

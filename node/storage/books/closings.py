@@ -152,7 +152,7 @@ def newest_first(txn: Any, database: Any, offset_s: int) -> Iterator[Closing]:
             if minutes * 60 != offset_s:
                 return
             if account:
-                raise BrokenHistoryError(f"{NAME} {key.hex()}: accounts of a day that has no sums")
+                raise BrokenHistoryError(f"{NAME} {key.hex()}: a closed day has account balances but no totals")
             value = unseal(NAME, key, cursor.value())
             first, last = _ENTRIES.unpack_from(value)
             posted = np.frombuffer(value, "<i8", offset=_ENTRIES.size).reshape(-1, 4).astype(np.int64)

@@ -26,7 +26,9 @@ class Copy:
             found = set(cursor.iternext(values=False))
         names = next((names for names in formats if found >= set(names)), None)
         if names is None:
-            raise DamagedDataError(f"a copy of the ledger lacks databases; it has {len(found)}")
+            raise DamagedDataError(
+                f"a copy of the ledger lacks databases that its format requires; it has only {len(found)}"
+            )
         self._databases = {name.decode(): env.open_db(name, create=False) for name in names}
 
     @contextmanager

@@ -43,7 +43,7 @@ def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
     position, timestamp_ns, author_bytes = _VALUE.unpack_from(value)
     body_at = _VALUE.size + author_bytes
     if len(value) < body_at:
-        raise BrokenHistoryError(f"document {kind} {name} {version} is stored in {len(value)} bytes")
+        raise BrokenHistoryError(f"document {kind} {name} {version} is truncated: it is stored in {len(value)} bytes")
     return Document(kind, name, version, value[body_at:], value[_VALUE.size : body_at].decode(), position, timestamp_ns)
 
 

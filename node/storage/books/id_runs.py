@@ -131,14 +131,14 @@ def load(txn: Any, databases: Databases) -> Directory:
             body = unseal("runs", key, value)
             count, *bounds, alive = _RUN.unpack(body)
             if _RUN.pack(count, *bounds, bool(alive)) != bytes(body):
-                raise BrokenHistoryError(f"run {number} of the index of ids does not fit its form")
+                raise BrokenHistoryError(f"run {number} of the ID index has a malformed record")
             if not alive:
                 dead.append(number)
                 continue
             none, packed_fences = _checked(txn, databases, number, _FENCES_CHUNK)
             nor_here, packed_filter = _checked(txn, databases, number, _FILTER_CHUNK)
             if none or nor_here:  # the checksum does not cover the count
-                raise DamagedDataError(f"run {number} of the index of ids counts ids where none are")
+                raise DamagedDataError(f"run {number} of the ID index has an ID count in its filter or fences")
             fences = np.frombuffer(packed_fences, np.int64).reshape(-1, 2)
             filter_ = np.frombuffer(packed_filter, np.uint64)
             edges = np.array(bounds, dtype=np.int64).reshape(2, 2)
@@ -224,17 +224,17 @@ def check_runs(txn: Any, databases: Databases) -> int:
         filter_, fences = np.zeros_like(run.filter), []
         for ids, _ in _chunks(txn, databases, run):
             if not is_sorted(np.concatenate([last, ids])):
-                raise BrokenHistoryError(f"run {run.number} of the index of ids is not in order")
+                raise BrokenHistoryError(f"run {run.number} of the ID index is not in order")
             fill_filter(filter_, ids)
             fences.append(ids[0])
             last = ids[-1:].copy()
             total += len(ids)
         if total != run.count:
-            raise BrokenHistoryError(f"run {run.number} of the index of ids has {total} ids, {run.count} should be")
+            raise BrokenHistoryError(f"run {run.number} of the ID index has {total} IDs instead of {run.count}")
         again = Run(run.number, run.count, np.stack([fences[0], last[0]]), np.stack(fences), filter_)
         for name in ("bounds", "fences", "filter"):
             if not np.array_equal(getattr(run, name), getattr(again, name)):
-                raise BrokenHistoryError(f"run {run.number} of the index of ids does not fit its own {name}")
+                raise BrokenHistoryError(f"run {run.number} of the ID index does not match its own {name}")
     return directory.ids_total
 
 
@@ -242,12 +242,12 @@ def check_chunk(key: Any, value: Any) -> None:
     """Raise DamagedDataError if a stored chunk, filter or list of fences does not match its checksum or length."""
     number, chunk = _KEY.unpack(key)
     if len(value) < _CHUNK.size:
-        raise DamagedDataError(f"chunk {chunk} of run {number} of the index of ids is cut short")
+        raise DamagedDataError(f"chunk {chunk} of run {number} of the ID index is truncated")
     crc, count = _CHUNK.unpack_from(value)
     body = value[_CHUNK.size :]
     fits = count == 0 if chunk in (_FILTER_CHUNK, _FENCES_CHUNK) else len(body) == 24 * count
     if crc32(body) != crc or not fits:
-        raise DamagedDataError(f"chunk {chunk} of run {number} of the index of ids does not fit its checksum")
+        raise DamagedDataError(f"chunk {chunk} of run {number} of the ID index does not match its checksum")
 
 
 def _ripe(runs: Sequence[Run], growing: Growing | None) -> list[Run]:
@@ -360,7 +360,7 @@ def _add_chunk(txn: Any, databases: Databases, growing: Growing, part: Part) -> 
 def _end_run(txn: Any, databases: Databases, growing: Growing) -> Run:
     if growing.written != growing.count:
         raise BrokenHistoryError(
-            f"run {growing.number} of the index of ids has {growing.written} ids, {growing.count} should be"
+            f"run {growing.number} of the ID index has {growing.written} IDs instead of {growing.count}"
         )
     fences = np.stack(growing.fences)
     run = Run(growing.number, growing.count, np.stack([fences[0], growing.last]), fences, growing.filter)
@@ -429,16 +429,16 @@ def _rest(txn: Any, databases: Databases, run: Run, growing: Growing) -> Iterato
 def _read_chunk(txn: Any, databases: Databases, number: int, chunk: int) -> tuple[Int64s, Int64s]:
     count, body = _checked(txn, databases, number, chunk)
     if len(body) != 24 * count:  # the checksum does not cover the count
-        raise DamagedDataError(f"chunk {chunk} of run {number} of the index of ids has the wrong length")
+        raise DamagedDataError(f"chunk {chunk} of run {number} of the ID index has the wrong length")
     return np.frombuffer(body, np.int64, 2 * count).reshape(count, 2), np.frombuffer(body, np.int64, count, 16 * count)
 
 
 def _checked(txn: Any, databases: Databases, number: int, chunk: int) -> tuple[int, Any]:
     value = txn.get(_KEY.pack(number, chunk), db=databases["ids"])
     if value is None or len(value) < _CHUNK.size:
-        raise DamagedDataError(f"chunk {chunk} of run {number} of the index of ids is missing")
+        raise DamagedDataError(f"chunk {chunk} of run {number} of the ID index is missing")
     crc, count = _CHUNK.unpack_from(value)
     body = memoryview(value)[_CHUNK.size :]
     if crc32(body) != crc:
-        raise DamagedDataError(f"chunk {chunk} of run {number} of the index of ids does not fit its checksum")
+        raise DamagedDataError(f"chunk {chunk} of run {number} of the ID index does not match its checksum")
     return count, body

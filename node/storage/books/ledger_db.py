@@ -228,7 +228,9 @@ class Snapshot:
         """Yield (reference, ID words, fields) for each active pending transfer."""
         for key, value in self.items("pending"):
             if len(value) != (2 + PENDING_FIELDS) * 8:
-                raise BrokenHistoryError(f"pending transfer {key.hex()} is stored in {len(value)} bytes")
+                raise BrokenHistoryError(
+                    f"pending transfer {key.hex()} has the wrong size: it is stored in {len(value)} bytes"
+                )
             words = np.frombuffer(value, dtype="<i8")
             yield int.from_bytes(key, "big"), (int(words[0]), int(words[1])), words[2 : 2 + PENDING_FIELDS].copy()
 
@@ -292,7 +294,7 @@ class LedgerDb:
             rows[int.from_bytes(key, "big")] = np.frombuffer(value, "<i8")
             loaded += 1
         if loaded != state.accounts_total:
-            raise BrokenHistoryError(f"{loaded} account rows are stored, {state.accounts_total} should be")
+            raise BrokenHistoryError(f"{loaded} account rows are stored instead of {state.accounts_total}")
         txn.drop(self._db["rows"], delete=False)
         for chunk, value in row_chunks.chunk_values(rows, state.position) if loaded else ():
             txn.put(number_key(chunk), seal(number_key(chunk), value), db=self._db["rows"])
@@ -403,7 +405,7 @@ class LedgerDb:
     def _batch_in(self, txn: Any, position: int) -> AppliedBatch:
         value = self._stored_batch(txn, position)
         if value is None:
-            raise BrokenHistoryError(f"no batch is stored at {position}, though a reference leads there")
+            raise BrokenHistoryError(f"no batch is stored at {position}, although a reference points to it")
         return decode_batch(value)
 
     def timestamp_at(self, position: int) -> int:
@@ -657,7 +659,7 @@ def adopt_copy(
         with env.begin(write=True) as txn:
             found = state_in(txn, db["meta"]).position
             if found != position:
-                raise ForeignDataError(f"the received database is of position {found}, not {position}")
+                raise ForeignDataError(f"the received database is at position {found}, not {position}")
             for key, wanted in ((b"format", FORMATS), (b"cluster", (cluster_id.encode(),))):
                 if txn.get(key, db=db["meta"]) not in [seal(key, one) for one in wanted]:
                     raise ForeignDataError(f"the received database's {key.decode()} is not {wanted[0].decode()!r}")

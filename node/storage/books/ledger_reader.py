@@ -344,7 +344,7 @@ class LedgerReader:
             stored = self._stored(reference)
             if account_number in (int(stored.record["debit_account"]), int(stored.record["credit_account"])):
                 return stored
-        raise UnknownReferenceError(f"{reference:#x} is no applied transfer of account {account_number}")
+        raise UnknownReferenceError(f"{reference:#x} is not an applied transfer of account {account_number}")
 
     @staticmethod
     def _previous(stored: StoredTransfer, account_number: int) -> int:

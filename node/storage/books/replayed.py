@@ -41,7 +41,7 @@ def windows_of(snapshot: Snapshot, problem: Callable[[str], None]) -> Iterator[l
     for position, value in snapshot.batches():
         stored = decode_batch(value)
         if position != stored.position:
-            problem(f"position {stored.position}: the batch is stored as {position}")
+            problem(f"position {stored.position}: the batch is stored as {position}, which is the wrong key")
         window.append(stored)
         size += len(value)
         if size >= WINDOW_BYTES:
@@ -86,7 +86,7 @@ class ReplayedHistory:
         for at in np.flatnonzero(found[batch.recorded] != expected).tolist():
             low, high = (int(word) % (1 << 64) for word in ids[batch.recorded[at]])
             leads = int(found[batch.recorded[at]])
-            self._problem(f"id {high << 64 | low:#034x}: the index leads to {leads:#x}, not to {expected[at]:#x}")
+            self._problem(f"id {high << 64 | low:#034x}: the index points to {leads:#x}, not to {expected[at]:#x}")
 
     def settle(self) -> None:
         """Finish a window: compare its results with the database, and drop them from memory."""
@@ -117,7 +117,7 @@ class ReplayedHistory:
             self.totals[db] += 1
         else:
             found = stored.hex() if stored is not None else "nothing"
-            self._problem(f"{db} {key.hex()}: {found} is stored, the history leads to {value.hex()}")
+            self._problem(f"{db} {key.hex()}: {found} is stored, but replaying the history gives {value.hex()}")
 
     def _compare_handles(self) -> None:
         self.totals["handles"] += self.memtable.handles_more
@@ -139,7 +139,7 @@ class ReplayedHistory:
         for at in np.flatnonzero(found != expected).tolist():
             payment_id = int.from_bytes(keys[at], "little")
             if not self._came_before(payment_id, int(found[at])):
-                leads = f"the index leads to {int(found[at]):#x}, not to {int(expected[at]):#x}"
+                leads = f"the index points to {int(found[at]):#x}, not to {int(expected[at]):#x}"
                 self._problem(f"payment {payment_id:#034x}: {leads}")
 
     def _came_before(self, payment_id: int, reference: int) -> bool:

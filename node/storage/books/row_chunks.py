@@ -127,6 +127,8 @@ def checked_chunks(items: Iterator[tuple[bytes, Any]]) -> Iterator[tuple[int, An
     for key, body in items:
         chunk, (count, rest) = int.from_bytes(key, "big"), divmod(len(body) - _POSITION_BYTES, ROW_BYTES)
         if chunk * CHUNK_ROWS != rows or rest or not 0 < count <= CHUNK_ROWS:
-            raise BrokenHistoryError(f"account rows: what is stored under {bytes(key).hex()} does not fit the others")
+            raise BrokenHistoryError(
+                f"account rows: the chunk stored under {bytes(key).hex()} is out of sequence or has the wrong size"
+            )
         yield chunk, body
         rows += count

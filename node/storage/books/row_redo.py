@@ -67,7 +67,7 @@ def load_rows(snapshot: Snapshot, shelf: ChunkShelf, rows: Rows) -> None:
         positions.append(row_chunks.position_of(body))
     state, first = snapshot.state(), snapshot.rows_position() + 1
     if rows.accounts_total != state.accounts_total:
-        raise BrokenHistoryError(f"{rows.accounts_total} account rows are stored, {state.accounts_total} should be")
+        raise BrokenHistoryError(f"{rows.accounts_total} account rows are stored instead of {state.accounts_total}")
     if first <= state.position:
         known, in_force = np.array(positions, dtype=np.int64), tiers_at(snapshot, first - 1)
         redo = Redo(rows, known, shelf.chunk_rows, in_force, _StoredPast(snapshot), apply_verdicts)

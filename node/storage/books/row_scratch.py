@@ -41,7 +41,7 @@ class _ScratchShelf(MappedShelf):
         rows.drop_stored()
 
     def complain(self, number: int) -> NoReturn:
-        raise BrokenHistoryError(f"the row of account {number} has changed in the temporary file of this check")
+        raise BrokenHistoryError(f"the row of account {number} was corrupted in the temporary file of this check")
 
 
 class Spill:
@@ -76,8 +76,13 @@ def _shelf_in(folder: Path, accounts: int) -> _ScratchShelf | None:
             with tempfile.TemporaryFile(dir=folder) as file:
                 os.posix_fallocate(file.fileno(), 0, size)
                 return _ScratchShelf(mmap.mmap(file.fileno(), size))
-        reason = "too little is free"
+        reason = "too little disk space is free"
     except OSError as error:
         reason = str(error)
-    _log.warning("no temporary file of %d bytes in %s (%s): the check holds all rows in memory", size, folder, reason)
+    _log.warning(
+        "could not create a temporary file of %d bytes in %s (%s), so the check holds all rows in memory",
+        size,
+        folder,
+        reason,
+    )
     return None

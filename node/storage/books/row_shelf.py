@@ -130,7 +130,9 @@ class ChunkShelf(MappedShelf):
         self._check(number // self.chunk_rows)
         if self._is_closed:
             raise BrokenHistoryError(f"the row of account {number} cannot be read, because the ledger is closed")
-        error = StaleRowError(f"the stored row of account {number} is not what was written, under a right checksum")
+        error = StaleRowError(
+            f"the stored row of account {number} is not what was written last, although its checksum is valid"
+        )
         if self._folder is not None and self.stale is None:
             with contextlib.suppress(OSError):  # The next start also compares the state digest.
                 write_durably(self._folder / REBUILD_MARK, str(error).encode())

@@ -113,7 +113,7 @@ class Scrubber:
             return  # It has been archived, and is about to be deleted.
         before = max(self._chain or self._archived, self._archived)
         if key != batch.position or not may_follow(batch.position, batch.entry, before[0]):
-            raise DamagedDataError(f"batch {batch.position} is stored as {key}, behind {before[0]}")
+            raise DamagedDataError(f"batch {batch.position} is stored as {key}, after batch {before[0]}")
         if chain_hash(before[1], batch) != batch.chain_hash:
             raise DamagedDataError(f"batch {batch.position} does not continue the hash chain")
         self._chain = (batch.position, batch.chain_hash)

@@ -74,7 +74,7 @@ def verify_history(
             _compare_indexes(report, snapshot, history)
             days.compare_total()
         if not report.problems and snapshot.state_digest() not in (None, state.state_hash()):
-            report.problem("the state digest of the checkpoint is not what the history leads to")
+            report.problem("the state digest of the checkpoint does not match the history")
     except ReaderCancelledError:
         raise
     except Exception as error:
@@ -158,13 +158,15 @@ class _Days:
             return  # not backfilled yet
         for key, value in expected:
             if self._snapshot.get(closings.NAME, key) != value:
-                self._report.problem(f"{closings.NAME} {key.hex()}: what is stored is not what the history leads to")
+                self._report.problem(
+                    f"{closings.NAME} {key.hex()}: the stored closing balances do not match the history"
+                )
         self._found += len(expected)
 
     def compare_total(self) -> None:
         total = self._snapshot.count(closings.NAME)
         if total != self._found:
-            self._report.problem(f"{closings.NAME}: {total} are stored, the history leads to {self._found}")
+            self._report.problem(f"{closings.NAME}: {total} are stored, but replaying the history gives {self._found}")
 
 
 def _compare_ends(report: VerifyReport, state: LedgerState, durable: DurableState) -> None:
@@ -172,16 +174,18 @@ def _compare_ends(report: VerifyReport, state: LedgerState, durable: DurableStat
     found = DurableState(*totals, state.chain_hash, state.commands_hash)
     for name in ("position", "timestamp_ns", "accounts_total", "transfers_total", "chain_hash", "commands_hash"):
         if getattr(found, name) != getattr(durable, name):
-            report.problem(f"the history ends with {name} {getattr(found, name)!r}, the checkpoint says otherwise")
+            report.problem(
+                f"the history ends with {name} {getattr(found, name)!r}, but the checkpoint has a different value"
+            )
 
 
 def _compare(report: VerifyReport, stored: AppliedBatch, again: AppliedBatch) -> None:
     if not np.array_equal(stored.outcomes, again.outcomes):
-        report.problem(f"position {stored.position}: stored outcomes are not what the entry leads to")
+        report.problem(f"position {stored.position}: stored outcomes differ from those of replaying the entry")
     if stored.expired != again.expired:
-        report.problem(f"position {stored.position}: stored time-outs are not what the entry leads to")
+        report.problem(f"position {stored.position}: stored time-outs differ from those of replaying the entry")
     if stored.timestamp_ns != again.timestamp_ns:
-        report.problem(f"position {stored.position}: the stored time is not what the entry leads to")
+        report.problem(f"position {stored.position}: the stored time differs from that of replaying the entry")
     if stored.chain_hash != again.chain_hash:
         report.problem(f"position {stored.position}: the hash chain is broken")
 
@@ -199,7 +203,7 @@ def _compare_rows(
     stored = Rows(shelf)
     load_rows(snapshot, shelf, stored)
     if (first_chunk := snapshot.chunk(0)) is not None and rows_in(first_chunk)[0].any():
-        report.problem("row 0 is no account's, but it is not stored as zeros")
+        report.problem("row 0 belongs to no account, but it is not stored as zeros")
     for first in range(0, state.accounts_total + 1, ROWS_AT_ONCE):
         if is_unwanted():
             report.problem(f"the check was stopped at account {first}")
@@ -207,7 +211,7 @@ def _compare_rows(
         piece = slice(first, first + ROWS_AT_ONCE)
         again = state.columns[piece]
         for at in np.flatnonzero((RowReader(stored)[piece] != again).any(axis=1)).tolist():
-            report.problem(f"account {first + at}: the stored row is not what its history leads to")
+            report.problem(f"account {first + at}: the stored row does not match its history")
         posted = again[:, [Column.DEBITS_POSTED, Column.CREDITS_POSTED]]
         for at in np.flatnonzero((posted != sums[piece]).any(axis=1)).tolist():
             report.problem(f"account {first + at}: its transfers do not add up to its balance")
@@ -228,7 +232,7 @@ def _compare_ids(report: VerifyReport, snapshot: Snapshot, index: str, expected:
     """Check that the index has no extra IDs. The replay has already checked that none is missing."""
     total = snapshot.check_ids(index)
     if total != expected:
-        report.problem(f"{index}: the index of ids has {total} entries, the history {expected}")
+        report.problem(f"{index}: the ID index has {total} entries, but the history has {expected}")
 
 
 def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerState) -> None:
@@ -240,19 +244,23 @@ def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerStat
     }
     stored = {reference: (*words, *fields.tolist()) for reference, words, fields in snapshot.pending()}
     for reference in sorted(waiting.keys() ^ stored.keys()):
-        report.problem(f"pending transfer {reference:#x}: waits by the history or by the index, but not by both")
+        report.problem(
+            f"pending transfer {reference:#x}: the history and the stored table disagree on whether it is still active"
+        )
     for reference in sorted(waiting.keys() & stored.keys()):
         if waiting[reference] != stored[reference]:
-            report.problem(f"pending transfer {reference:#x}: the stored fields are not what its history leads to")
+            report.problem(f"pending transfer {reference:#x}: the stored fields do not match its history")
 
 
 def _compare_facts(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory) -> None:
     """Check that no profile or handle differs from the replay, and that no database has extra items."""
     for number in sorted(history.unlike_stored):
-        report.problem(f"account {number}: the stored profile is not what its history leads to")
+        report.problem(f"account {number}: the stored profile does not match its history")
     for handle in sorted(history.handles_unlike_stored):
-        report.problem(f"handle {'|'.join(map(str, handle))}: it names another account than its history leads to")
+        report.problem(f"handle {'|'.join(map(str, handle))}: the stored account does not match the history")
     history.totals["profiles"] = history.state.accounts_total
     for db in (*LOOKED_UP, "profiles", "handles"):
         if snapshot.count(db) != history.totals[db]:
-            report.problem(f"{db}: {snapshot.count(db)} are stored, the history leads to {history.totals[db]}")
+            report.problem(
+                f"{db}: {snapshot.count(db)} are stored, but replaying the history gives {history.totals[db]}"
+            )

@@ -26,5 +26,5 @@ def unseal(db: str, key: Any, stored: Any) -> Any:
     """Verify a stored value's checksum and return the value without it. Raise DamagedDataError if it is wrong."""
     value = stored[:-SEAL_BYTES]
     if len(stored) < SEAL_BYTES or crc32(value, crc32(key)).to_bytes(SEAL_BYTES, "little") != stored[-4:]:
-        raise DamagedDataError(f"{db} {bytes(key).hex()} does not fit its checksum")
+        raise DamagedDataError(f"{db} {bytes(key).hex()} does not match its checksum")
     return value

@@ -24,8 +24,8 @@ def why_kept_away(folder: Path) -> str:
     except FileNotFoundError:
         return ""
     return (
-        f"this node has stopped because its ledger is not that of the others ({reason}), and takes no part until "
-        f"somebody has looked. Move everything that is in {folder} to another place, for whoever finds out why: with "
-        f"an empty folder the node joins anew and gets the others' ledger. Only if its own is known to be right: "
-        f"remove {folder / MARK}"
+        f"this node has stopped because its ledger differs from the other nodes' ({reason}), and it stays "
+        f"down until an operator has investigated. Move everything in {folder} to another place and keep "
+        "it for the investigation: with an empty folder, the node rejoins and receives the other nodes' "
+        f"ledger. Only if you know that its own ledger is right: remove {folder / MARK}"
     )

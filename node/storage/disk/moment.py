@@ -107,7 +107,9 @@ class Moment:
         page = self._page(number)
         magic, version, _, _, free, _, last_page, txn_id = _META.unpack_from(page, _PAGE.size)
         if (magic, version) != (_MAGIC, _VERSION):
-            raise UnknownPagesError(f"page {number} begins with {magic:x}, version {version}")
+            raise UnknownPagesError(
+                f"LMDB meta page {number} begins with the unsupported magic number {magic:x}, version {version}"
+            )
         return _Meta(page, txn_id, last_page, _TREE.unpack(free)[-1])
 
     def _free_pages(self, number: int) -> Iterator[Int64s]:
@@ -120,7 +122,7 @@ class Moment:
         page = self._page(number)
         own_number, _, flags, index_end, _ = _PAGE.unpack_from(page)
         if own_number != number or not flags & (_BRANCH | _LEAF):
-            raise UnknownPagesError(f"page {number} says that it is {own_number}, of kind {flags:x}")
+            raise UnknownPagesError(f"page {number} has the page number {own_number} and flags {flags:x} in its header")
         for (at,) in struct.iter_unpack("<H", page[_PAGE.size : index_end]):
             low, high, rest, key_bytes = _NODE.unpack_from(page, at)
             value = page[at + _NODE.size + key_bytes :]

@@ -130,7 +130,7 @@ def entries_of(group: Group, data: Bytes, first: int, last: int) -> list[tuple[i
         term, size, crc = group.rows[index - group.first]
         entry = bytes(view[at : at + size])
         if len(entry) != size or crc_of(index, term, entry) != crc:
-            raise RaftLogCorruptError(f"entry {index} does not fit its checksum")
+            raise RaftLogCorruptError(f"entry {index} does not match its checksum")
         entries.append((term, entry))
         at += size
     return entries

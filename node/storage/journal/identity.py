@@ -66,14 +66,14 @@ def check_identity(folder: Folder, key: bytes) -> None:
     if IDENTITY not in folder.names():
         raise RaftLogCorruptError(f"the journal's {IDENTITY} is gone")
     if not _checked_body(folder).startswith(key):
-        raise RaftLogCorruptError(f"the journal's {IDENTITY} is another one")
+        raise RaftLogCorruptError(f"the journal's {IDENTITY} has been replaced by another one")
 
 
 def _checked_body(folder: Folder) -> bytes:
     stored = content_of(folder, IDENTITY)
     body = stored[_CRC.size :]
     if stored[: _CRC.size] != _CRC.pack(crc32(body)):
-        raise RaftLogCorruptError(f"the journal's {IDENTITY} does not fit its checksum")
+        raise RaftLogCorruptError(f"the journal's {IDENTITY} does not match its checksum")
     return body
 
 
@@ -109,7 +109,7 @@ class SyncedNote:
             taken = self.number
             if self._read() >= taken:
                 return
-        raise RaftLogCorruptError(f"the journal's note of its last sync, {taken}, does not fit its checksum")
+        raise RaftLogCorruptError(f"the journal's note of its last sync, {taken}, does not match its checksum")
 
     def close(self) -> None:
         self._file.close()

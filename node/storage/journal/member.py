@@ -103,7 +103,7 @@ def encode_member(member: Member) -> bytes:
 def decode_member(value: bytes) -> Member:
     text = value[4:]
     if crc32(text).to_bytes(4, "little") != value[:4]:
-        raise MemberRecordError("the membership record does not fit its checksum")
+        raise MemberRecordError("the membership record does not match its checksum")
     voter, since, starts, peers, *later = json.loads(text)  # older records lack the last two
     began, cluster = [*later, (), ()][:2]
     seen = {

@@ -48,7 +48,7 @@ class OldJournal:
                 term, crc = _ENTRY.unpack_from(cursor.value())
                 data = bytes(cursor.value()[_ENTRY.size :])
                 if crc_of(index, term, data) != crc:
-                    raise RaftLogCorruptError(f"entry {index} does not fit its checksum")
+                    raise RaftLogCorruptError(f"entry {index} does not match its checksum")
                 yield term, data
                 found = cursor.next()
 
@@ -91,6 +91,6 @@ def _decode_state(state: bytes) -> tuple[int, int, int, int, str]:
     *numbers, crc = _STATE.unpack_from(state)
     vote = state[_STATE.size :]
     if crc32(state[:_NUMBERS_BYTES] + vote) != crc:
-        raise RaftLogCorruptError("term, vote and commit do not fit their checksum")
+        raise RaftLogCorruptError("term, vote and commit do not match their checksum")
     term, commit, base_index, base_term = numbers
     return term, commit, base_index, base_term, vote.decode()

@@ -129,7 +129,7 @@ class RaftLog:
 
     def read(self, first: int, count_max: int, bytes_max: int) -> list[tuple[int, bytes]]:
         if first <= self.base_index:
-            raise RaftLogError(f"entry {first} was compacted away; the journal starts behind {self.base_index}")
+            raise RaftLogError(f"entry {first} was compacted away; the journal starts after {self.base_index}")
         last = min(self.last_index, first + count_max - 1)
         entries = self._read_disk(first, min(last, self._memory_first - 1), bytes_max)
         bytes_max -= sum([len(data) for _, data in entries])
@@ -343,7 +343,7 @@ class RaftLog:
             if group.number != number + 1:
                 self._forget_all()
             elif group.first > max(self.last_index, group.state.base_index) + 1:
-                raise RaftLogCorruptError(f"entry {group.first} follows entry {self.last_index}")
+                raise RaftLogCorruptError(f"the journal has a gap: entry {group.first} follows entry {self.last_index}")
             self._load_group(group)
             number, member = group.number, group.state.member
         if member:
@@ -372,7 +372,8 @@ class RaftLog:
             raise RaftLogCorruptError(f"entries {self.base_index + 1} to {first - 1} are missing")
         if self.commit_index > self.last_index or self.term < self.last_term:
             raise RaftLogCorruptError(
-                f"commit {self.commit_index}, term {self.term} do not fit last entry {self.last_index}/{self.last_term}"
+                f"commit {self.commit_index} and term {self.term} are inconsistent with the last entry, "
+                f"{self.last_index} of term {self.last_term}"
             )
 
     def _adopt(self, old: OldJournal) -> None:

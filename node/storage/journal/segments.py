@@ -75,7 +75,9 @@ class Segments:
                 if damaged:
                     break
                 if group.number <= self.number:
-                    raise RaftLogCorruptError(f"group {group.number} of {name_of(segment)} follows {self.number}")
+                    raise RaftLogCorruptError(
+                        f"the journal is out of order: group {group.number} of {name_of(segment)} follows {self.number}"
+                    )
                 self.number, self._end, newest = group.number, group.place.block + group.place.blocks, group
                 self.used[segment] = self._end
                 yield group
@@ -122,7 +124,7 @@ class Segments:
             try:
                 for group, damaged in walk(file, self._key, segment, block, stop):
                     if damaged:
-                        raise RaftLogCorruptError(f"entry {damaged} does not fit its checksum")
+                        raise RaftLogCorruptError(f"entry {damaged} does not match its checksum")
                     block += group.place.blocks
                     size += group.place.blocks * BLOCK
             finally:

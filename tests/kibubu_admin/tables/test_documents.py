@@ -48,7 +48,7 @@ def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
     [
         ("tariff", TARIFF.replace("13/04", "03/04"), "line 2, effective_date: '03/04/2027' may be"),
         ("tariff", TARIFF.replace("15%", ""), "excise_percent: missing"),
-        ("tariff", TARIFF.replace("Free", ""), "line 3, fee: '' is no amount"),
+        ("tariff", TARIFF.replace("Free", ""), "line 3, fee: '' is not a valid amount"),
         ("tariff", TARIFF.replace("Free,,", "0,,KES"), "line 3, currency: must be 'NGN' as above"),
         ("tariff", TARIFF.replace("pay_bill", "name"), "line 4, kind: "),
         ("tiers", TIERS.replace("daily", "dayly"), "column 'dayly limit' holds numbers but is not a known column"),

@@ -55,27 +55,27 @@ def test_shillings_without_cents(tmp_path: Path) -> None:
         ("phone,salary,net pay\n", "'salary' and 'net pay' may both be the amount"),
         ("phone,amount (USD)\n0712000001,5", "must be in KES, and the column's title is 'amount (USD)'"),
         ("phone,amount,currency\n0712000001,5,ugx", "line 2, currency: must be the batch's, KES"),
-        ("0712000002,5,\n" + HEAD + "0712000001,5,", "line 1: looks like a row, above the header"),
+        ("0712000002,5,\n" + HEAD + "0712000001,5,", "line 1: looks like a row, but is above the header"),
         (HEAD + "0712000001,5,\n+254 712 000 001,6,", "line 3, phone: is on line 2 already"),
         (HEAD + "2.54712E+11,5,", "is '2.54712E+11': a spreadsheet has rounded"),
         (HEAD + "0712000001,5,\n0712000002,6,Total", "line 3: the total of KES 6.00 is not the sum"),
         (HEAD + "0712000001,5,\n0712000002,6,\n0712000003,11,Eunice Sum", "line 4, amount: is the sum of the lines"),
-        (HEAD + "0712000001,USD 5,", "'USD 5' is no amount"),
+        (HEAD + "0712000001,USD 5,", "'USD 5' is not a valid amount"),
         (HEAD + "0712000001,2,000.50", "2,000.50 may be one amount or two cells"),
         (HEAD + "0712000001,5.000,\n0712000002,49.50,", "line 2, amount: '5.000' may be 5000 or about 5.00"),
         (HEAD + "0712000001,5,\nTotal,6,", "line 3: the total of KES 6.00 is not the sum of the lines above it, KES 5"),
         (HEAD, "the file has no rows"),
         (HEAD + "254712000001,500,\n25471200000x,500,\n", "line 3, phone: must be a phone number, is '25471200000x'"),
-        (HEAD + "254712000001,5 00,\n", "line 2, amount: '5 00' is no amount"),
+        (HEAD + "254712000001,5 00,\n", "line 2, amount: '5 00' is not a valid amount"),
         ("phone;amount\n254712000001;5,000\n", "line 2, amount: '5,000' may be 5000 or about 5.00"),
-        (HEAD + "254712000001,-5,\n", "line 2, amount: '-5' is no amount"),
+        (HEAD + "254712000001,-5,\n", "line 2, amount: '-5' is not a valid amount"),
         (HEAD + "254712000001,0,\n", "line 2, amount: the amount must be more than zero"),
         (HEAD + "254712000001,1.005,\n", "line 2, amount"),
         (HEAD + "254712000001,5," + "é" * 141 + "\n", "line 2, reference: at most 140 characters"),
         (HEAD + "254712000001\n", "line 2, amount"),
-        (HEAD + "254712000001,5,a,b\n", "line 2, phone: the line has more fields than the first"),
+        (HEAD + "254712000001,5,a,b\n", "line 2, phone: the line has more fields than the header"),
         (HEAD + "254712000001,5,\n254712000001,6,\n", "line 3, phone: is on line 2 already"),
-        (HEAD + '254712000001,"5\n', "line 2: is no CSV"),
+        (HEAD + '254712000001,"5\n', "line 2: is not valid CSV"),
     ],
 )
 def test_a_mistake_names_its_line_and_field(tmp_path: Path, text: str, said: str) -> None:
@@ -91,7 +91,7 @@ def test_many_mistakes_are_told_at_once_and_not_without_end(tmp_path: Path) -> N
     assert len(told) == 20
     assert told[:3] == [
         "line 2, phone: must be a phone number, is 'x': a phone number has 6 to 15 digits",
-        "line 2, amount: 'y' is no amount: write KES with at most 2 decimals, such as 500 or 49.50",
+        "line 2, amount: 'y' is not a valid amount: write KES with at most 2 decimals, such as 500 or 49.50",
         "line 3, phone: must be a phone number, is 'x': a phone number has 6 to 15 digits",
     ]
 

@@ -51,7 +51,7 @@ async def test_whole_days_move_once_they_are_old_enough(served: Served, after_da
 async def test_a_move_by_age_that_fails_is_a_problem(served: Served) -> None:
     with closing(Archiver(served.node.store, 1, reserve_bytes=1 << 60)) as archiver:
         await archiver.look()
-        assert "has no room" in archiver.state().problems[0]
+        assert "too little free space" in archiver.state().problems[0]
         assert [metric.samples[0].value for metric in archiver.collect()] == [1]
 
 

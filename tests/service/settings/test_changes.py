@@ -124,7 +124,7 @@ def test_every_kind_is_looked_at(node: OneNode) -> None:
 def test_a_document_with_the_clock_of_another_country_is_taken_for_a_slip(node: OneNode) -> None:
     kenya = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
     tariff, tier = (body.replace(b'"KES"', b'"NGN"').replace(b"= 404", b"= 566") for body in (kenya, TIER))
-    complaint = "utc_offset_minutes: is 180, but the days of NGN end by 60"
+    complaint = "utc_offset_minutes: is 180, but the country of NGN has the UTC offset 60"
     assert changes(node, "tariff", tariff).unusual == [complaint]
     assert changes(node, "tiers", tier).unusual == [f"tier 1, {complaint}"]
     assert changes(node, "tiers", TIER.replace(b"KES", b"USD").replace(b"180", b"120")).unusual == []  # of no country

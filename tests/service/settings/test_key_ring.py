@@ -93,7 +93,7 @@ async def test_a_successor_waits_for_all_nodes_and_then_ends_one_without_it(
 def test_a_running_node_takes_only_a_whole_file_with_all_its_keys(key_file: KeyFile, tmp_path: Path) -> None:
     before = key_file.keys
     longer = content_of([*before, b"4" * 32])
-    for content, problem in ((PIN_KEY, "lacks a key"), (b"4" * 32, "lacks a key"), (longer[:-9], "not whole")):
+    for content, problem in ((PIN_KEY, "lacks a key"), (b"4" * 32, "lacks a key"), (longer[:-9], "truncated")):
         write_secret(tmp_path / "keys" / "pin.key", content)
         key_file.reload()
         assert (key_file.keys, problem in key_file.problem) == (before, True)

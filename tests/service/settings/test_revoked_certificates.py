@@ -42,7 +42,9 @@ async def test_a_withdrawn_certificate_opens_nothing_and_its_successor_is_taken_
             withdraw(books.node, "operator/baraka")
             assert await amina.language("254712000001", "KES", deadline_s=60) == ""
             withdraw(books.node, "operator/amina", LATER)  # no date refuses what is issued after the document
-            with pytest.raises(NotAppliedError, match="refused for now: this certificate was withdrawn"):
+            with pytest.raises(
+                NotAppliedError, match="permission denied at the moment: this certificate was withdrawn"
+            ):
                 await amina.language("254712000001", "KES", deadline_s=60)
             with pytest.raises(InvalidRequestError, match="this certificate was withdrawn"):
                 [page async for page in pages]

@@ -211,7 +211,7 @@ day = 1500
             r"tier\[0\].payment_minimum: is more than payment_maximum",
         ),
         (TIERS.replace(b'"one"', b'""'), r"tier\[0\].name: must be a text of 1 to 40 characters"),
-        (TIERS.replace(b"number = 1", b"number = 2"), "tier: 1 is missing; accounts may have it"),
+        (TIERS.replace(b"number = 1", b"number = 2"), "tier: 1 is missing; a tier can be changed"),
         (TIERS.replace(b"KES", b"UGX"), "tier: 1 must keep its currency"),
     ],
 )

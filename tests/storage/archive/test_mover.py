@@ -60,7 +60,7 @@ def test_nothing_moves_while_the_first_release_may_take_part(tmp_path: Path) -> 
     node = OneNode(tmp_path)
     node.people()
     with closing(node.store):
-        with pytest.raises(NotMovedError, match="upgrade all first"):
+        with pytest.raises(NotMovedError, match="upgrade all nodes first"):
             move(node.store)
         assert (format_of(node), files_of(node.store)) == (b"kibubu-ledger-6", {})
 
@@ -106,7 +106,7 @@ def test_a_disk_that_fills_up_at_any_step_is_left_as_it_was(node: OneNode) -> No
             with pytest.raises(NotMovedError, match="No space left"):
                 move(node.store)
         assert (files_of(node.store), in_lmdb(node.store)) == ({}, node.store.applied_position)
-    with pytest.raises(NotMovedError, match="has no room"):
+    with pytest.raises(NotMovedError, match="too little free space"):
         Mover(node.store, reserve_bytes=1 << 60).move_next(ALL)
     assert not files_of(node.store)
 

@@ -81,6 +81,6 @@ def test_tables_and_strangers_are_looked_at_too(node: OneNode) -> None:
     move(node.store)
     path, scrubber = oldest_file(node.store, "transfers"), ArchiveScrubber(node.store)
     stranger = path.rename(path.with_name("transfers-copy.parquet"))
-    assert scrubber.check() == [f"{path} is missing", f"{stranger} is no file of this ledger: move it away"]
+    assert scrubber.check() == [f"{path} is missing", f"{stranger} does not belong to this ledger: move it away"]
     stranger.rename(path)
     assert scrubber.check() == []

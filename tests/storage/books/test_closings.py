@@ -154,9 +154,9 @@ def test_the_proof_of_the_books_covers_the_days(store: LedgerStore, tmp_path: Pa
         database = env.open_db(b"days", txn=txn)
         key, value = next((key, value) for key, value in txn.cursor(database) if key[6:] != bytes(8))
         if wrong == "a balance":
-            said = f"days {key.hex()}: what is stored is not what the history leads to"
+            said = f"days {key.hex()}: the stored closing balances do not match the history"
         else:
-            key, said = key[:6] + b"\xff" * 8, "are stored, the history leads to"
+            key, said = key[:6] + b"\xff" * 8, "are stored, but replaying the history gives"
         txn.put(key, seal(key, value[:8] + b"\x01" + value[9:-4]), db=database)  # under a right seal
     again = open_store(tmp_path, map_bytes=MAP_BYTES)
     (problem,) = again.verify().problems

@@ -126,9 +126,9 @@ def test_a_flipped_bit_is_found_when_it_is_read(index: Index) -> None:
         assert cursor.first()
         key, value = cursor.item()
         txn.put(key, value[:40] + bytes([value[40] ^ 4]) + value[41:], db=index.db["ids"])
-    with pytest.raises(BrokenHistoryError, match="does not fit its checksum"):
+    with pytest.raises(BrokenHistoryError, match="does not match its checksum"):
         index.find([5])
-    with pytest.raises(BrokenHistoryError, match="does not fit its checksum"):
+    with pytest.raises(BrokenHistoryError, match="does not match its checksum"):
         index.all()
 
 

@@ -340,5 +340,5 @@ def test_digest_left_behind_by_an_older_release_is_ignored(tmp_path: Path) -> No
 def test_verify_reports_a_wrong_digest(tmp_path: Path) -> None:
     store = lagging_store(tmp_path)
     store.database.finish_rebuild(store.applied_position, {}, bytes(32))
-    assert store.verify().problems == ["the state digest of the checkpoint is not what the history leads to"]
+    assert store.verify().problems == ["the state digest of the checkpoint does not match the history"]
     store.close()

@@ -128,7 +128,7 @@ def test_missing_batch_is_found(node: OneNode, tmp_path: Path) -> None:
         database = env.open_db(b"batches")
         with env.begin(write=True, db=database) as txn:
             assert txn.delete((5).to_bytes(8, "big"))
-    with pytest.raises(DamagedDataError, match="batch 6 is stored as 6, behind 4"):
+    with pytest.raises(DamagedDataError, match="batch 6 is stored as 6, after batch 4"):
         run_pass(Scrubber(open_ledger(tmp_path)))
 
 

@@ -187,7 +187,7 @@ def test_names_and_handles_that_changed_later_are_proven(tmp_path: Path) -> None
     key = (1).to_bytes(8, "big")
     before = content("profiles", items[key]).replace(b"Akinyi", b"Otieno O.")
     report = planted(tmp_path / "books", tmp_path / "copy", "profiles", put_sealed("profiles", key, before))
-    assert report.problems == ["account 1: the stored profile is not what its history leads to"]
+    assert report.problems == ["account 1: the stored profile does not match its history"]
 
 
 def test_a_changed_state_is_found(books: Path, tmp_path: Path) -> None:
@@ -201,10 +201,10 @@ def test_the_report_names_what_is_wrong(books: Path, tmp_path: Path) -> None:
     key, value = items_of(books, "rows")[0]
     change = put_sealed("rows", key, flipped(content("rows", value), 8 + 2 * COLUMN_COUNT * 8 + 4 * 8, 0))
     report = planted(books, tmp_path / "copy", "rows", change)
-    assert report.problems == ["account 2: the stored row is not what its history leads to"]
+    assert report.problems == ["account 2: the stored row does not match its history"]
     key, value = items_of(books, "ids")[0]
     report = planted(books, tmp_path / "copy", "ids", lambda txn: txn.put(key, flipped(value, 9, 0)))
-    assert ["does not fit its checksum" in problem for problem in report.problems] == [True]
+    assert ["does not match its checksum" in problem for problem in report.problems] == [True]
 
 
 def test_an_id_that_leads_elsewhere_is_named(books: Path, tmp_path: Path) -> None:
@@ -214,7 +214,7 @@ def test_an_id_that_leads_elsewhere_is_named(books: Path, tmp_path: Path) -> Non
     body[2 * len(body) // 3] ^= 1  # the first reference
     bad = zlib.crc32(bytes(body)).to_bytes(4, "little") + value[4:8] + bytes(body)
     report = planted(books, tmp_path / "copy", "ids", lambda txn: txn.put(key, bad))
-    assert report.problems[0] == f"id {1:#034x}: the index leads to 0x20001, not to 0x20000"
+    assert report.problems[0] == f"id {1:#034x}: the index points to 0x20001, not to 0x20000"
 
 
 def test_what_is_remembered_does_not_grow_with_the_history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

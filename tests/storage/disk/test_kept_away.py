@@ -39,9 +39,9 @@ def test_a_node_whose_ledger_differs_does_not_start_again(tmp_path: Path, monkey
     replica.die(config, StateDiffersError("n2 and n3 agree on another ledger at position 5000 than this node has"))
     assert len(said) == 1
     for _ in range(2):
-        with pytest.raises(DamagedFolderError, match=r"n2 and n3 agree.*has looked.*joins anew"):
+        with pytest.raises(DamagedFolderError, match=r"n2 and n3 agree.*has investigated.*rejoins"):
             open_data_folder(folder, CONFIG, alone=False)
-    with pytest.raises(BackupError, match="not that of the others"):
+    with pytest.raises(BackupError, match="differs from the other nodes"):
         take(folder, tmp_path / "backup", CONFIG)
     assert not (tmp_path / "backup").exists()
     (folder / MARK).unlink()  # somebody has looked

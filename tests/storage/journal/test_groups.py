@@ -67,7 +67,7 @@ def test_every_flipped_bit_of_head_and_entries_is_found() -> None:
         group = decode_group(KEY, 100, 9, flipped)
         assert group is None or damaged_entry(group, flipped) > 0
         if group is not None:
-            with pytest.raises(RaftLogCorruptError, match=r"entry 4[12] does not fit"):
+            with pytest.raises(RaftLogCorruptError, match=r"entry 4[12] does not match"):
                 entries_of(group, flipped[group.head_bytes :], 41, 42)
 
 

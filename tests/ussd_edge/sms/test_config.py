@@ -140,7 +140,7 @@ def test_without_customer_care_it_starts_and_warns(tmp_path: Path, caplog: pytes
 def test_a_secret_that_others_can_read_is_refused(tmp_path: Path) -> None:
     path = written(tmp_path, GOOD + HTTP)
     (tmp_path / "secret").chmod(0o644)
-    with pytest.raises(ConfigError, match="closed to other users"):
+    with pytest.raises(ConfigError, match="inaccessible to other users"):
         load_config(path)
 
 
