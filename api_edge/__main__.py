@@ -12,7 +12,7 @@ from kibubu_client import Client
 from kibubu_client.tls_source import source_of
 from kibubu_process import http
 from kibubu_process.open_files import allow_files
-from kibubu_process.small_calls import rest_collector
+from kibubu_process.small_calls import freeze_startup_objects
 from kibubu_process.start import begin, refuse
 
 
@@ -31,7 +31,7 @@ def main() -> int:
     except ValueError as error:
         refuse("api", error)
     allow_files()  # each callback in flight needs its own connection
-    rest_collector()
+    freeze_startup_objects()
     http.serve(app.asgi, config.http_address, connections_max=CONNECTIONS_MAX, stop_s=STOP_S, tls=config.https)
     return 0
 

@@ -25,8 +25,8 @@ from api_edge.sandbox.sandbox import Sandbox
 from api_edge.settings import EdgeSettings
 from kibubu_client import Client
 from kibubu_process.addresses import caller_address
+from kibubu_process.payment_tracing import TRACER, submission_span_id
 from kibubu_process.readiness import Readiness
-from kibubu_process.trail import TRAIL, submission_span_id
 
 _NO_CREDENTIAL, _NO_KEY = Credential(), Key()
 _url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always use the same URL
@@ -135,7 +135,7 @@ class Request:
         submission.credential.CopyFrom(self.credential)  # the constructor would encode and decode them
         submission.order.CopyFrom(order)
         client, sandbox = self.edge.client, self.edge.settings.sandbox
-        started_ns = time.time_ns() if TRAIL.is_on else 0
+        started_ns = time.time_ns() if TRACER.is_on else 0
         answer = await (client.submit_operation(submission) if sandbox is None else sandbox.submit(client, submission))
         raise_refusal(answer)
         self.has_submitted = True
@@ -147,9 +147,9 @@ class Request:
         """Record the submission as a trace span. The trace ID is the operation's ID, which its payment shares."""
         operation_id = answer.operation.operation_id
         span_id = 0 if answer.duplicate else submission_span_id(operation_id)
-        step = TRAIL.begin(operation_id, started_ns=started_ns, span_id=span_id)
+        step = TRACER.begin(operation_id, started_ns=started_ns, span_id=span_id)
         kind = order.WhichOneof("kind") or ""
-        TRAIL.end("submit", step, {"dialect": self.dialect, "order": kind, "duplicate": answer.duplicate})
+        TRACER.end("submit", step, {"dialect": self.dialect, "order": kind, "duplicate": answer.duplicate})
 
     async def operation(
         self, *, operation_id: bytes | None = None, idempotency_key: str | None = None, receipt: str | None = None

@@ -37,12 +37,12 @@ from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
 from kibubu_process.logs import log_refusal
+from kibubu_process.observability import start_observability
+from kibubu_process.payment_tracing import TRACER
 from kibubu_process.reloading import Reloader, survive_sighup
 from kibubu_process.settings import host_and_port
-from kibubu_process.small_calls import read_calls_where_they_are_taken, rest_collector
+from kibubu_process.small_calls import freeze_startup_objects, poll_in_serving_thread
 from kibubu_process.start import serve_metrics
-from kibubu_process.trail import TRAIL
-from kibubu_process.watching import begin_watching
 from node.ledger import features
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probability
 from node.ledger.statuses import FraudDecision
@@ -197,7 +197,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             self._metrics.note(scored, time.perf_counter() - started_at)
             # runs after the response has been sent
             asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)
-        if TRAIL.is_on:
+        if TRACER.is_on:
             asyncio.get_running_loop().call_soon(note_scores, request, scored.decisions.tobytes(), version, started_at)
         return fraud_pb2.ScoreResponse(
             probabilities=scored.probabilities.astype("<f4", copy=False).tobytes(),
@@ -316,7 +316,7 @@ async def serve(config: FraudConfig, model: Model) -> None:
     serve_metrics(host_and_port(config.metrics_address), registry)
     rows = warm_up(model)
     _log.info("up to %d rows are scored by the compiled trees, more by CatBoost", rows)
-    rest_collector()
+    freeze_startup_objects()
     await server.start()
     await server_health.set("", health_pb2.HealthCheckResponse.SERVING)
     _log.info("fraud sidecar serves model %s on %s", model.sha256[:8], config.grpc_address)
@@ -332,9 +332,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m fraud.serve", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the sidecar's TOML file")
     arguments = parser.parse_args()
-    read_calls_where_they_are_taken()
+    poll_in_serving_thread()
     try:
-        begin_watching("fraud", arguments.config)
+        start_observability("fraud", arguments.config)
         config = load_config(arguments.config)
         uvloop.run(serve(config, load_model(config.model_dir)))
     except (ConfigError, ModelError, OSError) as error:

@@ -1,4 +1,4 @@
-"""Records the sidecar's scoring step in each payment's trace (kibubu_process/trail.py)."""
+"""Records the sidecar's scoring step in each payment's trace (kibubu_process/payment_tracing.py)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 
 from kibubu.fraud.v1 import fraud_pb2
 
-from kibubu_process.trail import TRAIL
+from kibubu_process.payment_tracing import TRACER
 from node.ledger.statuses import FraudDecision
 
 _ID_BYTES = 16
@@ -22,5 +22,5 @@ def note_scores(request: fraud_pb2.ScoreRequest, decisions: bytes, model_version
     model = f"{model_version:08x}"
     for payment_id, parent, decision in zip(request.payment_ids, request.parent_span_ids, decisions, strict=False):
         if len(payment_id) == _ID_BYTES:
-            step = TRAIL.begin(payment_id, parent, started_ns=started_ns)
-            TRAIL.end("score", step, {"decision": _NAMES[decision], "model": model, "batch_rows": len(decisions)})
+            step = TRACER.begin(payment_id, parent, started_ns=started_ns)
+            TRACER.end("score", step, {"decision": _NAMES[decision], "model": model, "batch_rows": len(decisions)})

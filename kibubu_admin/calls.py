@@ -23,7 +23,7 @@ from kibubu_client.attempts import (
     Route,
     failure_of,
 )
-from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
+from kibubu_client.channels import COMMAND_TO_NODE, Callee, TlsIdentity
 from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.reasons import METADATA
 
@@ -49,7 +49,7 @@ class Caller:
         """
         self._options = _FAR if is_far else {}
         self._addresses = tuple(addresses)
-        self._shown = Shown(tls, key)
+        self._shown = TlsIdentity(tls, key)
         self._deadline_s = deadline_s
         self._channels: dict[str, grpc.Channel] = {}
         self._route = Route(self._addresses, follows_unlisted=True)

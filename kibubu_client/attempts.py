@@ -55,7 +55,7 @@ class Route:
     def __init__(self, addresses: tuple[str, ...], *, follows_unlisted: bool = False) -> None:
         """Start at the first address. With `follows_unlisted`, also try a named leader that is not in `addresses`."""
         self.address = addresses[0]
-        # The one call that tries other nodes while this node does not respond (see rescue.py).
+        # The one call that tries other nodes while this node does not respond (see hedging.py).
         self.scout: object | None = None
         self._addresses = addresses
         self._follows_unlisted = follows_unlisted

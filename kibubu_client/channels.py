@@ -71,7 +71,7 @@ TO_PEER = Callee(
 )
 
 
-class Shown:
+class TlsIdentity:
     """The certificate, private key and trusted CAs with which one channel or server was created.
 
     If the key file is encrypted, pass the decrypted PEM as `key`.
@@ -133,7 +133,7 @@ def server_credentials(files: Files) -> grpc.ServerCredentials:
 
     Replaced TLS files apply from the next connection. Raise OSError if a file is missing.
     """
-    shown = Shown(files)
+    shown = TlsIdentity(files)
 
     def configuration() -> grpc.ServerCertificateConfiguration:
         return grpc.ssl_server_certificate_configuration([(shown.key, shown.cert)], root_certificates=shown.ca)

@@ -1,4 +1,4 @@
-"""Sends calls to the leader. `attempts.py` decides on retries, and `rescue.py` handles an unresponsive node."""
+"""Sends calls to the leader. `attempts.py` decides on retries, and `hedging.py` handles an unresponsive node."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import grpc
 from kibubu.streams.v1 import streams_pb2_grpc
 
 from kibubu_client.attempts import Attempts, Ending, Route, failure_of
-from kibubu_client.channels import TO_NODE, Shown, TlsFiles
+from kibubu_client.channels import TO_NODE, TlsFiles, TlsIdentity
 from kibubu_client.errors import (
     InvalidRequestError,
     KibubuError,
@@ -19,8 +19,8 @@ from kibubu_client.errors import (
     OlderReleaseError,
     UnknownOutcomeError,
 )
+from kibubu_client.hedging import HedgedRequest
 from kibubu_client.reasons import METADATA
-from kibubu_client.rescue import Rescue
 from kibubu_client.streams import STREAMED_METHODS, StreamedMethod
 
 RELOAD_EVERY_S = 1.0  # a call checks the TLS files if they have not been checked for this long
@@ -35,7 +35,7 @@ class LeaderCaller:
         """Connect to the nodes at `addresses`. If the key file is encrypted, pass the decrypted PEM as `key`."""
         if not addresses:
             raise ValueError("addresses: at least one node is needed")
-        self._shown = Shown(tls, key)
+        self._shown = TlsIdentity(tls, key)
         self._addresses = tuple(addresses)
         self._channels = self._connected()
         self._next: dict[str, grpc.aio.Channel] = {}  # channels with newer TLS files, still connecting
@@ -144,13 +144,15 @@ class LeaderCaller:
             if pause_s := attempts.move_on(address, failure):
                 await asyncio.sleep(pause_s)
 
-    def _rescue(self, call: Any, address: str, stub: type[Any], method: str, request: Any, timeout_s: float) -> Rescue:
+    def _rescue(
+        self, call: Any, address: str, stub: type[Any], method: str, request: Any, timeout_s: float
+    ) -> HedgedRequest:
         others = [other for other in self._addresses if other != address]
 
         def ask(other: str) -> Any:
             return self._method(other, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
 
-        return Rescue(self._route, call, others, ask)
+        return HedgedRequest(self._route, call, others, ask)
 
     def _method(self, address: str, stub: type[Any], method: str) -> Any:
         key = (address, stub, method)

@@ -33,7 +33,7 @@ def serve(
     There is no access log, because requests contain PINs and tokens. The client address is that of the connection;
     `kibubu_process.addresses` interprets forwarding headers.
     """
-    protocol: Any = functools.partial(WholeAnswers, request_s=request_s, silent={})
+    protocol: Any = functools.partial(TimedHttpProtocol, request_s=request_s, silent={})
     uvicorn.run(
         app, host=address[0], port=address[1], loop="uvloop", http=protocol, ws="none", lifespan="on",
         access_log=False, log_config=None, server_header=False, proxy_headers=False, limit_concurrency=connections_max,
@@ -42,7 +42,7 @@ def serve(
     )  # fmt: skip
 
 
-class WholeAnswers(HttpToolsProtocol):
+class TimedHttpProtocol(HttpToolsProtocol):
     """uvicorn's HTTP protocol, with combined writes and time-outs for slow clients.
 
     uvicorn sends a response's headers and body as two packets. This class sends them together.
@@ -52,7 +52,7 @@ class WholeAnswers(HttpToolsProtocol):
     connection that has been idle for longest to admit a new one.
     """
 
-    def __init__(self, *args: Any, request_s: float, silent: dict[WholeAnswers, None], **more: Any) -> None:
+    def __init__(self, *args: Any, request_s: float, silent: dict[TimedHttpProtocol, None], **more: Any) -> None:
         super().__init__(*args, **more)
         self._request_s = request_s
         self._silent = silent  # the connections that are waiting for their clients, longest idle first

@@ -9,7 +9,7 @@ GRPC_EXPERIMENTS, POLL_IN_THE_CALLER = "GRPC_EXPERIMENTS", "-event_engine_listen
 _COLLECT_AFTER = (50_000, 20, 50)  # see gc.set_threshold
 
 
-def read_calls_where_they_are_taken() -> None:
+def poll_in_serving_thread() -> None:
     """Make gRPC servers read their sockets in the thread that handles the calls.
 
     By default, separate threads read and then wake that thread, which costs more than the read for a node's many small
@@ -24,7 +24,7 @@ def collect_seldom() -> None:
     gc.set_threshold(*_COLLECT_AFTER)
 
 
-def rest_collector() -> None:
+def freeze_startup_objects() -> None:
     """Freeze the objects created at start-up, so that the garbage collector skips them, and make it run less often."""
     gc.collect()
     gc.freeze()

@@ -32,19 +32,19 @@ from kibubu_process.config import ConfigError
 from kibubu_process.https import ServerContext
 from kibubu_process.logs import log_refusal
 from kibubu_process.metrics_page import NO_PAGES, MetricsPage, Pages
+from kibubu_process.observability import start_observability
 from kibubu_process.reloading import Reloader, survive_sighup
-from kibubu_process.watching import begin_watching
 
 REFUSED = 2  # the exit code of a process that cannot start
 METRICS_CALL_S_MAX = 5.0  # the time allowed for a scraper's request to arrive
 
 
-class Measured(Protocol):
+class HasMetricsAddress(Protocol):
     @property
     def metrics_address(self) -> tuple[str, int]: ...
 
 
-Config = TypeVar("Config", bound=Measured)
+Config = TypeVar("Config", bound=HasMetricsAddress)
 
 
 def begin(
@@ -74,7 +74,7 @@ def begin(
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
     try:
-        begin_watching(name, given["config"])
+        start_observability(name, given["config"])
         config = load(given.pop("config"), **given)
         _follow_files(certificate(config) if certificate else None, https(config), registry)
         serve_metrics(config.metrics_address, registry, pages=pages)

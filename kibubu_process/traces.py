@@ -18,8 +18,8 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExportResult
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 
+from kibubu_process.payment_tracing import ERROR, Fields, Step
 from kibubu_process.release import version
-from kibubu_process.trail import ERROR, Fields, Step
 
 QUEUED_SPANS_MAX = 4_096  # further spans are dropped
 SEND_EVERY_MS = 1_000

@@ -25,7 +25,7 @@ _DIGIT = re.compile(r"[0-9]")
 
 
 @dataclass(frozen=True, slots=True)
-class Saved:
+class ReadOptions:
     """The user's options for reading a file, for properties that cannot be detected from its content."""
 
     encoding: str = ""
@@ -33,7 +33,7 @@ class Saved:
     sheet: str = ""
 
 
-AS_FOUND = Saved()
+AS_FOUND = ReadOptions()
 
 
 class Line(NamedTuple):
@@ -42,7 +42,7 @@ class Line(NamedTuple):
 
 
 class Table:
-    def __init__(self, header: Header, lines: list[Line], separator: str, saved: Saved) -> None:
+    def __init__(self, header: Header, lines: list[Line], separator: str, saved: ReadOptions) -> None:
         self.header = header
         self.lines = lines  # the non-empty lines below the header
         self.problems: list[Problem] = []
@@ -138,7 +138,7 @@ def says_total(cell: str) -> bool:
     return any(folded(word) in _TOTAL for word in cell.split(None, 2)[:2])
 
 
-def read_table(path: Path, columns: Sequence[Column], saved: Saved = AS_FOUND) -> Table:
+def read_table(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FOUND) -> Table:
     """Read a CSV or .xlsx file into a `Table`. Raise TableError if the file as a whole is unusable."""
     known = (*columns, PROBLEM)
     separator, cells = _opened(path, known, saved)
@@ -166,7 +166,7 @@ def read_table(path: Path, columns: Sequence[Column], saved: Saved = AS_FOUND) -
     return table
 
 
-def _opened(path: Path, columns: Sequence[Column], saved: Saved) -> tuple[str, Iterator[Cells]]:
+def _opened(path: Path, columns: Sequence[Column], saved: ReadOptions) -> tuple[str, Iterator[Cells]]:
     with path.open("rb") as file:
         content = file.read(limits.FILE_BYTES_MAX + 1)
     if len(content) > limits.FILE_BYTES_MAX:

@@ -9,10 +9,10 @@ from pathlib import Path
 from kibubu_process.config import ConfigError
 from kibubu_process.logs import log_refusal
 from kibubu_process.memory import keep_memory
+from kibubu_process.observability import start_observability
 from kibubu_process.open_files import allow_files
 from kibubu_process.reloading import survive_sighup
-from kibubu_process.small_calls import collect_seldom, read_calls_where_they_are_taken
-from kibubu_process.watching import begin_watching
+from kibubu_process.small_calls import collect_seldom, poll_in_serving_thread
 
 
 def main() -> int:
@@ -22,12 +22,12 @@ def main() -> int:
     arguments = parser.parse_args()
     keep_memory()
     allow_files()
-    read_calls_where_they_are_taken()
+    poll_in_serving_thread()
     collect_seldom()
     from node.service.config import load_config
 
     try:
-        begin_watching("node", arguments.config)
+        start_observability("node", arguments.config)
         config = load_config(arguments.config)
     except ConfigError as error:
         log_refusal("node", error)

@@ -12,17 +12,17 @@ from collections.abc import Callable, Sequence
 from node.consensus.contract import LogEntry
 from node.consensus.data_age import DataAge
 from node.consensus.engine import RaftEngine, exit_at_once
+from node.consensus.interfaces import ConsensusConfig, StateDiffersError, SystemClock, TlsFiles
 from node.consensus.peer_settings import PeerSettings
-from node.consensus.seams import ConsensusConfig, StateDiffersError, SystemClock, TlsFiles
 from node.consensus.transport import GrpcTransport
 from node.service.config import NodeConfig
 from node.service.rpc.metrics import NodeMetrics
 from node.service.settings.revoked_certificates import RefusedCertificates
-from node.storage.books.row_shelf import StaleRowError
+from node.storage.books.row_store import StaleRowError
 from node.storage.damage import DAMAGE, mark_damaged
 from node.storage.data_folder import DataFolder
-from node.storage.disk.kept_away import keep_away
-from node.storage.disk.room import Room
+from node.storage.disk.divergence import mark_diverged
+from node.storage.disk.free_space import SpaceLevel
 
 _log = logging.getLogger("kibubu.node")
 
@@ -78,7 +78,7 @@ def die(config: NodeConfig, error: BaseException) -> None:
             start_anew(f"the account rows must be rebuilt ({reason})")
     if isinstance(error, StateDiffersError):
         try:
-            keep_away(config.data_dir, reason)
+            mark_diverged(config.data_dir, reason)
         except OSError as problem:
             reason += (
                 f"; do not start this node again before somebody has looked, for that could not be noted: {problem}"
@@ -92,7 +92,7 @@ def build_engine(
     metrics: NodeMetrics,
     on_applied: Callable[[], None],
     settings: PeerSettings,
-    room: Callable[[], Room],
+    room: Callable[[], SpaceLevel],
 ) -> RaftEngine:
     consensus = ConsensusConfig(
         node_id=config.node_id,

@@ -15,7 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_process.config import ConfigError
 from node.consensus.contract import LogEntry
-from node.ledger import doubts, relations, sight, tables, tiers
+from node.ledger import fraud_stops, relations, scoring_context, tables, tiers
 from node.ledger.columns import AccountKind
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
@@ -24,11 +24,11 @@ from node.ledger.overlay import FIELDS
 from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
-from node.payments import by_column, pin_columns
+from node.payments import fast_path, pin_columns
 from node.payments.limits import limit_broken
 from node.service.payments.usage import usage_of
 from node.service.rpc.packing import packed_items
-from node.storage.books import id_kernels, row_shelf
+from node.storage.books import id_kernels, row_store
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 
 _LEDGER = 404
@@ -70,7 +70,7 @@ def _use_all(folder: Path) -> None:
     _limit(store)
     _by_column(store)
     _grow()
-    row_shelf.use_kernels()
+    row_store.use_kernels()
     store.state_hash()
     store.close()
     LedgerStore(folder, _CONFIG).close()  # reopening reads and updates the stored rows
@@ -124,9 +124,9 @@ def _limit(store: LedgerStore) -> None:
 def _by_column(store: LedgerStore) -> None:
     """Run the kernels of the vectorised fast path on empty input."""
     table, column, flags = np.zeros((0, 16), np.int64), np.zeros(0, np.int64), np.zeros(0, np.bool_)
-    by_column.clear(table, table, table, table, store.tiers.rows_at(_START_NS), 0, 0, np.zeros(0, np.uint8))
-    by_column.write(table, table, 0, column, column, 0, 0, table, table, column)
-    by_column.settle(table, column, table, table, table, flags)
+    fast_path.clear(table, table, table, table, store.tiers.rows_at(_START_NS), 0, 0, np.zeros(0, np.uint8))
+    fast_path.write(table, table, 0, column, column, 0, 0, table, table, column)
+    fast_path.settle(table, column, table, table, table, flags)
     pin_columns.are_right((b"",), column, column, table)
     packed_items(column, table, column, [])
 
@@ -138,7 +138,9 @@ def _extract(store: LedgerStore) -> None:
     payments, _ = payments_of(store.columns, words_of(bytes(packed)), np.array([0], dtype=np.int64))
     found, scores_ppm = np.ones(1, dtype=np.uint8), np.zeros(1, dtype=np.int64)
     write_decisions(words_of(packed), payments, found, scores_ppm, found, 1)
-    sight.look(store.columns, 0, np.zeros((0, FIELDS), dtype=np.int64), 0, payment, b"\0", _START_NS)
+    scoring_context.features_and_context(
+        store.columns, 0, np.zeros((0, FIELDS), dtype=np.int64), 0, payment, b"\0", _START_NS
+    )
     _doubt(store.columns[:2])
 
 
@@ -164,10 +166,10 @@ def _grow() -> None:
 def _doubt(columns: Int64s) -> None:
     """Run the kernels of step-up challenges and their answers."""
     row = columns[1]
-    doubts.note_stop(row, True, _START_NS)
-    doubts.note_answer(row, True, True, doubts.changed_ns(row))
-    doubts.standing(row, _START_NS)
-    doubts.standings(columns, np.ones(1, np.int64), _START_NS, np.empty(1, np.uint8))
+    fraud_stops.note_stop(row, True, _START_NS)
+    fraud_stops.note_answer(row, True, True, fraud_stops.changed_ns(row))
+    fraud_stops.standing(row, _START_NS)
+    fraud_stops.standings(columns, np.ones(1, np.int64), _START_NS, np.empty(1, np.uint8))
     relations.largest_minor(relations.find(row, 2))
     relations.age_h(relations.find(row, 2), _START_NS)
     relations.usual_minor(row, relations.OUT_WORD)

@@ -32,10 +32,10 @@ from kibubu_process.logs import log_refusal
 from kibubu_process.metrics_page import MetricsPage
 from kibubu_process.reloading import Reloader
 from kibubu_process.settings import host_and_port
-from kibubu_process.small_calls import rest_collector
+from kibubu_process.small_calls import freeze_startup_objects
 from kibubu_process.start import serve_metrics
+from node.consensus.interfaces import FatalRaftError
 from node.consensus.peer_settings import PeerSettings
-from node.consensus.seams import FatalRaftError
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import UnknownRulesError
 from node.ledger.statuses import TransferCode
@@ -94,13 +94,13 @@ from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.storage.books.checkpoint_times import turn_of
-from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
+from node.storage.books.day_backfill import BYTES_PER_S, PASS_S_MIN, DayBackfill
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.books.scrub import Scrubber
 from node.storage.damage import DamagedFolderError
 from node.storage.data_folder import keep_first_release_out, open_data_folder
-from node.storage.disk.room import RoomWatch, map_bytes_for
+from node.storage.disk.free_space import FreeSpaceMonitor, map_bytes_for
 from node.storage.journal.raft_log import RaftLogError
 from node.storage.snapshot_files import SnapshotError
 from node.storage.tariff_files import load_tariffs
@@ -155,7 +155,7 @@ class Node:
         rules.set_function(lambda: self._store.rules)
         self._reports = ReportThreads(self._metrics.queue_full)
         self._applied = AppliedSignal(lambda: self._store.applied_position)
-        self._room = RoomWatch(
+        self._room = FreeSpaceMonitor(
             config.data_dir, config.reserve_mib << 20, map_room=data.store.database.map_room,
             journal_room=data.log.room_bytes, reusable=data.store.database.reusable_bytes,
         )  # fmt: skip
@@ -195,7 +195,7 @@ class Node:
         scrubs = [ScrubThread(one, bytes_per_s, self._config.scrub_pass_s_min, self._die) for one in scrubbers]
         for scrub in scrubs:
             scrub.start()
-        days = DayMaker(self._store, lambda: self._engine.status().room == "ok")
+        days = DayBackfill(self._store, lambda: self._engine.status().room == "ok")
         days_thread = ScrubThread(days, BYTES_PER_S, PASS_S_MIN, self._die)
         days_thread.start()
         expiry = Expiry(self._engine, lambda: self._store.next_expiry_ns, self._engine.time_ns)
@@ -421,6 +421,6 @@ def run(config: NodeConfig) -> int:
 async def _run(config: NodeConfig) -> int:
     node = Node(config)
     warm_up()
-    rest_collector()
+    freeze_startup_objects()
     await node.run()
     return 0

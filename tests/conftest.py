@@ -13,7 +13,7 @@ _ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
     "tests/kibubu_tables/", "tests/fraud/simulate/", "tests/kibubu_process/test_kernel_cache.py",
     *(f"tests/fraud/test_{name}.py" for name in ("comparison", "journeys", "holdout", "model", "trees", "tuning")),
-    *(f"tests/storage/books/test_{name}.py" for name in ("closings", "id_runs", "row_chunks", "row_shelf", "verify")),
+    *(f"tests/storage/books/test_{name}.py" for name in ("closings", "id_runs", "row_chunks", "row_store", "verify")),
     *(f"tests/cluster/chaos/test_{name}.py" for name in ("checker", "saved_run")),
     *(f"tests/cluster/bench/test_{name}.py" for name in ("compare", "report")),
     "tests/service/test_warm_up.py", "tests/kibubu_client/test_phones.py", "tests/ussd_edge/test_catalogues.py",

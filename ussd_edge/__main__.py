@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_client import Client
 from kibubu_client.tls_source import source_of
-from kibubu_process.small_calls import rest_collector
+from kibubu_process.small_calls import freeze_startup_objects
 from kibubu_process.start import begin, refuse, until_stopped
 from ussd_edge import workers
 from ussd_edge.app import UssdApp
@@ -95,7 +95,7 @@ async def _serve(config: EdgeConfig, registry: CollectorRegistry) -> int:
         others.start(config.workers - 1, port)
         registry.register(others)
         _log.info("the edge serves on %s://%s:%d", "https" if config.https else "http", host, port)
-    rest_collector()
+    freeze_startup_objects()
     has_failed = False
 
     async def watch_workers() -> None:

@@ -198,10 +198,10 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     from cluster.bench.run import WrongBooksError
     from cluster.harness.temporary_cluster import temporary_cluster
     from kibubu_admin.nodes.services import ClusterError
-    from kibubu_process.small_calls import read_calls_where_they_are_taken
+    from kibubu_process.small_calls import poll_in_serving_thread
 
     # Use the same gRPC settings as the nodes, whose calls to the sidecar are measured.
-    read_calls_where_they_are_taken()
+    poll_in_serving_thread()
     pace = Timing(options["seconds"], options["repeats"])
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
     try:

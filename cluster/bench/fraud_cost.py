@@ -37,7 +37,7 @@ from kibubu_admin.layout import OPERATOR, Layout
 from kibubu_admin.nodes import rolling_restart
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.progress import Say
-from kibubu_client.channels import COMMAND_TO_SIDECAR, Shown
+from kibubu_client.channels import COMMAND_TO_SIDECAR, TlsIdentity
 
 SHARE_MIN = 0.95  # The target, as a share of the throughput without the check.
 P99_MS_MAX, ONE_ROW_MS_MAX = 5.0, 0.5  # Latency targets for a call when a core is free.
@@ -127,7 +127,7 @@ def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tu
 
 async def call_times(layout: Layout) -> list[CallTimes]:
     """Time scoring calls of several sizes on a stream, as nodes make them, and one row as a unary call."""
-    shown = Shown(tls_paths(layout.certificates, "operator", OPERATOR))
+    shown = TlsIdentity(tls_paths(layout.certificates, "operator", OPERATOR))
     credentials, options = shown.channel_credentials(), shown.options(COMMAND_TO_SIDECAR)
     async with grpc.aio.secure_channel(layout.fraud_address, credentials, options=options) as channel:
         stub: Any = fraud_pb2_grpc.FraudServiceStub(channel)

@@ -12,22 +12,22 @@ import time
 
 from cluster.bench.collector import collecting
 from kibubu_process.logs import begin_log
+from kibubu_process.payment_tracing import TRACER
 from kibubu_process.traces import Spans
-from kibubu_process.trail import TRAIL
 
 ROUNDS, PAYMENTS_IN_ROUND = 5, 1_000  # a round's spans fit the SDK's queue, so none is dropped
 
 
 def _leave_trail(payment_id: bytes) -> None:
     """Emit the log lines and spans of one USSD payment."""
-    if TRAIL.is_on:
-        edge = TRAIL.begin(payment_id)
-        node = TRAIL.begin(payment_id, edge.span_id)
-        sidecar = TRAIL.begin(payment_id, node.span_id)
-        TRAIL.end("score", sidecar, {"decision": "allow", "model": "0ff05fd0", "batch_rows": 16})
-        TRAIL.end_span("commit", TRAIL.begin(payment_id, node.span_id), {})
-        TRAIL.end("decide", node, {"kind": "send_money", "status": "ok", "receipt": "ULPSSPCHIU", "duplicate": False})
-        TRAIL.end("pay", edge, {"status": "ok", "duplicate": False})
+    if TRACER.is_on:
+        edge = TRACER.begin(payment_id)
+        node = TRACER.begin(payment_id, edge.span_id)
+        sidecar = TRACER.begin(payment_id, node.span_id)
+        TRACER.end("score", sidecar, {"decision": "allow", "model": "0ff05fd0", "batch_rows": 16})
+        TRACER.end_span("commit", TRACER.begin(payment_id, node.span_id), {})
+        TRACER.end("decide", node, {"kind": "send_money", "status": "ok", "receipt": "ULPSSPCHIU", "duplicate": False})
+        TRACER.end("pay", edge, {"status": "ok", "duplicate": False})
 
 
 def _round_us(spans: Spans) -> float:
@@ -49,7 +49,7 @@ def main() -> None:
             ("traces of 1 in 100", False, spans.export, 100),
             ("traces of all", False, spans.export, 1),
         ):
-            TRAIL.configure(lines=lines, export=export, one_in=one_in)
+            TRACER.configure(lines=lines, export=export, one_in=one_in)
             print(f"{name}: {sorted(_round_us(spans) for _ in range(ROUNDS))[ROUNDS // 2]:.1f} us a payment")
 
 

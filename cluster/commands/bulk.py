@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kibubu_admin.bulk.preview import BatchPreview
     from kibubu_admin.bulk.submission import Submission
     from kibubu_admin.calls import Caller
-    from kibubu_tables.table import Saved
+    from kibubu_tables.table import ReadOptions
 
 LEFT_OUT_SHOWN_MAX = 20
 _NEW_FILE = click.Path(dir_okay=False, path_type=Path)
@@ -67,7 +67,7 @@ def bulk() -> None:
 @table_format_options
 @AS
 def submit(
-    file: Path, payer: str, batch_id: str, currency: str, errors: Path | None, saved: Saved, person: str, *,
+    file: Path, payer: str, batch_id: str, currency: str, errors: Path | None, saved: ReadOptions, person: str, *,
     allow_duplicates: bool,
 ) -> None:  # fmt: skip
     """Submit a batch of payments for approval.

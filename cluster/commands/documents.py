@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from rich.table import Table
 
     from kibubu_admin.calls import Caller
-    from kibubu_tables.table import Saved
+    from kibubu_tables.table import ReadOptions
 
 _DAY = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -43,7 +43,7 @@ def _ask(caller: Caller, request: Any) -> Any:
 
 
 def _put(
-    kind: str, key: str, file: Path, saved: Saved, author: str, person: str, *, yes: bool, accept_unusual: bool
+    kind: str, key: str, file: Path, saved: ReadOptions, author: str, person: str, *, yes: bool, accept_unusual: bool
 ) -> None:
     from kibubu.config.v1 import config_pb2
 
@@ -93,7 +93,7 @@ def tariff() -> None:
 @YES
 @ACCEPT_UNUSUAL
 @table_format_options
-def load(file: Path, saved: Saved, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
+def load(file: Path, saved: ReadOptions, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
     """Load the tariff in FILE (TOML or a table).
 
     It takes effect on its effective_date; until then the old one applies.
@@ -194,7 +194,7 @@ def document() -> None:
 @ACCEPT_UNUSUAL
 @table_format_options
 def put(
-    kind: str, file: Path, saved: Saved, key: str, author: str, person: str, *, yes: bool, accept_unusual: bool
+    kind: str, file: Path, saved: ReadOptions, key: str, author: str, person: str, *, yes: bool, accept_unusual: bool
 ) -> None:
     """Store or propose a new version of a document.
 

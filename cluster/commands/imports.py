@@ -14,7 +14,7 @@ from cluster.confirmation import YES, confirm_at_terminal
 from kibubu_admin.vocabulary import TIER_MAX
 
 if TYPE_CHECKING:
-    from kibubu_tables.table import Saved
+    from kibubu_tables.table import ReadOptions
 
 
 @click.command("import", short_help="Open an account for each row of a table.")
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 @AS
 @YES
 def import_accounts(
-    file: Path, tier: int | None, currency: str, errors: Path | None, saved: Saved, person: str, *, yes: bool
+    file: Path, tier: int | None, currency: str, errors: Path | None, saved: ReadOptions, person: str, *, yes: bool
 ) -> None:
     """Open an account for each line of FILE, a table with the columns phone, name, tier and currency."""
     from cluster.operations import imports
@@ -49,7 +49,7 @@ def import_accounts(
 @ERRORS
 @table_format_options
 @AS
-def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) -> None:
+def import_labels(file: Path, errors: Path | None, saved: ReadOptions, person: str) -> None:
     """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
     from cluster.operations import imports
     from kibubu_admin.tables.labels import read_labels

@@ -34,9 +34,9 @@ def table_format_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option("--encoding", default="", help="The file's encoding, if it is neither Unicode nor Windows-1252.")
     @functools.wraps(command)
     def with_saved(*, sheet: str, decimal_mark: str | None, encoding: str, **others: Any) -> None:
-        from kibubu_tables.table import Saved
+        from kibubu_tables.table import ReadOptions
 
-        command(saved=Saved(encoding, _MARKS.get(decimal_mark or "", ""), sheet), **others)
+        command(saved=ReadOptions(encoding, _MARKS.get(decimal_mark or "", ""), sheet), **others)
 
     return with_saved
 

@@ -29,7 +29,7 @@ from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.tables.columns import PHONE
 from kibubu_admin.tables.salaries import AMOUNT, CORRECTS, read_salaries
 from kibubu_client.currencies import currency_of
-from kibubu_tables.table import Line, Saved
+from kibubu_tables.table import Line, ReadOptions
 
 pages = Pages()
 _ROLES = (FINANCE, OPERATIONS)
@@ -67,7 +67,7 @@ def _key(ctx: RequestContext, batch_id: str) -> str:
 
 
 def _read(
-    upload: Upload, saved: Saved, allow_duplicates: bool, payer: ledger_pb2.Account, named: tuple[str, str, str],
+    upload: Upload, saved: ReadOptions, allow_duplicates: bool, payer: ledger_pb2.Account, named: tuple[str, str, str],
     caller: Caller, job: Job,
 ) -> Draft:  # fmt: skip
     letters = named[2]

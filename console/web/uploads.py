@@ -10,7 +10,7 @@ from pathlib import Path
 
 from console.web.context import RequestContext
 from console.web.guards import Upload
-from kibubu_tables.table import Saved
+from kibubu_tables.table import ReadOptions
 
 
 @contextmanager
@@ -25,5 +25,5 @@ def as_file(upload: Upload) -> Iterator[Path]:
         yield path
 
 
-def saved_as(ctx: RequestContext) -> Saved:
-    return Saved(decimal_mark={"point": ".", "comma": ","}.get(ctx.text("decimal_mark"), ""))
+def saved_as(ctx: RequestContext) -> ReadOptions:
+    return ReadOptions(decimal_mark={"point": ".", "comma": ","}.get(ctx.text("decimal_mark"), ""))

@@ -14,7 +14,7 @@ from fraud.ledger.store import DAY_NS, HistoryFolder
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.columns import AccountKind
 from node.ledger.records import Records
-from node.ledger.sight import Watched
+from node.ledger.scoring_context import WatchOnlyDecision
 from node.ledger.statuses import FraudDecision
 
 NEW_ACCOUNT_H, NEW_PIN_H, SELDOM_IN_7D = 30 * 24, 24, 3
@@ -43,7 +43,13 @@ def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, 
         is_fraud = np.array([labels.get(one, False) for one in ids_of(paid)], np.bool_)
         is_honest, is_new = ~is_fraud & (kind == AccountKind.CUSTOMER), age_h < NEW_ACCOUNT_H
         is_question, is_stop, watched = paid["decision"] == FraudDecision.CHALLENGE, paid["held"] != 0, paid["watched"]
-        meetings = (is_question, is_stop & ~is_question, is_stop, watched == Watched.ASK, watched > Watched.ASK)
+        meetings = (
+            is_question,
+            is_stop & ~is_question,
+            is_stop,
+            watched == WatchOnlyDecision.ASK,
+            watched > WatchOnlyDecision.ASK,
+        )
         for group, belongs in enumerate((is_honest, is_new, ~is_new & (weekly < SELDOM_IN_7D), pin_h < NEW_PIN_H)):
             for column, happened in enumerate((is_honest, *meetings)):
                 met[group, column, paid["payer"][is_honest & belongs & happened]] = True
@@ -71,7 +77,9 @@ def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, 
 
 def _payments(paid: Records, labels: Mapping[bytes, bool]) -> Iterator[dict[str, Any]]:
     for payment_id, one in zip(ids_of(paid), paid, strict=True):
-        decision = FraudDecision(one["decision"]).name if one["held"] else f"would {Watched(one['watched']).name}"
+        decision = (
+            FraudDecision(one["decision"]).name if one["held"] else f"would {WatchOnlyDecision(one['watched']).name}"
+        )
         yield {
             "payment_id": payment_id.hex(),
             "amount_minor": int(one["amount_minor"]),

@@ -16,8 +16,8 @@ from kibubu.raft.v1 import raft_pb2
 
 from fraud.compiled import njit
 from fraud.ledger.rounds import RecentPast
-from node.ledger import doubts, ruleset, sight
 from node.ledger import features as f
+from node.ledger import fraud_stops, ruleset, scoring_context
 from node.ledger.columns import COLUMN_COUNT, AccountKind
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.generation import may_follow
@@ -54,7 +54,7 @@ PAID = np.dtype(
 """One replayed payment.
 
 `held` is also set for challenged and refused payments. The answer to a challenge has its own record, under the
-challenged payment's ID. `watched` is a sight.Watched. `differs` means that the recomputed features do not match the
+challenged payment's ID. `watched` is a WatchOnlyDecision. `differs` means that the recomputed features do not match the
 leader's checksum.
 """
 
@@ -132,8 +132,8 @@ class Replay:
         self._meet(named)
         self._will_change(named)
         if self.rules >= ruleset.RELATIONS:
-            for payer, record in doubts.eventful(scored, len(self.columns)):
-                doubts.note_payment(self.columns[payer], record, one.timestamp_ns)
+            for payer, record in fraud_stops.flagged_payments(scored, len(self.columns)):
+                fraud_stops.note_payment(self.columns[payer], record, one.timestamp_ns)
         paid, payments = _paid(scored, one.timestamp_ns), self._as_payments(scored)
         rows, transfers = np.zeros((len(scored), f.FEATURE_COUNT), np.float32), opened.transfers
         _replay(
@@ -151,7 +151,7 @@ class Replay:
         Returns a mask of the rows that still differ from the leader's checksum.
         """
         noted, differs = np.flatnonzero(scored["sight"]), np.zeros(len(scored), np.bool_)
-        for part in np.split(noted, np.flatnonzero(scored["sight"][noted] & sight.BEGINS_ROUND))[1:]:
+        for part in np.split(noted, np.flatnonzero(scored["sight"][noted] & scoring_context.BEGINS_ROUND))[1:]:
             rows[part], is_same = self.recent.features(
                 self.columns, scored[part], payments[part], self.position, entry.timestamp_ns
             )
@@ -258,7 +258,7 @@ def _paid(wanted: Records, timestamp_ns: int) -> Records:
         paid[name] = wanted[source]
     paid["time_ns"] = timestamp_ns
     paid["held"] = ~np.isin(wanted["decision"], _NOT_HELD)
-    paid["watched"] = wanted["sight"] >> sight.WATCHED_SHIFT
+    paid["watched"] = wanted["sight"] >> scoring_context.WATCHED_SHIFT
     for name, half in zip(("id_lo", "id_hi"), split_id(answered_id(0)), strict=True):
         paid[name][wanted["answer"] != 0] ^= np.uint64(half)
     return paid
@@ -287,7 +287,7 @@ def _replay(
                 columns[debit], columns[credit], debit, credit, amount, code, now_ns, has_relations, timeout_s != 0
             )
         elif has_relations:
-            doubts.note_end(columns[debit], code, flags)
+            fraud_stops.note_end(columns[debit], code, flags)
 
 
 @njit

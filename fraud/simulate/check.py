@@ -32,11 +32,11 @@ from fraud.simulate.population import (
 )
 from fraud.simulate.proofs import Proof, Proofs
 from fraud.simulate.replay import SimulatedHistory
-from node.ledger import doubts, relations
 from node.ledger import features as f
+from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountKind
-from node.ledger.doubts import Standing
 from node.ledger.fraud_costs import Costs
+from node.ledger.fraud_stops import ChallengeState
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
 
@@ -96,7 +96,7 @@ class FraudCheck:
             return Result.PAID
         key = now_ns + int(payment[PAYER])
         owner_luck, analyst_luck = np.random.default_rng(key).random(2)
-        doubts.note_stop(payer, decision is _CHALLENGE, now_ns)
+        fraud_stops.note_stop(payer, decision is _CHALLENGE, now_ns)
         if decision is _CHALLENGE:
             self._challenged.append(key)
             if actor is Actor.DECEIVED and luck >= self._answers.deceived_goes_on_share:
@@ -104,7 +104,7 @@ class FraudCheck:
             if actor is Actor.THIEF and proof is Proof.SECRET and luck >= self._answers.thief_knows_share:
                 return Result.STOPPED
             is_wrong = bool(actor is Actor.OWNER and owner_luck < self._answers.owner_fails_share)
-            doubts.note_answer(payer, True, not is_wrong, now_ns)
+            fraud_stops.note_answer(payer, True, not is_wrong, now_ns)
             if not is_wrong:
                 return Result.PAID
         self._held.append(key)
@@ -113,7 +113,7 @@ class FraudCheck:
             return Result.STOPPED
         if actor is not Actor.OWNER and analyst_luck >= self._answers.analyst_misses_share:
             return Result.EXPOSED
-        doubts.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
+        fraud_stops.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
         return Result.PAID
 
     def _decide(self, columns: Ints, payment: Ints, row: Row, proof: Proof) -> FraudDecision:
@@ -138,9 +138,9 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
         decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
-    standing, cools_down = doubts.standing(payer, now_ns), _cools_down(columns, payment)
-    is_open = standing == Standing.OPEN or (standing == Standing.OVERDUE and proof is Proof.SECRET)
-    if standing == Standing.FAILED:
+    standing, cools_down = fraud_stops.standing(payer, now_ns), _cools_down(columns, payment)
+    is_open = standing == ChallengeState.OPEN or (standing == ChallengeState.OVERDUE and proof is Proof.SECRET)
+    if standing == ChallengeState.FAILED:
         return _HOLD
     if is_open or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
         return _CHALLENGE
@@ -149,7 +149,9 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
 
 def _is_proven(payer: Ints, now_ns: int, within_h: int) -> bool:
     since_ns = max(now_ns - within_h * HOUR_NS + SECOND_NS, payer[f.PIN_SET])
-    return bool(doubts.standing(payer, now_ns) == Standing.PROVEN and doubts.changed_ns(payer) > since_ns)
+    return bool(
+        fraud_stops.standing(payer, now_ns) == ChallengeState.PROVEN and fraud_stops.changed_ns(payer) > since_ns
+    )
 
 
 def _cools_down(columns: Ints, payment: Ints) -> bool:

@@ -31,8 +31,8 @@ from fraud.simulate.population import (
     Population,
 )
 from fraud.simulate.population import KIND as EVENT_KIND
-from node.ledger import doubts
 from node.ledger import features as f
+from node.ledger import fraud_stops
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
 from node.ledger.statuses import TransferCode
 
@@ -41,7 +41,7 @@ ROUND_UNITS_MINOR = (100, 100, 1_000, 1_000, 5_000, 5_000, 10_000, 10_000, 10_00
 TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
 _KINDS = ("send_money", "pay_till", "pay_bill", "buy_airtime")
 PRINCIPAL, AIRTIME_CODE, ISSUE = int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME), int(TransferCode.ISSUE)
-CUSTOMER, AGENT, OPEN = int(AccountKind.CUSTOMER), int(AccountKind.AGENT), int(doubts.Standing.OPEN)
+CUSTOMER, AGENT, OPEN = int(AccountKind.CUSTOMER), int(AccountKind.AGENT), int(fraud_stops.ChallengeState.OPEN)
 D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
 
 
@@ -170,7 +170,7 @@ def _needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> 
     payer, now_ns = payment[PAYER], payment[TIME]
     if now_ns < pre_filter.from_ns or columns[payer, KIND] == AGENT:
         return False
-    if doubts.stops(columns[payer], now_ns) or doubts.standing(columns[payer], now_ns) >= OPEN:
+    if fraud_stops.stops(columns[payer], now_ns) or fraud_stops.standing(columns[payer], now_ns) >= OPEN:
         return True
     if now_ns < columns[payer, PIN_SET] + COOL_DOWN_NS and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR:
         return True

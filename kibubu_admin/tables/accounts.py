@@ -10,7 +10,7 @@ from kibubu_admin.vocabulary import TIER_MAX
 from kibubu_tables import values
 from kibubu_tables.header import Column
 from kibubu_tables.problems import quoted
-from kibubu_tables.table import AS_FOUND, Line, Saved, Table, read_table
+from kibubu_tables.table import AS_FOUND, Line, ReadOptions, Table, read_table
 
 NAME_BYTES_MAX = 64
 _NAME, TIER = Column("name", f"customer name, {NAME_TITLES}", is_needed=True), Column("tier", TIER_TITLES)
@@ -24,7 +24,7 @@ class Customer(NamedTuple):
 
 
 def read_customers(
-    path: Path, currency: str, tier: int | None, saved: Saved = AS_FOUND
+    path: Path, currency: str, tier: int | None, saved: ReadOptions = AS_FOUND
 ) -> tuple[Table, list[tuple[Line, Customer]]]:
     """Return the table and its valid lines. `currency` and `tier` are defaults for empty cells. Raises TableError."""
     table = read_table(path, (PHONE, _NAME, TIER, CURRENCY), saved)

@@ -16,7 +16,7 @@ from kibubu_admin.tables import tariffs, tiers
 from kibubu_process.saved_text import text_of
 from kibubu_tables.limits import FILE_BYTES_MAX
 from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.table import AS_FOUND, Saved, Table, read_table
+from kibubu_tables.table import AS_FOUND, ReadOptions, Table, read_table
 
 _TABLE_SUFFIXES = (".csv", ".tsv", ".txt", ".xlsx", ".xlsm", ".xls", ".ods")
 _AS_TABLE = {"tariff": (tariffs.COLUMNS, tariffs.content_of), "tiers": (tiers.COLUMNS, tiers.content_of)}
@@ -33,7 +33,7 @@ class DocumentFile:
         return _FIELD.sub(lambda at: f"line {self.lines[at[0]]}, {at[0]}" if at[0] in self.lines else at[0], complaint)
 
 
-def read_document(kind: str, path: Path, saved: Saved = AS_FOUND) -> DocumentFile:
+def read_document(kind: str, path: Path, saved: ReadOptions = AS_FOUND) -> DocumentFile:
     """Read a file as a document body, converting a table of tariffs or tiers to TOML. Raises TableError."""
     with path.open("rb") as file:
         content = file.read(FILE_BYTES_MAX + 1)
@@ -53,7 +53,7 @@ def _is_toml(content: bytes) -> bool:
     return False
 
 
-def _of_table(kind: str, path: Path, saved: Saved) -> DocumentFile:
+def _of_table(kind: str, path: Path, saved: ReadOptions) -> DocumentFile:
     import tomli_w
 
     columns, content_of = _AS_TABLE[kind]

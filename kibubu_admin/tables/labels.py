@@ -10,7 +10,7 @@ from kibubu_admin.tables.columns import NOTE_TITLES
 from kibubu_tables import values
 from kibubu_tables.header import Column, spellings
 from kibubu_tables.problems import quoted
-from kibubu_tables.table import AS_FOUND, Line, Saved, Table, read_table
+from kibubu_tables.table import AS_FOUND, Line, ReadOptions, Table, read_table
 
 COMMENT_LETTERS_MAX = 500
 PAYMENT = Column(
@@ -44,7 +44,7 @@ class Label(NamedTuple):
     comment: str
 
 
-def read_labels(path: Path, saved: Saved = AS_FOUND) -> tuple[Table, list[tuple[Line, Label]]]:
+def read_labels(path: Path, saved: ReadOptions = AS_FOUND) -> tuple[Table, list[tuple[Line, Label]]]:
     """Return the table and its valid lines. Raises TableError."""
     table = read_table(path, (PAYMENT, _LABEL, _SOURCE, _COMMENT), saved)
     read = [(line, _label(table, line)) for line in table.lines]

@@ -15,7 +15,7 @@ from kibubu_client.amounts import currencies_named
 from kibubu_tables import values
 from kibubu_tables.header import Column
 from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.table import AS_FOUND, Line, Saved, Table, read_table, says_total
+from kibubu_tables.table import AS_FOUND, Line, ReadOptions, Table, read_table, says_total
 
 ROWS_MAX = BATCH_ROWS_MAX
 REFERENCE_CHARACTERS_MAX = 140
@@ -50,7 +50,7 @@ class Salaries:
         return found
 
 
-def read_salaries(path: Path, currency: str, saved: Saved = AS_FOUND, *, allow_duplicates: bool) -> Salaries:
+def read_salaries(path: Path, currency: str, saved: ReadOptions = AS_FOUND, *, allow_duplicates: bool) -> Salaries:
     """Read a table of payments.
 
     Raises TableError if the whole file is unusable; line errors go into `table.problems`.

@@ -19,13 +19,13 @@ from pathlib import Path
 from typing import Any
 
 from kibubu_process.logs import log_refusal
-from kibubu_process.watching import begin_watching
+from kibubu_process.observability import start_observability
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
 from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restic import Restic, ResticError
 from node.backups.restoring import age_of, plan_restore, restore_copy
-from node.backups.storing import Site, remove_outdated, store_copy
+from node.backups.storing import BackupSite, remove_outdated, store_copy
 from node.service.config import load_config
 from node.storage.manifest import BackupError
 
@@ -46,9 +46,9 @@ def main() -> int:
     arguments = parser.parse_args()
     try:
         if arguments.action == "store":  # run by the timer; the other actions print JSON for a command
-            begin_watching("backup", arguments.config)
+            start_observability("backup", arguments.config)
         config = load_config(arguments.config)
-        site = Site(store_config(config), config.data_dir, arguments.work.absolute(), Restic())
+        site = BackupSite(store_config(config), config.data_dir, arguments.work.absolute(), Restic())
         if arguments.action == "store":
             run_timed_backup(site, os.environ)
         else:
@@ -71,7 +71,7 @@ def _count_in(environment: Mapping[str, str], variable: str, default: int) -> in
     return int(text)
 
 
-def run_timed_backup(site: Site, environment: Mapping[str, str]) -> None:
+def run_timed_backup(site: BackupSite, environment: Mapping[str, str]) -> None:
     """Store a backup copy, check the repository if a check is due, and remove old copies."""
     retention = retention_in(environment)
     is_due = is_check_due(site, _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS))
@@ -92,7 +92,7 @@ def run_timed_backup(site: Site, environment: Mapping[str, str]) -> None:
         raise BackupError(f"{error}; {_diagnose(site, is_check_due=is_due)}") from error
 
 
-def _diagnose(site: Site, *, is_check_due: bool) -> str:
+def _diagnose(site: BackupSite, *, is_check_due: bool) -> str:
     """Look for damage after restic has failed, and return advice for the operator."""
     with suppress(ResticError):  # If the store is unreachable, the original error is more useful.
         catalog = report_damage(site)
@@ -103,7 +103,7 @@ def _diagnose(site: Site, *, is_check_due: bool) -> str:
     return f"if the store can be reached and this error persists, {REPAIR_ADVICE}"
 
 
-def _answer(site: Site, arguments: argparse.Namespace) -> dict[str, Any]:
+def _answer(site: BackupSite, arguments: argparse.Namespace) -> dict[str, Any]:
     if arguments.action == "init":
         site.store.create()
         return {}

@@ -11,7 +11,7 @@ import logging
 import time
 
 from node.backups.catalog import Catalog, Upload, damage_tag_of, tag_of
-from node.backups.storing import Site
+from node.backups.storing import BackupSite
 from node.storage.backup import is_running
 from node.storage.ledger_end import STORE_DAMAGED
 from node.storage.manifest import BackupError
@@ -21,7 +21,7 @@ _LAST_CHECK = "last-store-check"  # an empty file in the work folder, whose modi
 _log = logging.getLogger("kibubu.backup")
 
 
-def is_check_due(site: Site, interval_hours: int) -> bool:
+def is_check_due(site: BackupSite, interval_hours: int) -> bool:
     try:
         age_s = time.time() - (site.work_folder / _LAST_CHECK).stat().st_mtime
     except FileNotFoundError:
@@ -29,7 +29,7 @@ def is_check_due(site: Site, interval_hours: int) -> bool:
     return not 0 <= age_s < interval_hours * 3_600
 
 
-def check_store(site: Site) -> Catalog:
+def check_store(site: BackupSite) -> Catalog:
     """Read the whole store and return the catalogue. Mark unreadable copies as damaged, and unmark readable ones."""
     with site.scratch():
         catalog = site.catalog()
@@ -44,7 +44,7 @@ def check_store(site: Site) -> Catalog:
         return catalog
 
 
-def _mark_damaged(site: Site, catalog: Catalog, copy_ids: set[str]) -> Catalog:
+def _mark_damaged(site: BackupSite, catalog: Catalog, copy_ids: set[str]) -> Catalog:
     """Mark exactly these copies as damaged, and return the updated catalogue."""
     for copy_id in sorted(copy_ids - catalog.damaged):
         site.store.note(damage_tag_of(site.config.cluster_id, copy_id))
@@ -53,7 +53,7 @@ def _mark_damaged(site: Site, catalog: Catalog, copy_ids: set[str]) -> Catalog:
     return report_damage(site)
 
 
-def report_damage(site: Site) -> Catalog:
+def report_damage(site: BackupSite) -> Catalog:
     """Set the node's metric for whether any host has marked a copy as damaged, and return the catalogue."""
     catalog, flag = site.catalog(), site.data_folder / STORE_DAMAGED
     if catalog.damaged:
@@ -64,7 +64,7 @@ def report_damage(site: Site) -> Catalog:
     return catalog
 
 
-def repair_store(site: Site) -> list[str]:
+def repair_store(site: BackupSite) -> list[str]:
     """Delete the unreadable snapshots and prune their chunks. Return the IDs of the deleted copies.
 
     A copy is deleted only if it was already marked as damaged, and only while this host's node is running.
@@ -96,7 +96,7 @@ def repair_store(site: Site) -> list[str]:
     return lost
 
 
-def _reason_to_keep(site: Site, catalog: Catalog, lost: set[str]) -> str:
+def _reason_to_keep(site: BackupSite, catalog: Catalog, lost: set[str]) -> str:
     """Return why the unreadable copies must not be deleted yet, or "" if they may be."""
     if lost and not is_running(site.data_folder):
         return (

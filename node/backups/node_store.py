@@ -9,8 +9,8 @@ from node.service.config import NodeConfig
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.damage import STORAGE_FAILURES, DamagedFolderError
+from node.storage.disk.free_space import map_bytes_for
 from node.storage.disk.host import FolderInUseError
-from node.storage.disk.room import map_bytes_for
 from node.storage.journal.errors import RaftLogError
 from node.storage.manifest import BackupError
 from node.storage.snapshot_files import SnapshotError

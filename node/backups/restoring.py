@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.backups.catalog import Catalog, Copy, Restore, tag_of
-from node.backups.storing import Site
+from node.backups.storing import BackupSite
 from node.ledger.generation import Generation
 from node.storage.backup import is_running, restore
 from node.storage.data_folder import RESTORING
@@ -34,7 +34,7 @@ class RestorePlan:
     loss: str
 
 
-def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
+def plan_restore(site: BackupSite, copy_id: str, *, joins: bool) -> RestorePlan:
     """Choose the copy to restore and describe what will be lost, without changing anything.
 
     With `joins`, use the copy and generation of the restore that another node has begun.
@@ -72,7 +72,7 @@ def _open_restore(catalog: Catalog, node: str) -> tuple[str, Generation]:
     return restores[0].copy_id, newest
 
 
-def restore_copy(site: Site, plan: RestorePlan) -> tuple[Generation, Path]:
+def restore_copy(site: BackupSite, plan: RestorePlan) -> tuple[Generation, Path]:
     """Restore the planned copy, and return the new generation and the folder that holds the previous data.
 
     The previous data is not touched until the new data is ready.
@@ -90,7 +90,7 @@ def restore_copy(site: Site, plan: RestorePlan) -> tuple[Generation, Path]:
             shutil.rmtree(prepared, ignore_errors=True)
 
 
-def _refuse_running(site: Site) -> None:
+def _refuse_running(site: BackupSite) -> None:
     if is_running(site.data_folder):
         raise BackupError(f"{site.config.node_id} is still running: stop the nodes on all hosts first")
 

@@ -23,7 +23,7 @@ from node.storage.manifest import BackupError, Manifest
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class BackupSite:
     """The places that a backup uses: the node's data folder, a work folder and the restic repository."""
 
     config: StoreConfig
@@ -47,7 +47,7 @@ class Site:
             release()
 
 
-def store_copy(site: Site) -> Copy:
+def store_copy(site: BackupSite) -> Copy:
     # A stopped node's journal may hold uncommitted entries, and copying it would prevent the node from starting.
     if not is_running(site.data_folder):
         raise BackupError(f"{site.config.node_id} is not running, so its ledger may be out of date: no copy is stored")
@@ -70,7 +70,7 @@ def store_copy(site: Site) -> Copy:
     return copy
 
 
-def remove_outdated(site: Site, retention: Retention) -> bool:
+def remove_outdated(site: BackupSite, retention: Retention) -> bool:
     """Delete the copies that the retention policy does not keep. Return False if another host has locked the store."""
     with site.scratch():
         try:
@@ -81,7 +81,7 @@ def remove_outdated(site: Site, retention: Retention) -> bool:
     return True
 
 
-def _check(site: Site, copy_id: str, taken: Manifest, scratch: Path) -> Copy:
+def _check(site: BackupSite, copy_id: str, taken: Manifest, scratch: Path) -> Copy:
     """Download an upload, restore and open it as a node would, verify its ledger, and return its record."""
     site.store.download(copy_id, scratch / "fetched")
     trial = restore(scratch / "fetched", scratch / "restored", site.config)

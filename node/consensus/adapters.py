@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from node.consensus.contract import StateMachine
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog
 from node.consensus.messages import RequestVote, Vote
 from node.consensus.pinned import Journal, SyncObjConf, Transport
-from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
 
 class CoreTransport(Transport):  # type: ignore[misc]  # the library has no types

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from node.consensus.interfaces import FatalRaftError, RaftLog
 from node.consensus.messages import Append
-from node.consensus.seams import FatalRaftError, RaftLog
 
 
 def first_new(log: RaftLog, first: int, entries: Sequence[tuple[int, bytes]]) -> int:

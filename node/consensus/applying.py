@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from node.consensus.contract import Clock, LogEntry, StateMachine
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog
 from node.consensus.proposals import Proposals
 from node.consensus.raft_state import RaftState
-from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
 APPLY_ENTRIES_MAX = 256
 APPLY_TOGETHER = 32

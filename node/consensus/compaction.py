@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from node.consensus.contract import Clock, StateMachine
+from node.consensus.interfaces import ConsensusConfig, RaftLog
 from node.consensus.raft_state import RaftState
 from node.consensus.replication import Replicator
-from node.consensus.seams import ConsensusConfig, RaftLog
 from node.consensus.snapshots import SnapshotSender
 
 

@@ -21,12 +21,13 @@ from node.consensus.adapters import check_disks, check_members
 from node.consensus.applying import Applier
 from node.consensus.clocks import Clocks
 from node.consensus.compaction import Compactor
-from node.consensus.comparing import KeptHash, StateComparison
 from node.consensus.contract import Clock, ReadCallback, StateMachine
+from node.consensus.deferred_acks import DeferredAcks
 from node.consensus.disk_health import DiskHealth
 from node.consensus.election import Elections
 from node.consensus.follower import Follower
 from node.consensus.handover import Handovers
+from node.consensus.interfaces import ConsensusConfig, RaftLog, Snapshots
 from node.consensus.joining import Joining
 from node.consensus.leader import Leader
 from node.consensus.messages import (
@@ -48,13 +49,12 @@ from node.consensus.messages import (
     Vote,
     WallClock,
 )
-from node.consensus.promises import Promises
 from node.consensus.proposals import Proposal, Proposals
 from node.consensus.raft_state import Hooks, RaftState
 from node.consensus.reads import ReadRounds
 from node.consensus.replication import Replicator
-from node.consensus.seams import ConsensusConfig, RaftLog, Snapshots
 from node.consensus.snapshots import SnapshotReceiver, SnapshotSender
+from node.consensus.state_comparison import KeptHash, StateComparison
 from node.consensus.sync_counts import SyncCounts
 
 SHORT_ROUNDS_S_MAX = 0.02  # after a full step; the longest that a follower delays applying an entry
@@ -65,7 +65,7 @@ class Parts(NamedTuple):
 
     raft: type[RaftState] = RaftState
     disk: type[DiskHealth] = DiskHealth
-    promises: type[Promises] = Promises
+    acks: type[DeferredAcks] = DeferredAcks
     elections: type[Elections] = Elections
     joining: type[Joining] = Joining
     handovers: type[Handovers] = Handovers
@@ -95,8 +95,8 @@ class SafeRaft:
         self._was_short = self._is_unfinished = False  # these describe the last step
         self.raft = raft = parts.raft(config, log, clock, randomness, state_machine.applied_position)
         self.disk = parts.disk()
-        self.promises = parts.promises(log, clock, send, self.disk)
-        self.elections = parts.elections(config, raft, log, clock, send, self.promises)
+        self.acks = parts.acks(log, clock, send, self.disk)
+        self.elections = parts.elections(config, raft, log, clock, send, self.acks)
         self.proposals = Proposals(config.unknown_after_s)
         self.reads = ReadRounds()
         self.replicator = Replicator(config, log, clock, send)
@@ -111,7 +111,7 @@ class SafeRaft:
         )  # fmt: skip
         self.follower = Follower(
             raft, log, clock,
-            disk=self.disk, promises=self.promises, elections=self.elections, snapshots=self.snapshot_receiver,
+            disk=self.disk, acks=self.acks, elections=self.elections, snapshots=self.snapshot_receiver,
             on_safe_index=self.replicator.advance_safe_index, on_promoted=on_promoted,
         )  # fmt: skip
         self.applier = Applier(config, raft, log, clock, state_machine, self.proposals, self.leader.on_commit)
@@ -152,14 +152,14 @@ class SafeRaft:
             self.reads.request(reads)
         if raft.is_leader():
             leader.replicate()
-        self.promises.flush(raft.term())
+        self.acks.flush(raft.term())
         self._was_short = only_appends and self._clock.monotonic() < self._short_until
         self._is_unfinished = is_receiver and not self._was_short and not raft.is_leader()
         if self._was_short or self._is_unfinished:
             return False
         raft.tick(may_stand=self.elections.campaign())  # elects, commits, and calls the hooks
         term = raft.term()
-        self.promises.flush(term)
+        self.acks.flush(term)
         leader.settle()
         self.sync_counts.broadcast_if_due(term)
         self.clocks.broadcast_if_due(term)
@@ -225,7 +225,7 @@ class SafeRaft:
         elif not self._is_stale(message):
             self._dispatch(peer, message)
         elif isinstance(message, Append | RequestVote | PreVote):
-            self.promises.add(peer, TermHint(self.raft.term()))
+            self.acks.add(peer, TermHint(self.raft.term()))
 
     def _is_stale(self, message: Message) -> bool:
         """Return whether a message is from an older term and must be ignored.

@@ -5,7 +5,7 @@ Followers report both to the leader, which transfers leadership if its own disk 
 
 from __future__ import annotations
 
-from node.consensus.seams import Room
+from node.consensus.interfaces import SpaceLevel
 
 SYNC_WEIGHT = 0.2  # the weight of the newest sync in the moving average
 SYNC_US_MAX = 0xFFFF_FFFF
@@ -13,7 +13,7 @@ SYNC_US_MAX = 0xFFFF_FFFF
 
 class DiskHealth:
     def __init__(self) -> None:
-        self.room = Room.OK
+        self.room = SpaceLevel.OK
         self.sync_us = 0  # moving average
 
     def record_sync(self, seconds: float) -> None:

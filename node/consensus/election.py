@@ -11,10 +11,10 @@ import math
 from dataclasses import dataclass, field, replace
 
 from node.consensus.contract import Clock
+from node.consensus.deferred_acks import DeferredAcks
+from node.consensus.interfaces import ConsensusConfig, RaftLog
 from node.consensus.messages import PreVote, PreVoteGrant, RequestVote, Send, Vote
-from node.consensus.promises import Promises
 from node.consensus.raft_state import RaftState
-from node.consensus.seams import ConsensusConfig, RaftLog
 
 PRE_VOTE_RETRY_SHARE = 0.4  # a fraction of the election time-out; the first pre-vote may have been just too early
 LEADER_LOST_SHARE = 0.3  # a fraction of the election time-out; a live leader reconnects sooner
@@ -30,10 +30,10 @@ class _PreVoteRound:
 
 class Elections:
     def __init__(
-        self, config: ConsensusConfig, raft: RaftState, log: RaftLog, clock: Clock, send: Send, promises: Promises
+        self, config: ConsensusConfig, raft: RaftState, log: RaftLog, clock: Clock, send: Send, acks: DeferredAcks
     ) -> None:
         self._node_id, self._sticky_s = config.node_id, config.election_timeout_min_s
-        self._raft, self._log, self._clock, self._send, self._promises = raft, log, clock, send, promises
+        self._raft, self._log, self._clock, self._send, self._acks = raft, log, clock, send, acks
         self._leader_contact_at = -math.inf
         self._pre_vote: _PreVoteRound | None = None
         self._handover_term = 0  # the term whose leader ordered this node to start an election
@@ -58,7 +58,7 @@ class Elections:
     def send_after_sync(self, peer: str, message: RequestVote | Vote) -> None:
         if isinstance(message, RequestVote):
             message = replace(message, handed_over=self._is_successor(message.term - 1))
-        self._promises.add(peer, message)
+        self._acks.add(peer, message)
 
     # Starting an election
 

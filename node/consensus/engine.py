@@ -22,7 +22,6 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
-from node.consensus.comparing import KeptHash
 from node.consensus.contract import (
     STUCK,
     Clock,
@@ -36,21 +35,22 @@ from node.consensus.contract import (
 from node.consensus.core import SafeRaft
 from node.consensus.data_age import DataAge
 from node.consensus.frames import MalformedFrameError, decode, encode
-from node.consensus.messages import Message
-from node.consensus.proposals import Proposal
-from node.consensus.seams import (
+from node.consensus.interfaces import (
     MEBIBYTE,
     ConsensusConfig,
     InstallSnapshotNow,
     PeerTransport,
     RaftLog,
-    Room,
     Snapshots,
+    SpaceLevel,
     room_enough,
 )
+from node.consensus.messages import Message
+from node.consensus.proposals import Proposal
+from node.consensus.state_comparison import KeptHash
 from node.ledger import ruleset
 from node.ledger.entry import ENTRY_BYTES_MAX
-from node.storage.journal.member import Member, Seen
+from node.storage.journal.member import Member, PeerRun
 
 INBOX_BYTES_MAX = 128 * MEBIBYTE
 ROUND_BYTES_MAX = 16 * MEBIBYTE  # the most proposal bytes appended in one step
@@ -59,7 +59,7 @@ INLINE_SYNC_US_MAX = 2_000  # on a slower disk, frames must be able to queue up 
 IDLE_S = 0.1
 TIMER_SLACK_S = 0.001
 EXIT_FATAL = 70
-_ROOM_NAMES = {room: room.name.lower() for room in Room}
+_ROOM_NAMES = {room: room.name.lower() for room in SpaceLevel}
 _log = logging.getLogger("kibubu.consensus")
 _Event = tuple[str, bytes] | Callable[[], None]  # a peer's frame, or a function to run within a step
 
@@ -111,7 +111,7 @@ class RaftEngine:
             "a received snapshot must be installed: restart the node"
         ),
         snapshots: Snapshots | None = None,
-        room: Callable[[], Room] = room_enough,
+        room: Callable[[], SpaceLevel] = room_enough,
         rules: Callable[[], int] = lambda: ruleset.FIRST,
         data_age: Callable[[], DataAge] = DataAge,
         state_hash: KeptHash = lambda position: (0, b""),
@@ -221,7 +221,7 @@ class RaftEngine:
     def restored_since(self) -> None:
         self._deliver(lambda: self._log.set_member(replace(self._log.member, peers={})))
 
-    def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
+    def introduced(self, peer_id: str, seen: PeerRun, *, voter: bool) -> str:
         if not voter:
             self._deliver(lambda: self.core.joining.non_voter_connected(peer_id))
             return ""  # a non-voter relies on no earlier votes or acknowledgements, so it cannot be outdated

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 from node.consensus.appending import append_entries, verified_commit
 from node.consensus.contract import Clock
+from node.consensus.deferred_acks import DeferredAcks
 from node.consensus.disk_health import DiskHealth
 from node.consensus.election import Elections
+from node.consensus.interfaces import FatalRaftError, InstallSnapshotNow, RaftLog, SpaceLevel
 from node.consensus.messages import Append, AppendReply, SnapshotChunk, SnapshotOffer
-from node.consensus.promises import Promises
 from node.consensus.raft_state import RaftState
-from node.consensus.seams import FatalRaftError, InstallSnapshotNow, RaftLog, Room
 from node.consensus.snapshots import SnapshotReceiver
 
 
@@ -25,14 +25,14 @@ class Follower:
         clock: Clock,
         *,
         disk: DiskHealth,
-        promises: Promises,
+        acks: DeferredAcks,
         elections: Elections,
         snapshots: SnapshotReceiver | None,
         on_safe_index: Callable[[int], None],
         on_promoted: Callable[[], None],
     ) -> None:
         self._raft, self._log, self._clock = raft, log, clock
-        self._disk, self._promises, self._elections, self._snapshots = disk, promises, elections, snapshots
+        self._disk, self._acks, self._elections, self._snapshots = disk, acks, elections, snapshots
         self._on_safe_index, self._on_promoted = on_safe_index, on_promoted
         self._current_at = -math.inf
         self._leader_commit = (0, -math.inf)  # the leader's commit index in its newest Append, and when that arrived
@@ -47,14 +47,14 @@ class Follower:
     def on_append(self, peer: str, message: Append) -> None:
         raft = self._raft
         self._follow(peer, message.term)
-        if self._disk.room is Room.FULL:
+        if self._disk.room is SpaceLevel.FULL:
             message = replace(message, entries=[])
         success, match_index = append_entries(self._log, message, raft.commit_index())
         reply = AppendReply(
             message.term, message.read_round, message.prev_index, success, match_index,
             raft.is_voter(), int(self._disk.room), self._disk.sync_us,
         )  # fmt: skip
-        self._promises.add(peer, reply)
+        self._acks.add(peer, reply)
         if success and self._log.term_at(message.commit_index) == message.term:
             # Until a new leader has committed an entry of its own term, its commit index may be out of date.
             self._leader_commit = (message.commit_index, self._clock.monotonic())
@@ -72,12 +72,12 @@ class Follower:
 
     def _take_vote(self, position: int) -> None:
         self._log.set_member(self._log.member.promoted(position))
-        self._promises.flush(self._raft.term())
+        self._acks.flush(self._raft.term())
         self._on_promoted()
 
     def on_snapshot_offer(self, peer: str, offer: SnapshotOffer) -> None:
         self._follow(peer, offer.term)
-        wanted = offer.position > self._raft.applied_index() and self._disk.room is Room.OK
+        wanted = offer.position > self._raft.applied_index() and self._disk.room is SpaceLevel.OK
         if self._snapshots is not None and wanted and self._snapshots.on_offer(peer, offer, self._clock.monotonic()):
             raise InstallSnapshotNow
 

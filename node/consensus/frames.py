@@ -58,7 +58,9 @@ _PROMOTE_FORM = struct.Struct("<BQQ")
 _WALL_CLOCK_FORM = struct.Struct("<BQq")
 _STATE_HASH_FORM = struct.Struct("<BQQ32s")
 _SYNCS_FORM = struct.Struct("<BQB")
-_COUNT_FORM = struct.Struct("<BQQQ")  # length of the node ID, which follows; `Life.since`, `Life.starts`; syncs
+_COUNT_FORM = struct.Struct(
+    "<BQQQ"
+)  # length of the node ID, which follows; `ProcessRun.since`, `ProcessRun.starts`; syncs
 _SNAPSHOT_OFFER_FORM = struct.Struct("<BQQQQ32s")
 _SNAPSHOT_REQUEST_FORM = struct.Struct("<BQ32sQ")
 _SNAPSHOT_CHUNK_FORM = struct.Struct("<BQ32sQI")  # the last field is the CRC-32 of the data that follows

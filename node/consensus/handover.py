@@ -12,11 +12,11 @@ from dataclasses import dataclass, field
 
 from node.consensus.contract import Clock
 from node.consensus.disk_health import DiskHealth
+from node.consensus.interfaces import RaftLog, SpaceLevel
 from node.consensus.messages import Send, TimeoutNow
 from node.consensus.proposals import Proposal
 from node.consensus.raft_state import RaftState
 from node.consensus.replication import Replicator
-from node.consensus.seams import RaftLog, Room
 
 HANDOVER_S_MAX = 0.5
 SLOW_SYNC_US = 100_000  # a leader hands over if its syncs take longer, and SLOWER_FACTOR times as long as a peer's
@@ -61,7 +61,7 @@ class Handovers:
             return
         sync_us = self._disk.sync_us
         is_slow = sync_us > SLOW_SYNC_US and self._replicator.fastest_sync_us() * SLOWER_FACTOR < sync_us
-        if self._disk.room is not Room.OK or is_slow:
+        if self._disk.room is not SpaceLevel.OK or is_slow:
             self._retry_at = now + UNFIT_RETRY_S
             self.start(self._replicator.fastest() if is_slow else "", lambda done: None)
 

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from node.consensus.interfaces import RaftLog
 from node.consensus.messages import Promote, Send
 from node.consensus.raft_state import RaftState
 from node.consensus.reads import ReadRounds
 from node.consensus.replication import Replicator
-from node.consensus.seams import RaftLog
 
 
 @dataclass(slots=True)

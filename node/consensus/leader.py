@@ -5,13 +5,13 @@ from __future__ import annotations
 from node.consensus.contract import Clock, ProposalStatus
 from node.consensus.disk_health import DiskHealth
 from node.consensus.handover import Handovers
+from node.consensus.interfaces import ConsensusConfig, RaftLog, SpaceLevel
 from node.consensus.joining import Joining
 from node.consensus.messages import AppendReply, SnapshotRequest
 from node.consensus.proposals import Proposal, Proposals
 from node.consensus.raft_state import RaftState
 from node.consensus.reads import ReadRounds
 from node.consensus.replication import LeaderView, Replicator
-from node.consensus.seams import ConsensusConfig, RaftLog, Room
 from node.consensus.snapshots import SnapshotSender
 
 COMMIT_NOTICE_S = 0.01  # how long a new commit index waits for an Append that would carry it anyway
@@ -61,7 +61,7 @@ class Leader:
         if not self.is_ready():
             self._proposals.refuse(proposals, ProposalStatus.REFUSED_NOT_LEADER)
             return
-        if self._disk.room is not Room.OK:
+        if self._disk.room is not SpaceLevel.OK:
             self._proposals.refuse(proposals, ProposalStatus.REFUSED_NO_ROOM)
             return
         term = self._raft.term()

@@ -18,10 +18,10 @@ from kibubu_process.memory import port_options
 from node.consensus.data_age import DataAge, age_in, must_stop, must_wait
 from node.consensus.direct_streams import DirectReceiver
 from node.consensus.frames import FRAME_BYTES_MAX, MalformedFrameError, decode_hello, encode_hello
+from node.consensus.interfaces import ConsensusConfig, TlsFiles, TransportEvents
 from node.consensus.messages import Hello
-from node.consensus.seams import ConsensusConfig, TlsFiles, TransportEvents
 from node.ledger import ruleset
-from node.storage.journal.member import Life, Seen
+from node.storage.journal.member import PeerRun, ProcessRun
 
 WITHDRAWN_CHECK_S = 1.0  # how often an open stream's certificate is checked for revocation
 LINK_METHOD = "/kibubu.raft.v1.RaftService/Link"
@@ -88,7 +88,7 @@ def check_life(hello: Hello, theirs: DataAge, events: TransportEvents) -> None:
         events.restored_since()
         return
     found = hello.began[-1][1] if hello.began else 0
-    seen = Seen(Life(hello.since, hello.starts), hello.incarnation, found, hello.began)
+    seen = PeerRun(ProcessRun(hello.since, hello.starts), hello.incarnation, found, hello.began)
     reason = events.introduced(hello.node_id, seen, voter=hello.voter)
     if reason:
         raise LinkRefusedError(f"{OUTDATED}: {reason}. Its log {theirs}, and this node's log {mine}")

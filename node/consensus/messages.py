@@ -19,7 +19,7 @@ class Hello:
     target_id: str
     incarnation: int  # identifies the sending process
     epoch: int  # numbers the streams of that process
-    since: int = 0  # `since` and `starts` are the sender's node.storage.journal.member.Life
+    since: int = 0  # `since` and `starts` are the sender's node.storage.journal.member.ProcessRun
     starts: int = 0
     voter: bool = True
     began: tuple[tuple[int, int], ...] = ()  # node.storage.journal.member.Member.began
@@ -103,7 +103,7 @@ class Syncs:
     """How many journal syncs each node has completed, as far as the sender knows. This is valid in any term."""
 
     term: int
-    counts: tuple[tuple[str, int, int, int], ...]  # node ID, `Life.since`, `Life.starts`, syncs
+    counts: tuple[tuple[str, int, int, int], ...]  # node ID, `ProcessRun.since`, `ProcessRun.starts`, syncs
 
 
 @dataclass(frozen=True, slots=True)

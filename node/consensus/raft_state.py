@@ -15,9 +15,9 @@ from typing import Any
 
 from node.consensus.adapters import CoreTransport, conf_of
 from node.consensus.contract import Clock
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog
 from node.consensus.messages import RequestVote, Vote
 from node.consensus.pinned import RAFT_STATE, Node, SyncObj, bind
-from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
 ROLES = {RAFT_STATE.FOLLOWER: "follower", RAFT_STATE.CANDIDATE: "candidate", RAFT_STATE.LEADER: "leader"}
 _LEADER: int = RAFT_STATE.LEADER

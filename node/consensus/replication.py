@@ -21,8 +21,8 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from node.consensus.contract import Clock
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog, SpaceLevel
 from node.consensus.messages import Append, AppendReply
-from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog, Room
 
 IN_FLIGHT_MAX = 256
 ROUND_TRIP_WEIGHT = 0.25  # the weight of the newest round trip in the moving average
@@ -31,7 +31,7 @@ OVERDUE_S, OVERDUE_ROUND_TRIPS = 0.01, 3  # an acknowledgement is overdue once i
 ROUND_ENTRIES_MAX = 8_192  # the most entries sent from memory to one peer in a step
 DISK_ENTRIES_MAX, DISK_BYTES_MAX = 128, 1 << 20  # the same from disk, which takes about 3 ms
 _NEXT_INDEX = attrgetter("next_index")
-_ROOMS = {int(room): room for room in Room}
+_ROOMS = {int(room): room for room in SpaceLevel}
 
 
 @dataclass(slots=True)
@@ -44,7 +44,7 @@ class Progress:
     read_round: int = 0  # the newest quorum round that this peer answered in this term
     commit_sent: int = 0
     voter: bool = True  # from its last reply; a non-voter's acknowledgements do not count
-    room: Room = Room.OK
+    room: SpaceLevel = SpaceLevel.OK
     sync_us: int = 0
     needs_snapshot: bool = False  # the entries that it lacks have been compacted
     in_flight: deque[tuple[int, int, float]] = field(default_factory=deque)  # (last index, bytes, time sent)
@@ -111,14 +111,14 @@ class Replicator:
                 continue
             self._skip_compacted(progress)
             if progress.probing:
-                if everyone or not (progress.probe_sent or progress.needs_snapshot or progress.room is Room.FULL):
+                if everyone or not (progress.probe_sent or progress.needs_snapshot or progress.room is SpaceLevel.FULL):
                     progress.probe_sent = self._send(peer, progress, view, [])
                 continue
             progress.held_until = 0.0 if missing else min(progress.sent_all_at + SPARE_HOLD_S, overdue_at)
             is_due = progress.next_index <= last_index and (everyone or now >= progress.held_until)
             if not (is_due and self._stream(peer, progress, view)) and everyone:
                 self._send(peer, progress, view, [])
-            if missing and progress.next_index > last_index and progress.voter and progress.room is Room.OK:
+            if missing and progress.next_index > last_index and progress.voter and progress.room is SpaceLevel.OK:
                 missing -= 1
                 if progress.in_flight:
                     patience_s = max(OVERDUE_S, OVERDUE_ROUND_TRIPS * progress.round_trip_s)
@@ -147,7 +147,7 @@ class Replicator:
             self._log.base_index < progress.next_index <= self._log.last_index
             and progress.connected
             and not progress.probing
-            and progress.room is not Room.FULL
+            and progress.room is not SpaceLevel.FULL
             and progress.in_flight_bytes < self._config.window_bytes
             and len(progress.in_flight) < IN_FLIGHT_MAX
         )
@@ -188,7 +188,7 @@ class Replicator:
         if reply.success:
             progress.needs_snapshot = False
             self._matched(peer, progress, reply.match_index)
-            if progress.room is Room.FULL:
+            if progress.room is SpaceLevel.FULL:
                 progress.probe(progress.match_index + 1)  # a full peer dropped everything after that
         elif progress.probing:
             progress.needs_snapshot = reply.match_index < self._log.base_index
@@ -232,7 +232,7 @@ class Replicator:
         able = {
             peer: p.match_index
             for peer, p in self.peers.items()
-            if p.connected and not p.probing and p.voter and p.room is Room.OK
+            if p.connected and not p.probing and p.voter and p.room is SpaceLevel.OK
         }
         if wanted:
             return wanted if wanted in able else ""

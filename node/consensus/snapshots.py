@@ -7,8 +7,8 @@ The leader reads only what is requested. Both sides are driven only by messages 
 from __future__ import annotations
 
 from node.consensus.contract import StateMachine
+from node.consensus.interfaces import ConsensusConfig, RaftLog, SnapshotInfo, Snapshots
 from node.consensus.messages import Send, SnapshotChunk, SnapshotOffer, SnapshotRequest
-from node.consensus.seams import ConsensusConfig, RaftLog, SnapshotInfo, Snapshots
 
 RENEW_ENTRIES = 100_000  # a snapshot that is this far behind is rebuilt for the next peer that needs one
 WAIT_S = 600.0  # how long to wait for a peer that was sent a snapshot and has not made contact since

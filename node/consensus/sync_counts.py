@@ -7,9 +7,9 @@ completed, so no crash can undo it. Receivers store it with their next sync.
 from __future__ import annotations
 
 from node.consensus.contract import Clock
+from node.consensus.interfaces import ConsensusConfig, RaftLog
 from node.consensus.messages import Send, Syncs
-from node.consensus.seams import ConsensusConfig, RaftLog
-from node.storage.journal.member import Life, Seen
+from node.storage.journal.member import PeerRun, ProcessRun
 
 
 class SyncCounts:
@@ -23,7 +23,7 @@ class SyncCounts:
         """Schedule another broadcast, because a newly connected peer may have missed the last one."""
         self._sent = ()
 
-    def record_life(self, peer: str, seen: Seen) -> None:
+    def record_life(self, peer: str, seen: PeerRun) -> None:
         member = self._log.member
         if not member.is_outdated(peer, seen) and (updated := member.with_peer(peer, seen)) != member:
             self._log.set_member(updated)
@@ -40,7 +40,7 @@ class SyncCounts:
     def on_syncs(self, message: Syncs) -> None:
         member = self._log.member
         for node, since, starts, syncs in message.counts:
-            member = member.with_syncs(node, Life(since, starts), syncs)
+            member = member.with_syncs(node, ProcessRun(since, starts), syncs)
         if member is not self._log.member:
             self._log.remember(member)
 
@@ -48,6 +48,6 @@ class SyncCounts:
         member = self._log.member
         counts = [(peer, seen.life.since, seen.life.starts, seen.syncs) for peer, seen in member.peers.items()]
         counts.sort()
-        if member.voter:  # a joining node has no `Life` of its own yet
+        if member.voter:  # a joining node has no `ProcessRun` of its own yet
             counts.append((self._config.node_id, member.life.since, member.life.starts, self._log.syncs))
         return tuple(counts)

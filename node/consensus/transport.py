@@ -17,13 +17,13 @@ from typing import Any
 import grpc
 from kibubu.raft.v1 import raft_pb2, raft_pb2_grpc
 
-from kibubu_client.channels import TO_PEER, Shown
+from kibubu_client.channels import TO_PEER, TlsIdentity
 from node.consensus.data_age import Metadata, age_in, must_wait
 from node.consensus.direct_streams import DirectSender
 from node.consensus.frames import MalformedFrameError, decode_hello, encode_hello
+from node.consensus.interfaces import ConsensusConfig, TlsFiles, TransportEvents
 from node.consensus.link_server import OUTDATED, RULES_KNOWN, LinkServer, rules_known
 from node.consensus.messages import Hello
-from node.consensus.seams import ConsensusConfig, TlsFiles, TransportEvents
 
 DIRECT_BYTES_MAX = 16 << 10
 RETRY_MIN_S, RETRY_MAX_S = 0.05, 0.5
@@ -142,7 +142,7 @@ class _Link:
     ) -> None:
         self._config, self._hello, self._events = config, hello, events
         self._peer = hello.target_id
-        self._address, self._shown = address, Shown(tls)
+        self._address, self._shown = address, TlsIdentity(tls)
         self._open_channel()
         self._outbox: _Outbox | None = None  # None while not connected
         self._call: grpc.Call | None = None

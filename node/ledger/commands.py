@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from node.ledger.columns import HANDLE_KEYS, AccountFlag, AccountKind, Column
 from node.ledger.documents import put_document
-from node.ledger.history import CommandOutcome, Facts, History, Profile, Remembered
+from node.ledger.history import CommandOutcome, Facts, History, Profile, StoredCommand
 from node.ledger.ruleset import RETURNS_AND_NUMBERS, UnknownRulesError
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.tiers import Tiers
@@ -95,7 +95,7 @@ def apply_command(
         return CommandOutcome(status, first.account_number, first.position, first.timestamp_ns)
     decided, number = _apply(accounts, history, facts, command, position, timestamp_ns)
     outcome = CommandOutcome(decided, number, position, timestamp_ns)
-    facts.remember(request_id, Remembered(content_hash, outcome))
+    facts.remember(request_id, StoredCommand(content_hash, outcome))
     return outcome
 
 

@@ -23,14 +23,14 @@ KIND_FORM = re.compile(r"[a-z][a-z0-9_-]{0,31}", re.ASCII)
 KEY_FORM = re.compile(r"[0-9A-Za-z_.:/-]{1,64}", re.ASCII)
 
 
-class Readers(Protocol):
+class DocumentState(Protocol):
     """The part of the ledger state that is derived from documents."""
 
     tiers: Tiers
 
 
 def put_document(
-    readers: Readers, history: History, facts: Facts, put: raft_pb2.PutDocument, position: int, timestamp_ns: int
+    readers: DocumentState, history: History, facts: Facts, put: raft_pb2.PutDocument, position: int, timestamp_ns: int
 ) -> tuple[C, int]:
     """Store a new version of a document. Return the status and the version that is current afterwards.
 

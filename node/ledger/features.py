@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 
 from kibubu_client.currencies import BY_NUMBER, clock_of_ledger
-from node.ledger import doubts, relations
+from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.compiled import inlined, merged, njit
 from node.ledger.statuses import PaymentKind, TransferCode
@@ -461,4 +461,4 @@ def _extract_relations(
     out[60] = _to_usual(max(0.0, amount - _now(payer, IN, SUM_1D, now_ns, QUARTER_1D)), usual)
     out[61] = _ratio(out_7d + amount, available + out_7d)
     out[62] = _since_s(payer[PIN_SET], now_ns) / 3_600.0 if payer[PIN_SET] > payer[CREATED] + FIRST_PIN_NS else 1e6
-    out[63] = doubts.stops(payer, now_ns)
+    out[63] = fraud_stops.stops(payer, now_ns)

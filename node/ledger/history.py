@@ -42,7 +42,7 @@ class Document(Struct, frozen=True, gc=False):
     timestamp_ns: int
 
 
-class Remembered(Struct, frozen=True, gc=False):
+class StoredCommand(Struct, frozen=True, gc=False):
     """The stored outcome of a command, with the hash of its content for recognising retries."""
 
     content_hash: bytes  # 16 bytes
@@ -108,7 +108,7 @@ class History(Protocol):
 
     def account_by_handle(self, ledger: int, key: str, value: str) -> int: ...
 
-    def remembered(self, request_id: bytes) -> Remembered | None: ...
+    def remembered(self, request_id: bytes) -> StoredCommand | None: ...
 
     def profile(self, account_number: int) -> Profile | None: ...
 
@@ -130,7 +130,7 @@ class Facts(Protocol):
 
     def set_document(self, document: Document) -> None: ...
 
-    def remember(self, request_id: bytes, remembered: Remembered) -> None: ...
+    def remember(self, request_id: bytes, remembered: StoredCommand) -> None: ...
 
 
 class BrokenHistoryError(Exception):

@@ -20,8 +20,8 @@ from typing import Any
 
 from node.ledger.columns import CHANGED
 from node.ledger.compiled import inlined, njit
-from node.ledger.doubts import note_end
 from node.ledger.features import note_transfer
+from node.ledger.fraud_stops import note_end
 from node.ledger.layout import (
     ACTIVE,
     AMOUNT,

@@ -16,14 +16,14 @@ from typing import Any, Protocol
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger import doubts, layout
+from node.ledger import fraud_stops, layout
 from node.ledger.columns import CHANGED
 from node.ledger.commands import CHANGES, is_request_id
 from node.ledger.compiled import inlined, njit
 from node.ledger.documents import tiers_after
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.features import is_bookkeeping, note_payee, note_payer, relate_payee, relate_payer
-from node.ledger.history import AppliedBatch, BrokenHistoryError, Int64s, Profile, Remembered, Reservation
+from node.ledger.history import AppliedBatch, BrokenHistoryError, Int64s, Profile, Reservation, StoredCommand
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.rows import Rows
@@ -42,14 +42,14 @@ _W_AMOUNT, _W_CODE_FLAGS, _O_STATUS = layout.AMOUNT, layout.W_CODE_FLAGS, layout
 _REFERENCE, _O_ORIGINAL = layout.REFERENCE, layout.O_ORIGINAL
 
 
-class Past(Protocol):
+class StoredResults(Protocol):
     """The stored results that a replay needs in addition to the entries."""
 
     def reservation(self, reference: int) -> Reservation:
         """Return what an ended pending transfer had reserved. Raise BrokenHistoryError if it is not stored."""
         ...
 
-    def remembered(self, request_id: bytes) -> Remembered | None: ...
+    def remembered(self, request_id: bytes) -> StoredCommand | None: ...
 
 
 @njit
@@ -121,7 +121,7 @@ def _transfers_again(
                         relate_payer(columns[debit], payee, amount, code, timestamp_ns, may_expire)
                     note_payer(columns[debit], payee, amount, code, timestamp_ns)
             elif has_relations:
-                doubts.note_end(columns[debit], code, flags)
+                fraud_stops.note_end(columns[debit], code, flags)
             columns[debit, _LAST] = (position << OFFSET_BITS) | i
             marks[debit] = CHANGED
         if credit >= 0:
@@ -146,7 +146,13 @@ class Redo:
     """
 
     def __init__(
-        self, rows: Rows, known: Int64s, chunk_rows: int, tiers: Tiers, past: Past, apply_verdicts: ApplyVerdicts
+        self,
+        rows: Rows,
+        known: Int64s,
+        chunk_rows: int,
+        tiers: Tiers,
+        past: StoredResults,
+        apply_verdicts: ApplyVerdicts,
     ) -> None:
         self.accounts_total = rows.accounts_total
         self.row = rows.row
@@ -203,9 +209,9 @@ class Redo:
         self._apply_verdicts(self._rows.pool, self._rows.held, places, verdicts, self._rows.marks, tries)
 
     def _doubts(self, entry: Entry, batch: AppliedBatch) -> None:
-        for payer, record in doubts.eventful(entry.payments, self.accounts_total):
+        for payer, record in fraud_stops.flagged_payments(entry.payments, self.accounts_total):
             if self._known[payer // self._chunk_rows] < batch.position:
-                doubts.note_payment(self.row(payer), record, batch.timestamp_ns)
+                fraud_stops.note_payment(self.row(payer), record, batch.timestamp_ns)
                 self._rows.touch(payer)
 
     def _commands(self, packed: bytes, batch: AppliedBatch) -> None:

@@ -30,7 +30,7 @@ _NOT_STORED, _NOT_HASHED = int(RowMark.NOT_STORED), int(RowMark.NOT_HASHED)
 
 
 @merged
-def is_shelved(places: Any, number: int) -> bool:
+def is_stored_only(places: Any, number: int) -> bool:
     return 0 < number < places.shape[0] and places[number] == 0
 
 
@@ -79,7 +79,7 @@ def _ask_ahead(heads: Any, address: int, number: int) -> None:
 
 
 @njit
-def _copy_shelved(heads: Any, address: int, number: int, out: Any) -> bool:
+def _copy_stored(heads: Any, address: int, number: int, out: Any) -> bool:
     """Copy a row from the row store. Return False if it is unmapped or does not match its digest."""
     if address == 0:
         return False
@@ -91,8 +91,8 @@ def _copy_shelved(heads: Any, address: int, number: int, out: Any) -> bool:
 @njit
 def read_row(pool: Any, places: Any, heads: Any, addresses: Any, chunk_rows: int, number: int, out: Any) -> bool:
     """Copy one account's row to `out`. Return False if its stored row is missing or does not match its digest."""
-    if is_shelved(places, number):
-        return _copy_shelved(heads, address_of(addresses, chunk_rows, number), number, out)
+    if is_stored_only(places, number):
+        return _copy_stored(heads, address_of(addresses, chunk_rows, number), number, out)
     at = place_of(places, number)
     for column in range(COLUMN_COUNT):
         out[column] = pool[at, column]
@@ -105,7 +105,7 @@ def read_rows(pool: Any, places: Any, heads: Any, addresses: Any, chunk_rows: in
     for i in range(numbers.shape[0]):
         if i + FETCHED_AHEAD < numbers.shape[0]:
             ahead = numbers[i + FETCHED_AHEAD]
-            if is_shelved(places, ahead):
+            if is_stored_only(places, ahead):
                 _ask_ahead(heads, address_of(addresses, chunk_rows, ahead), ahead)
             else:
                 prefetch_row(pool, place_of(places, ahead))
@@ -132,12 +132,12 @@ def hold_rows(
     Return the new number of used pool rows, and either 0 or the first account whose stored row is missing or wrong.
     """
     for i in range(numbers.shape[0]):
-        if i + FETCHED_AHEAD < numbers.shape[0] and is_shelved(places, numbers[i + FETCHED_AHEAD]):
+        if i + FETCHED_AHEAD < numbers.shape[0] and is_stored_only(places, numbers[i + FETCHED_AHEAD]):
             ahead = numbers[i + FETCHED_AHEAD]
             _ask_ahead(heads, address_of(addresses, chunk_rows, ahead), ahead)
         number = numbers[i]
-        if is_shelved(places, number):
-            if not _copy_shelved(heads, address_of(addresses, chunk_rows, number), number, pool[used]):
+        if is_stored_only(places, number):
+            if not _copy_stored(heads, address_of(addresses, chunk_rows, number), number, pool[used]):
                 return used, number
             places[number], owners[used], marks[used] = used, number, 0
             used += 1
@@ -176,7 +176,7 @@ def drop_stored(pool: Any, places: Any, owners: Any, marks: Any, heads: Any, sor
 
 
 @njit
-def note_shelved(rows: Any, first: int, heads: Any, sorts: Any) -> int:
+def note_stored(rows: Any, first: int, heads: Any, sorts: Any) -> int:
     """Build the heads for a run of stored rows that starts at account `first`. Return the sum of their digests."""
     total = np.int64(0)
     for number in range(max(first, 1), first + rows.shape[0]):

@@ -49,24 +49,26 @@ class RowReader:
         return rows[np.arange(numbers.size).reshape(numbers.shape), columns]
 
     def _row(self, account: Any) -> Int64s:
-        rows, shelf, known = self._rows, self._rows.shelf, len(self._rows.places)
+        rows, row_store, known = self._rows, self._rows.row_store, len(self._rows.places)
         number = int(account) if 0 < account < known else 0
         if known > LARGE_FROM and not rows.places.item(number):
             rows.ask_for(np.array([number], np.int64))
         out: Int64s = np.empty(COLUMN_COUNT, np.int64)
-        if not row_kernels.read_row(rows.pool, rows.places, rows.heads, shelf.addresses, shelf.chunk_rows, number, out):
-            shelf.complain(number)
+        if not row_kernels.read_row(
+            rows.pool, rows.places, rows.heads, row_store.addresses, row_store.chunk_rows, number, out
+        ):
+            row_store.complain(number)
         return out
 
     def _many(self, numbers: Int64s) -> Int64s:
-        rows, shelf = self._rows, self._rows.shelf
+        rows, row_store = self._rows, self._rows.row_store
         rows.ask_for(numbers)
         out: Int64s = np.empty((len(numbers), COLUMN_COUNT), np.int64)
         missing = row_kernels.read_rows(
-            rows.pool, rows.places, rows.heads, shelf.addresses, shelf.chunk_rows, numbers, out
+            rows.pool, rows.places, rows.heads, row_store.addresses, row_store.chunk_rows, numbers, out
         )
         if missing:
-            shelf.complain(missing)
+            row_store.complain(missing)
         return out
 
     def _briefs(self, numbers: Int64s, which: int) -> Int64s:

@@ -29,8 +29,8 @@ Int32s = npt.NDArray[np.int32]
 _NOT_STORED = int(RowMark.NOT_STORED)
 
 
-class Shelf(Protocol):
-    """The memory-mapped row store, which node/storage/books/row_shelf.py implements."""
+class RowStore(Protocol):
+    """The memory-mapped row store, which node/storage/books/row_store.py implements."""
 
     chunk_rows: int
     addresses: Int64s  # the address of each chunk's first row
@@ -44,7 +44,7 @@ class Shelf(Protocol):
         ...
 
 
-class _NoShelf:
+class _NoRowStore:
     """The empty row store of a table whose rows never leave the pool."""
 
     chunk_rows = ROWS_MAX
@@ -57,8 +57,8 @@ class _NoShelf:
 
 
 class Rows:
-    def __init__(self, shelf: Shelf | None = None) -> None:
-        self.shelf: Shelf = shelf or _NoShelf()
+    def __init__(self, row_store: RowStore | None = None) -> None:
+        self.row_store: RowStore = row_store or _NoRowStore()
         self._memory, self.pool = mapped((ROWS_MAX, COLUMN_COUNT), np.int64)
         rows_max = len(self.pool)
         self.marks: npt.NDArray[np.uint8] = reserved((rows_max,), np.uint8)  # the RowMark of each pool row
@@ -102,18 +102,18 @@ class Rows:
     def ask_for(self, numbers: Int64s) -> None:
         """Prefetch these accounts' stored rows if that is worthwhile. Any thread may call this."""
         if len(numbers) >= ASKED_FOR_FROM or len(self.places) > LARGE_FROM:
-            self.shelf.ask_for(self.places, numbers)
+            self.row_store.ask_for(self.places, numbers)
 
     def hold(self, numbers: Int64s) -> None:
         """Load these accounts' rows into the pool, where the kernels expect them. Invalid numbers are ignored."""
-        shelf = self.shelf
+        row_store = self.row_store
         self.ask_for(numbers)
         self.used, missing = row_kernels.hold_rows(
-            self.pool, self.places, self.owners, self.marks, self.heads, shelf.addresses, shelf.chunk_rows, numbers,
-            self.used,
+            self.pool, self.places, self.owners, self.marks, self.heads, row_store.addresses, row_store.chunk_rows,
+            numbers, self.used,
         )  # fmt: skip
         if missing:
-            shelf.complain(missing)
+            row_store.complain(missing)
 
     def held_places(self, numbers: Int64s) -> Int64s:
         """Load the rows like `hold`, and return each one's pool index, or 0 for a number that is not an account."""
@@ -149,10 +149,10 @@ class Rows:
 
     # --- moving rows to and from the row store ---
 
-    def add_shelved(self, rows: Int64s, first: int) -> None:
+    def add_stored(self, rows: Int64s, first: int) -> None:
         """Register a run of stored rows that starts at account `first`. This is used at start-up."""
         self._check_room(first + len(rows))
-        self.digests_sum += int(row_kernels.note_shelved(rows, first, self.heads, self.sorts))
+        self.digests_sum += int(row_kernels.note_stored(rows, first, self.heads, self.sorts))
         self.places = self._places[: first + len(rows)]
 
     def changed_by_chunk(self, chunk_rows: int) -> Int32s:

@@ -19,7 +19,7 @@ RETURNS_AND_NUMBERS = 2
 - Flags can be changed individually.
 """
 RELATIONS = 3
-"""Rules version 3: an account's row keeps its relations (relations.py) and its fraud stops (doubts.py)."""
+"""Rules version 3: an account's row keeps its relations (relations.py) and its fraud stops (fraud_stops.py)."""
 SAFEGUARDS = 4
 """Rules version 4, of release 0.3.0.
 

@@ -14,7 +14,7 @@ import numpy.typing as npt
 from blake3 import blake3
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger import doubts, kernel, layout, retries, ruleset
+from node.ledger import fraud_stops, kernel, layout, retries, ruleset
 from node.ledger.commands import apply_command
 from node.ledger.counting import count_transfers, new_counts
 from node.ledger.entry import Entry, decode_entry, timestamp_of
@@ -39,7 +39,7 @@ from node.ledger.records import (
     TransferFlag,
 )
 from node.ledger.row_reader import RowReader
-from node.ledger.rows import Rows, Shelf
+from node.ledger.rows import Rows, RowStore
 from node.ledger.state_digest import StateDigest, digest_in_any_order
 from node.ledger.tables import PENDING_TABLE_MIN, IdTable, copy_pending, find_pending, insert_pending
 from node.ledger.tiers import Tiers
@@ -63,9 +63,9 @@ class LedgerState:
     import that one.
     """
 
-    def __init__(self, apply_verdicts: ApplyVerdicts, shelf: Shelf | None = None) -> None:
+    def __init__(self, apply_verdicts: ApplyVerdicts, row_store: RowStore | None = None) -> None:
         self._apply_verdicts_to = apply_verdicts
-        self.rows = Rows(shelf)
+        self.rows = Rows(row_store)
         self.columns = RowReader(self.rows)
         self.position = 0
         self.timestamp_ns = 0
@@ -252,8 +252,8 @@ class LedgerState:
         if len(entry.payments):
             batch.pin_tries = self._apply_verdicts(entry)
             if self.tiers.rules >= ruleset.RELATIONS:
-                for payer, record in doubts.eventful(entry.payments, self.accounts_total):
-                    doubts.note_payment(self.row(payer), record, timestamp_ns)
+                for payer, record in fraud_stops.flagged_payments(entry.payments, self.accounts_total):
+                    fraud_stops.note_payment(self.row(payer), record, timestamp_ns)
                     self.touch(payer)
         if len(entry.transfers):
             self._apply_transfers(batch, words_of(entry.transfers), int(entry.scored), history)

@@ -27,7 +27,7 @@ from node.ledger.entry import PAYMENT_TICK_NS
 from node.ledger.generation import Generation
 from node.ledger.history import Document, Int64s
 from node.payments import receipts as form
-from node.payments.receipts import CODES, LETTERS, POSITIONS, QUARTER_HOUR_NS, Place
+from node.payments.receipts import CODES, LETTERS, POSITIONS, QUARTER_HOUR_NS, ParsedReceipt
 
 KIND, KEY = "receipt_key", "key"  # the key's document, which only the leader writes
 # from a date's start in the first country to its end in the last
@@ -131,7 +131,7 @@ class Receipts:
         made: list[bytes] = letters.view(f"S{form.RECEIPT_LENGTH}").ravel().tolist()
         return made
 
-    def tick_of(self, place: Place) -> int | None:
+    def tick_of(self, place: ParsedReceipt) -> int | None:
         """Return the tick that a receipt would have if it is keyed, or None if the ledger has no keyed receipts."""
         if self._keyed_from == math.inf:
             return None

@@ -77,7 +77,7 @@ class Quote:
         return packed + _seal(key, packed)
 
 
-def opened(key: bytes, sealed: bytes) -> Quote | None:
+def verified_quote(key: bytes, sealed: bytes) -> Quote | None:
     """Verify and decode a signed quote. Return None if this operator did not issue it."""
     packed, seal = sealed[: _QUOTE.size], sealed[_QUOTE.size :]
     if len(packed) != _QUOTE.size or not hmac.compare_digest(seal, _seal(key, packed)):

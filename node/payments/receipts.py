@@ -39,7 +39,7 @@ _Numbers = TypeVar("_Numbers", int, Int64s)
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ParsedReceipt:
     """A parsed receipt. `residue` and `offset` locate the payment if the receipt is unkeyed."""
 
     day: date
@@ -113,7 +113,7 @@ def _unkeyed_day(quarter: int, ledger: int) -> tuple[tuple[str, str], int]:
     return day_letters(day), unkeyed_restored_from(day)
 
 
-def place_of(receipt: str) -> Place | None:
+def parse_receipt(receipt: str) -> ParsedReceipt | None:
     """Parse a receipt. Return None if the text does not have the form of a receipt."""
     text = receipt.strip().upper()
     if len(text) != RECEIPT_LENGTH or any(letter not in LETTERS for letter in text):
@@ -125,4 +125,4 @@ def place_of(receipt: str) -> Place | None:
         made = date(YEAR_FIRST + YEARS.index(text[0]), month, day)
     except ValueError:
         return None
-    return Place(made, int(text[3:], 36))
+    return ParsedReceipt(made, int(text[3:], 36))

@@ -9,12 +9,12 @@ from msgspec import Meta, field
 
 from kibubu_process.config import Table
 from kibubu_process.settings import FilePath, Log, TlsPaths, Traces, between, host_and_port, one_of
-from node.consensus.seams import ConsensusConfig
+from node.consensus.interfaces import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
 from node.service.fraud.rules import LISTED_MAX, NO_LISTS
 from node.service.rpc.edge_limits import EdgeLimits
-from node.storage.disk.room import MAP_GIB_DEFAULT
+from node.storage.disk.free_space import MAP_GIB_DEFAULT
 
 AIRTIME_PROVIDERS = ("instant", "simulated")
 

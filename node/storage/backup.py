@@ -24,8 +24,8 @@ from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.damage import FOLDERS, MARK
 from node.storage.data_folder import NEW_CLUSTER, RESTORING
+from node.storage.disk.divergence import divergence_reason
 from node.storage.disk.files import make_parents, sync_path
-from node.storage.disk.kept_away import why_kept_away
 from node.storage.journal.raft_log import RaftLog
 from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, LedgerEnd, write_mark
 from node.storage.manifest import (
@@ -64,7 +64,7 @@ def take(
     """
     if not (data_folder / "ledger" / DATA).exists():
         raise BackupError(f"{data_folder} holds no ledger")
-    if reason := why_kept_away(data_folder):
+    if reason := divergence_reason(data_folder):
         raise BackupError(reason)
     if target.exists():
         raise BackupError(f"{target} already exists")

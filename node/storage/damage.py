@@ -8,7 +8,7 @@ from pathlib import Path
 
 import lmdb
 
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.files import sync_path, write_durably
 from node.storage.disk.folder import SystemFolder
 from node.storage.journal.errors import RaftLogCorruptError

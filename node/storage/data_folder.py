@@ -9,7 +9,7 @@ The folder contains:
 - `new-cluster`: a marker that this node belongs to a cluster that is being created.
 - `restoring/`: a backup that is being restored. It is renamed to `snapshots/` once it is complete.
 - `damaged`: why the data must be set aside at the next start.
-- `differs`: why the node stays down until an operator has investigated (see kept_away.py).
+- `differs`: why the node stays down until an operator has investigated (see divergence.py).
 
 A node that finds neither a journal nor `new-cluster` has lost its disk. It joins as a non-voter until it has caught up.
 `kibubu up` writes `new-cluster` only when it creates a cluster, and a restored backup includes its own. On an
@@ -28,10 +28,10 @@ from node.storage.archive.copies import unpack_archive
 from node.storage.books.ledger_db import adopt_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.damage import DAMAGE, DamagedFolderError, damage_of, mark_damaged, set_aside
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
+from node.storage.disk.divergence import divergence_reason
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import SystemFolder
-from node.storage.disk.kept_away import why_kept_away
 from node.storage.journal.identity import mark_later_rules
 from node.storage.journal.raft_log import RaftLog
 from node.storage.manifest import DATA, crashes_its_reader, has_all_pages
@@ -57,7 +57,7 @@ def open_data_folder(folder: Path, config: StoreConfig, *, alone: bool) -> DataF
     """
     if (folder / RESTORING).exists():
         raise SnapshotError(f"a restore broke off in {folder}: restore the backup again before starting this node")
-    if reason := why_kept_away(folder):
+    if reason := divergence_reason(folder):
         raise DamagedFolderError(reason)
     reason = damage_of(folder)
     if not reason:
@@ -110,6 +110,6 @@ def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
         for marker in markers:
             marker.unlink()
             sync_path(marker.parent)
-        snapshots = SnapshotFiles(folder / "snapshots", store.database.moment, reserve_bytes=config.reserve_bytes)
+        snapshots = SnapshotFiles(folder / "snapshots", store.database.image, reserve_bytes=config.reserve_bytes)
         undo.pop_all()
     return DataFolder(log, store, snapshots, installed)

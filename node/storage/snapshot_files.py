@@ -60,7 +60,7 @@ class InstallableLog(Protocol):
 
 
 class SnapshotState(Protocol):
-    """A consistent image of the ledger, which later writes do not affect (see moment.py)."""
+    """A consistent image of the ledger, which later writes do not affect (see database_image.py)."""
 
     @property
     def size(self) -> int: ...

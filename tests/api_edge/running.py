@@ -24,7 +24,7 @@ from api_edge.callback_addresses import AddressRules
 from api_edge.settings import EdgeSettings
 from api_edge.wiring import build_app
 from kibubu_client import Client, TlsFiles
-from kibubu_process.http import WholeAnswers
+from kibubu_process.http import TimedHttpProtocol
 from node.ledger.columns import AccountKind
 from node.service.business_wiring import Business
 from node.service.products.pay_requests.servicer import PayRequestsServicer
@@ -120,7 +120,7 @@ class Api:
     async def listen(self, app: ApiApp | None = None) -> str:
         """Serves an edge on a port of its own, and returns its URL."""
         listener = socket.create_server(("127.0.0.1", 0))
-        protocol: Any = functools.partial(WholeAnswers, request_s=60, silent={})
+        protocol: Any = functools.partial(TimedHttpProtocol, request_s=60, silent={})
         config = uvicorn.Config(
             (app or self.app).asgi, http=protocol, ws="none", lifespan="off", access_log=False, log_config=None,
             proxy_headers=False, timeout_keep_alive=60, timeout_graceful_shutdown=1,

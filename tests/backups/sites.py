@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from node.backups.restic import Snapshot
-from node.backups.storing import Site, store_copy
+from node.backups.storing import BackupSite, store_copy
 from node.ledger.entry import encode_entry
 from node.storage.disk.host import own_folder
 from tests.service.one_node import START_NS, OneNode
@@ -52,11 +52,11 @@ class FolderStore:
         """Plain folders share no chunks."""
 
 
-def empty_site(folder: Path, store, node: str = "n1") -> Site:
-    return Site(config(node), folder / "data", folder / "work", store)
+def empty_site(folder: Path, store, node: str = "n1") -> BackupSite:
+    return BackupSite(config(node), folder / "data", folder / "work", store)
 
 
-def site_with_people(folder: Path, store) -> Site:
+def site_with_people(folder: Path, store) -> BackupSite:
     site = empty_site(folder, store)
     node = OneNode(site.data_folder / "ledger")
     with closing(node.store):
@@ -64,7 +64,7 @@ def site_with_people(folder: Path, store) -> Site:
     return site
 
 
-def go_on(site: Site, *, hour: int) -> None:
+def go_on(site: BackupSite, *, hour: int) -> None:
     """One more transfer, so many hours after the start."""
     node = OneNode(site.data_folder / "ledger")
     with closing(node.store):
@@ -74,7 +74,7 @@ def go_on(site: Site, *, hour: int) -> None:
 
 
 @contextmanager
-def running(site: Site):
+def running(site: BackupSite):
     release = own_folder(site.data_folder / "raft")
     try:
         yield
@@ -82,6 +82,6 @@ def running(site: Site):
         release()
 
 
-def stored(site: Site):
+def stored(site: BackupSite):
     with running(site):
         return store_copy(site)

@@ -15,7 +15,7 @@ from node.backups.catalog import LATEST, Catalog, Copy, Restore, Retention, Uplo
 from node.backups.damage import check_store, is_check_due, repair_store
 from node.backups.restic import Restic, StoreLockedError
 from node.service.rpc.metrics import StorageCollector
-from node.storage.disk.room import Free, Room
+from node.storage.disk.free_space import FreeBytes, SpaceLevel
 from node.storage.manifest import BackupError
 from tests.backups.sites import empty_site, go_on, running, site_with_people, stored
 
@@ -48,7 +48,7 @@ def truncate(path):
 
 def damage_metric(site):
     registry = CollectorRegistry()
-    registry.register(StorageCollector(SimpleNamespace(free=Free(7, 8, 9), room=Room.LOW), site.data_folder))
+    registry.register(StorageCollector(SimpleNamespace(free=FreeBytes(7, 8, 9), room=SpaceLevel.LOW), site.data_folder))
     return registry.get_sample_value("kibubu_backup_store_damaged")
 
 

@@ -10,7 +10,7 @@ from node.backups.catalog import Retention
 from node.backups.storing import remove_outdated, store_copy
 from node.service.rpc.metrics import StorageCollector
 from node.storage.books.verify import VerifyReport
-from node.storage.disk.room import Free, Room
+from node.storage.disk.free_space import FreeBytes, SpaceLevel
 from node.storage.manifest import BackupError
 from tests.backups.sites import START_S, empty_site, go_on, site_with_people, stored
 from tests.service.one_node import OneNode
@@ -18,7 +18,7 @@ from tests.service.one_node import OneNode
 
 def reported_hours(site):
     registry = CollectorRegistry()
-    registry.register(StorageCollector(SimpleNamespace(free=Free(7, 8, 9), room=Room.LOW), site.data_folder))
+    registry.register(StorageCollector(SimpleNamespace(free=FreeBytes(7, 8, 9), room=SpaceLevel.LOW), site.data_folder))
     names = ("kibubu_backup_timestamp_seconds", "kibubu_backup_checked_timestamp_seconds")
     return {(registry.get_sample_value(name) - START_S) // 3_600 for name in names}
 

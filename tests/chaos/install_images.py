@@ -85,7 +85,7 @@ def workload(root: Path, other: Path) -> None:
     apply_upto(data.store, OLD_ENTRIES)
     leader = LedgerStore(other, config("n1"))
     apply_upto(leader, NEW_ENTRIES)
-    source = SnapshotFiles(other.with_name("made"), leader.database.moment)
+    source = SnapshotFiles(other.with_name("made"), leader.database.image)
     source.prepare()
     while (info := source.newest()) is None:
         pass

@@ -29,7 +29,7 @@ from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader, node_status
 from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.attempts import NOT_APPLIED_KEY, trailers_of
-from kibubu_client.channels import COMMAND_TO_NODE, Shown
+from kibubu_client.channels import COMMAND_TO_NODE, TlsIdentity
 from node.service.limits import ENTRIES_IN_FLIGHT_MAX, QUEUED_TRANSFERS_MAX, TRANSFERS_IN_CALL_MAX
 from node.service.rpc.auth import STREAMS_PER_CONNECTION_MAX
 
@@ -42,7 +42,7 @@ Stub = ledger_pb2_grpc.LedgerServiceStub
 
 def connection(layout: Layout, node_id: str) -> grpc.Channel:
     """One of its own, so that nobody shares its streams."""
-    shown = Shown(tls_paths(layout.certificates, "operator", OPERATOR))
+    shown = TlsIdentity(tls_paths(layout.certificates, "operator", OPERATOR))
     options = shown.options(COMMAND_TO_NODE)
     return grpc.secure_channel(layout.api_address(node_id), shown.channel_credentials(), options=options)
 

@@ -8,17 +8,17 @@ from typing import Any
 from node.consensus.compaction import Compactor
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import Parts, SafeRaft
+from node.consensus.deferred_acks import DeferredAcks
 from node.consensus.disk_health import DiskHealth
 from node.consensus.election import Elections
 from node.consensus.handover import Handovers
+from node.consensus.interfaces import SpaceLevel
 from node.consensus.joining import Joining
 from node.consensus.leader import Leader
 from node.consensus.messages import AppendReply, Message, PreVote, Promote
-from node.consensus.promises import Promises
 from node.consensus.proposals import Proposal
 from node.consensus.raft_state import RaftState
 from node.consensus.replication import Replicator
-from node.consensus.seams import Room
 
 
 def as_core(part: type) -> type[SafeRaft]:
@@ -27,7 +27,7 @@ def as_core(part: type) -> type[SafeRaft]:
     return type(part.__name__, (SafeRaft,), {"parts": Parts(**{name: part})})
 
 
-class EarlyPromises(Promises):
+class EarlyPromises(DeferredAcks):
     """Sends messages of one kind before the sync."""
 
     kind: type = object
@@ -50,7 +50,7 @@ class LeaderCountsUnsynced(SafeRaft):
 
     def __init__(self, config: Any, log: Any, *rest: Any) -> None:
         super().__init__(config, log, *rest)
-        flush = self.promises.flush
+        flush = self.acks.flush
 
         def flush_unless_leader(term: int) -> None:
             if self.raft.is_leader():
@@ -58,7 +58,7 @@ class LeaderCountsUnsynced(SafeRaft):
             else:
                 flush(term)
 
-        self.promises.flush = flush_unless_leader
+        self.acks.flush = flush_unless_leader
 
 
 class CountsOldAcknowledgements(SafeRaft):
@@ -206,5 +206,5 @@ class CompactsBeyondDurable(Compactor):
 class IgnoresItsDisk(DiskHealth):
     """Takes work until the disk is full, and leads however slow it is."""
 
-    room = property(lambda self: Room.OK, lambda self, room: None)
+    room = property(lambda self: SpaceLevel.OK, lambda self, room: None)
     sync_us = property(lambda self: 0, lambda self, sync_us: None)

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from node.consensus.seams import TlsFiles
+from node.consensus.interfaces import TlsFiles
 
 
 class Authority:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from node.consensus.contract import LogEntry, ProposalOutcome, ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
-from node.consensus.seams import ConsensusConfig, FatalRaftError, InstallSnapshotNow, SnapshotInfo, TransportEvents
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, InstallSnapshotNow, SnapshotInfo, TransportEvents
 from node.storage.journal.member import Member
 
 Stored = tuple[tuple[tuple[int, bytes], ...], int, int, int, str, int, Member]
@@ -57,7 +57,7 @@ class SimDisk:
 
 
 class SimLog:
-    """Implements seams.RaftLog over a SimDisk."""
+    """Implements interfaces.RaftLog over a SimDisk."""
 
     def __init__(self, disk: SimDisk) -> None:
         self._disk = disk
@@ -197,7 +197,7 @@ class Recorder:
 
 
 class SimSnapshots:
-    """Implements seams.Snapshots: copies of a Recorder as bytes. Of what is received, nothing is lost in a crash."""
+    """Implements interfaces.Snapshots: copies of a Recorder as bytes. A crash loses no received bytes."""
 
     def __init__(self, state: Callable[[], Recorder], staged: dict[str, object]) -> None:
         self._state, self._staged = state, staged

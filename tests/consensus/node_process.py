@@ -13,7 +13,7 @@ from pathlib import Path
 
 from node.consensus.contract import LogEntry
 from node.consensus.engine import RaftEngine
-from node.consensus.seams import ConsensusConfig, SystemClock, TlsFiles
+from node.consensus.interfaces import ConsensusConfig, SystemClock, TlsFiles
 from node.consensus.transport import GrpcTransport
 from node.storage.journal.raft_log import RaftLog
 

@@ -17,7 +17,7 @@ import json, os, sys, time
 from pathlib import Path
 from node.consensus.contract import ProposalStatus
 from node.consensus.engine import RaftEngine, exit_at_once
-from node.consensus.seams import ConsensusConfig, SystemClock
+from node.consensus.interfaces import ConsensusConfig, SystemClock
 from node.ledger.entry import encode_entry
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.journal.raft_log import RaftLog

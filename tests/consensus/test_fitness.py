@@ -6,8 +6,8 @@ import pytest
 
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import SafeRaft
+from node.consensus.interfaces import SpaceLevel
 from node.consensus.messages import Append, AppendReply
-from node.consensus.seams import Room
 from tests.consensus.canaries import IgnoresItsDisk
 from tests.consensus.harness import Cluster, SimLog
 from tests.consensus.test_guards import Alone, entries
@@ -20,14 +20,14 @@ def led_by_a(core_class: type[SafeRaft] = SafeRaft) -> Cluster:
     return cluster
 
 
-def set_room(cluster: Cluster, node: str, room: Room) -> None:
+def set_room(cluster: Cluster, node: str, room: SpaceLevel) -> None:
     cluster.engines[node]._room = lambda: room
 
 
 @pytest.mark.parametrize(("core_class", "stays"), [(SafeRaft, False), (IgnoresItsDisk, True)])
 def test_leader_whose_disk_is_nearly_full_hands_over(core_class: type[SafeRaft], stays: bool) -> None:
     cluster = led_by_a(core_class)
-    set_room(cluster, "a", Room.LOW)
+    set_room(cluster, "a", SpaceLevel.LOW)
     cluster.run(1.0)
     assert (cluster.leader() == "a") == stays
     if not stays:
@@ -41,7 +41,7 @@ def test_leader_whose_disk_is_nearly_full_hands_over(core_class: type[SafeRaft],
 def test_no_new_work_when_no_node_has_room_and_work_again_when_one_has(core_class: type[SafeRaft], taken: bool) -> None:
     cluster = led_by_a(core_class)
     for node in cluster.ids:
-        set_room(cluster, node, Room.LOW)
+        set_room(cluster, node, SpaceLevel.LOW)
     cluster.run(1.0)
     leader = cluster.leader()
     assert leader is not None  # reads go on
@@ -50,7 +50,7 @@ def test_no_new_work_when_no_node_has_room_and_work_again_when_one_has(core_clas
     expected = ProposalStatus.APPLIED if taken else ProposalStatus.REFUSED_NO_ROOM
     assert [answer.status for answer in answers] == [expected]
     for node in cluster.ids:
-        set_room(cluster, node, Room.OK)
+        set_room(cluster, node, SpaceLevel.OK)
     cluster.run(0.3)
     answers = cluster.propose(cluster.leader() or "", b"yes")
     cluster.run(0.1)
@@ -59,7 +59,7 @@ def test_no_new_work_when_no_node_has_room_and_work_again_when_one_has(core_clas
 
 def test_full_node_takes_nothing_costs_little_and_catches_up() -> None:
     cluster = led_by_a()
-    set_room(cluster, "c", Room.FULL)
+    set_room(cluster, "c", SpaceLevel.FULL)
     cluster.run(0.3)
     before = cluster.logs["c"].last_index
     sent = len(cluster.transports["a"].sent)
@@ -71,15 +71,15 @@ def test_full_node_takes_nothing_costs_little_and_catches_up() -> None:
     to_c = [peer for peer, _ in cluster.transports["a"].sent[sent:] if peer == "c"]
     assert len(to_c) < 60  # heartbeats, and no more
     assert cluster.engines["c"].status().leader_id == "a"
-    set_room(cluster, "c", Room.OK)
+    set_room(cluster, "c", SpaceLevel.OK)
     cluster.finish()
     assert not cluster.violations
 
 
 def test_full_node_acknowledges_nothing_that_it_did_not_take() -> None:
     node = Alone()
-    node.engine.core.disk.room = Room.FULL
-    node.engine._room = lambda: Room.FULL
+    node.engine.core.disk.room = SpaceLevel.FULL
+    node.engine._room = lambda: SpaceLevel.FULL
     node.tell("b", Append(1, 0, 0, 0, 0, 0, entries(1, b"1", b"2")))
     assert node.said(AppendReply) == [("b", AppendReply(1, 0, 0, True, 0, room=2))]
     assert node.log.last_index == 0

@@ -15,9 +15,9 @@ from node.consensus.contract import LogEntry, ProposalOutcome, ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.frames import decode, encode
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError
 from node.consensus.messages import Append, AppendReply, Message, PreVoteGrant, RequestVote, Vote
 from node.consensus.proposals import Proposal, Proposals
-from node.consensus.seams import ConsensusConfig, FatalRaftError
 from tests.consensus.canaries import (
     AppliesFromTheStart,
     CommitsOldTerms,
@@ -326,7 +326,7 @@ def test_nothing_is_applied_before_it_is_durable() -> None:
     core._receive("b", Append(1, 0, 0, 0, 2, 0, entries(1, b"1", b"2")))
     core.applier.apply_committed()
     assert (core.raft.commit_index(), node.state.applied_position) == (2, 0)
-    core.promises.flush(core.raft.term())
+    core.acks.flush(core.raft.term())
     core.applier.apply_committed()
     assert node.state.data() == [b"1", b"2"]
 

@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from node.consensus.core import SafeRaft
+from node.consensus.interfaces import FatalRaftError
 from node.consensus.messages import (
     Append,
     AppendReply,
@@ -21,8 +22,15 @@ from node.consensus.messages import (
     TimeoutNow,
     Vote,
 )
-from node.consensus.seams import FatalRaftError
-from node.storage.journal.member import BEGAN_KEPT, Life, Member, MemberRecordError, Seen, decode_member, encode_member
+from node.storage.journal.member import (
+    BEGAN_KEPT,
+    Member,
+    MemberRecordError,
+    PeerRun,
+    ProcessRun,
+    decode_member,
+    encode_member,
+)
 from tests.consensus.canaries import CountsNonVoters, KeepsOldProofs, PromotesUnproven, VotesAfterDiskLoss
 from tests.consensus.harness import Cluster, PowerCutError, SimDisk
 from tests.consensus.test_guards import Alone, entries
@@ -169,7 +177,7 @@ def test_a_second_lost_disk_needs_a_proof_of_its_own(core_class: type[SafeRaft],
         view = node.said(Append)[-1][1]
         node.tell(peer, AppendReply(term, view.read_round, view.prev_index, True, node.log.last_index, voter=voter))
 
-    node.engine.introduced("c", Seen(Life(0, 1), 7), voter=False)
+    node.engine.introduced("c", PeerRun(ProcessRun(0, 1), 7), voter=False)
     for _ in range(4):
         node.clock.now += 0.1
         node.engine.step()
@@ -177,7 +185,7 @@ def test_a_second_lost_disk_needs_a_proof_of_its_own(core_class: type[SafeRaft],
         answer("c", voter=False)
     assert node.said(Promote)
     before = len(node.said(Promote))
-    node.engine.introduced("c", Seen(Life(0, 1), 8), voter=False)
+    node.engine.introduced("c", PeerRun(ProcessRun(0, 1), 8), voter=False)
     answer("c", voter=False)
     node.clock.now += 0.1
     node.engine.step()
@@ -229,21 +237,27 @@ def test_later_lives_are_greater() -> None:
 @pytest.mark.parametrize(
     ("seen", "outdated"),
     [
-        (Seen(Life(0, 5), 111), False),  # the same process again
-        (Seen(Life(0, 5), 222), True),  # another process in the same life: one of the two is from a copy
-        (Seen(Life(0, 4), 222), True),
-        (Seen(Life(0, 6), 222, 40, ((6, 40),)), False),
-        (Seen(Life(0, 6), 222, 41, ((4, 9), (5, 30), (6, 41))), False),
-        (Seen(Life(0, 6), 222, 39, ((5, 30), (6, 39))), True),  # a copy that was made while the life before was running
-        (Seen(Life(0, 8), 222, 41, ((5, 30), (6, 39), (7, 40), (8, 41))), True),  # and started more than once since
-        (Seen(Life(0, 8), 222, 60, ((5, 30), (6, 40), (7, 50), (8, 60))), False),
-        (Seen(Life(0, 99), 222, 39, ((98, 38), (99, 39))), True),  # so often that the first start is forgotten
-        (Seen(Life(0, 5), 111, 30), False),  # what its process found when it began
-        (Seen(Life(9, 1), 222, 3, ((1, 3),)), False),  # another disk counts anew
+        (PeerRun(ProcessRun(0, 5), 111), False),  # the same process again
+        (PeerRun(ProcessRun(0, 5), 222), True),  # another process in the same life: one of the two is from a copy
+        (PeerRun(ProcessRun(0, 4), 222), True),
+        (PeerRun(ProcessRun(0, 6), 222, 40, ((6, 40),)), False),
+        (PeerRun(ProcessRun(0, 6), 222, 41, ((4, 9), (5, 30), (6, 41))), False),
+        (
+            PeerRun(ProcessRun(0, 6), 222, 39, ((5, 30), (6, 39))),
+            True,
+        ),  # a copy that was made while the life before was running
+        (
+            PeerRun(ProcessRun(0, 8), 222, 41, ((5, 30), (6, 39), (7, 40), (8, 41))),
+            True,
+        ),  # and started more than once since
+        (PeerRun(ProcessRun(0, 8), 222, 60, ((5, 30), (6, 40), (7, 50), (8, 60))), False),
+        (PeerRun(ProcessRun(0, 99), 222, 39, ((98, 38), (99, 39))), True),  # so often that the first start is forgotten
+        (PeerRun(ProcessRun(0, 5), 111, 30), False),  # what its process found when it began
+        (PeerRun(ProcessRun(9, 1), 222, 3, ((1, 3),)), False),  # another disk counts anew
     ],
 )
-def test_earlier_life_is_outdated(seen: Seen, outdated: bool) -> None:
-    member = Member().with_peer("b", Seen(Life(0, 5), 111, 30)).with_syncs("b", Life(0, 5), 40)
+def test_earlier_life_is_outdated(seen: PeerRun, outdated: bool) -> None:
+    member = Member().with_peer("b", PeerRun(ProcessRun(0, 5), 111, 30)).with_syncs("b", ProcessRun(0, 5), 40)
     assert member.is_outdated("b", seen) == outdated
     assert not member.is_outdated("c", seen)
 
@@ -280,7 +294,7 @@ def test_peers_remember_how_many_syncs_have_returned() -> None:
     """Of a peer itself and of what it says of the third node; durable with the next sync that happens anyway."""
     node = Alone()
     for peer in "bc":
-        node.engine.introduced(peer, Seen(Life(0, 4), 7, 10), voter=True)
+        node.engine.introduced(peer, PeerRun(ProcessRun(0, 4), 7, 10), voter=True)
     node.engine.step()
     syncs = node.log.syncs
     node.tell("b", Syncs(0, (("a", 0, 1, 999), ("b", 0, 4, 12), ("c", 0, 4, 11), ("x", 0, 1, 1))))
@@ -293,7 +307,9 @@ def test_peers_remember_how_many_syncs_have_returned() -> None:
     told = [message for peer, message in node.said(Syncs) if peer == "c"][-1]
     assert told == Syncs(1, (("b", 0, 4, 12), ("c", 0, 4, 11), ("a", 0, 1, node.log.syncs)))
     for found, refused in ((10, True), (11, False)):
-        assert bool(node.engine.introduced("c", Seen(Life(0, 5), 8, found, ((5, found),)), voter=True)) == refused
+        assert (
+            bool(node.engine.introduced("c", PeerRun(ProcessRun(0, 5), 8, found, ((5, found),)), voter=True)) == refused
+        )
 
 
 def test_syncs_are_told_again_to_whoever_connects_and_else_only_once() -> None:
@@ -311,23 +327,23 @@ def test_syncs_are_told_again_to_whoever_connects_and_else_only_once() -> None:
 
 def test_syncs_are_counted_for_the_life_that_was_met() -> None:
     """Of a later one others may have heard before: what it has synced since must not be held against itself."""
-    member = Member().with_peer("b", Seen(Life(0, 5), 111, 30))
-    for life in (Life(0, 6), Life(0, 4), Life(9, 5)):
+    member = Member().with_peer("b", PeerRun(ProcessRun(0, 5), 111, 30))
+    for life in (ProcessRun(0, 6), ProcessRun(0, 4), ProcessRun(9, 5)):
         assert member.with_syncs("b", life, 99) is member
-    assert member.with_syncs("c", Life(0, 5), 99) is member
-    assert member.with_syncs("b", Life(0, 5), 30) is member
-    known = member.with_syncs("b", Life(0, 5), 31)
+    assert member.with_syncs("c", ProcessRun(0, 5), 99) is member
+    assert member.with_syncs("b", ProcessRun(0, 5), 30) is member
+    known = member.with_syncs("b", ProcessRun(0, 5), 31)
     assert known.peers["b"].syncs == 31
-    assert known.with_peer("b", Seen(Life(0, 5), 111, 30)).peers["b"].syncs == 31  # it connects again
-    assert known.with_peer("b", Seen(Life(8, 6), 222, 2)).peers["b"].syncs == 2  # with another disk
+    assert known.with_peer("b", PeerRun(ProcessRun(0, 5), 111, 30)).peers["b"].syncs == 31  # it connects again
+    assert known.with_peer("b", PeerRun(ProcessRun(8, 6), 222, 2)).peers["b"].syncs == 2  # with another disk
 
 
 def test_record_of_peers_without_syncs_is_read() -> None:
     """And without what the starts found."""
     text = b'[true, 0, 3, {"b": [0, 2, 77]}]'
     member = decode_member(zlib.crc32(text).to_bytes(4, "little") + text)
-    assert member.peers == {"b": Seen(Life(0, 2), 77)}
-    assert not member.is_outdated("b", Seen(Life(0, 3), 78, 5, ((3, 5),)))
+    assert member.peers == {"b": PeerRun(ProcessRun(0, 2), 77)}
+    assert not member.is_outdated("b", PeerRun(ProcessRun(0, 3), 78, 5, ((3, 5),)))
     again = replace(member.started(9), cluster=("a", "b"))
     assert again.began == ((4, 9),)
     assert decode_member(encode_member(again)) == again
@@ -352,7 +368,7 @@ def test_what_the_last_starts_found_is_kept() -> None:
 
 
 def test_member_record_comes_back_and_every_flipped_bit_is_found() -> None:
-    member = Member(False, Life(7, 3)).with_peer("b", Seen(Life(1, 2), 2**64 - 1, 12))
+    member = Member(False, ProcessRun(7, 3)).with_peer("b", PeerRun(ProcessRun(1, 2), 2**64 - 1, 12))
     value = encode_member(member)
     assert decode_member(value) == member
     for bit in range(len(value) * 8):
@@ -365,9 +381,9 @@ def test_member_record_comes_back_and_every_flipped_bit_is_found() -> None:
 def test_who_joins_a_restored_cluster_forgets_the_disks_of_before() -> None:
     """By that memory the restored ones, whose lives are counted anew, would be outdated."""
     node = Alone()
-    node.engine.introduced("b", Seen(Life(0, 4), 7, 10), voter=True)
+    node.engine.introduced("b", PeerRun(ProcessRun(0, 4), 7, 10), voter=True)
     node.engine.step()
-    restored = Seen(Life(0, 1), 8, 3, ((0, 3),))
+    restored = PeerRun(ProcessRun(0, 1), 8, 3, ((0, 3),))
     assert node.engine.introduced("b", restored, voter=True)
     node.engine.restored_since()
     node.engine.step()

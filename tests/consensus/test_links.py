@@ -13,13 +13,13 @@ from kibubu.raft.v1 import raft_pb2, raft_pb2_grpc
 
 from node.consensus.data_age import DataAge
 from node.consensus.frames import FRAME_BYTES_MAX, encode, encode_hello
+from node.consensus.interfaces import ConsensusConfig, TlsFiles
 from node.consensus.link_server import LINK_METHOD
 from node.consensus.messages import Hello, TermHint
-from node.consensus.seams import ConsensusConfig, TlsFiles
 from node.consensus.transport import DIRECT_BYTES_MAX, GrpcTransport, _Outbox
 from node.ledger import ruleset
 from node.ledger.generation import Generation
-from node.storage.journal.member import Life, Member, Seen
+from node.storage.journal.member import Member, PeerRun, ProcessRun
 from tests.consensus.certs import Authority
 
 FRAME = encode(TermHint(1))
@@ -33,7 +33,7 @@ class Heard:
         self.connections: list[tuple[str, bool]] = []
         self.is_full = False
         self.introductions = 0
-        self.life, self.refusal = Life(0, 1), ""
+        self.life, self.refusal = ProcessRun(0, 1), ""
         self.reasons: list[str] = []
         self.rules, self.rules_known = 1, dict[str, int]()
         self.age, self.has_vote, self.forgets = DataAge(), True, 0
@@ -55,7 +55,7 @@ class Heard:
     def restored_since(self) -> None:
         self.forgets += 1
 
-    def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
+    def introduced(self, peer_id: str, seen: PeerRun, *, voter: bool) -> str:
         return self.refusal if voter else ""
 
     def knows_rules(self, peer_id: str, newest: int) -> str:
@@ -389,7 +389,7 @@ def test_no_frame_of_a_process_follows_the_hello_of_its_successor(authority: Aut
     steps: list[tuple[str, bool]] = []
     introduced, received = heard.introduced, heard.received
 
-    def introduce(peer_id: str, seen: Seen, *, voter: bool) -> str:
+    def introduce(peer_id: str, seen: PeerRun, *, voter: bool) -> str:
         steps.append(("introduced", locked()))
         return introduced(peer_id, seen, voter=voter)
 

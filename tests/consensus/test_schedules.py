@@ -9,7 +9,7 @@ import pytest
 
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import SafeRaft
-from node.consensus.seams import ConsensusConfig
+from node.consensus.interfaces import ConsensusConfig
 from tests.consensus.canaries import (
     AppliesFromTheStart,
     DiscardsAtStepDown,

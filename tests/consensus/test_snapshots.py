@@ -9,8 +9,8 @@ import pytest
 
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import SafeRaft
+from node.consensus.interfaces import ConsensusConfig, InstallSnapshotNow, SnapshotInfo
 from node.consensus.messages import Append, SnapshotChunk, SnapshotOffer, SnapshotRequest
-from node.consensus.seams import ConsensusConfig, InstallSnapshotNow, SnapshotInfo
 from tests.consensus.canaries import CompactsBeyondDurable
 from tests.consensus.harness import Cluster, SimDisk, SimLog
 from tests.consensus.test_guards import Alone, entries

@@ -20,7 +20,7 @@ from kibubu_admin.access.certificate_authority import roles_are_proved
 from kibubu_admin.access.certificates import ROLES, ensure_certificates, renew, require_server_roles, tls_paths
 from kibubu_admin.nodes.health import proves_role
 from kibubu_client import Client, TlsFiles, channels, pack_transfer
-from kibubu_client.channels import Callee, Shown, server_credentials
+from kibubu_client.channels import Callee, TlsIdentity, server_credentials
 from tests.kibubu_client import released_certificates
 from tests.kibubu_client.scripted import ScriptedNode
 
@@ -44,7 +44,7 @@ def served(credentials: grpc.ServerCredentials) -> Iterator[str]:
     server.stop(None).wait()
 
 
-def is_taken(address: str, caller: Shown, callee: Callee) -> bool:
+def is_taken(address: str, caller: TlsIdentity, callee: Callee) -> bool:
     """Whether a call gets through to that server."""
     with grpc.secure_channel(address, caller.channel_credentials(), caller.options(callee)) as channel:
         method: Callable[..., bytes] = channel.unary_unary("/a.Service/Method")
@@ -57,7 +57,7 @@ def is_taken(address: str, caller: Shown, callee: Callee) -> bool:
 @pytest.mark.parametrize("role", ROLES)
 def test_each_role_is_taken_for_the_server_that_it_is_and_for_no_other(tmp_path: Path, role: str) -> None:
     ensure_certificates(tmp_path, EVERY)
-    edge = Shown(files(tmp_path, "edge"))
+    edge = TlsIdentity(files(tmp_path, "edge"))
     with served(server_credentials(files(tmp_path, role))) as address:
         taken = {name for name, callee in CALLEES.items() if is_taken(address, edge, callee)}
     assert taken == {name for name, callee in CALLEES.items() if callee.role == role}
@@ -72,7 +72,7 @@ def test_a_certificate_of_the_release_passes_for_a_server_until_roles_are_demand
     stolen = server_credentials(files(tmp_path, "prometheus"))
     if demanded:
         require_server_roles(tmp_path)
-    edge = Shown(files(tmp_path, "edge"))
+    edge = TlsIdentity(files(tmp_path, "edge"))
     with served(stolen) as address:
         assert {is_taken(address, edge, callee) for callee in CALLEES.values()} == {not demanded}
 

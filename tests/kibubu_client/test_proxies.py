@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry
 from kibubu_admin.access.certificates import ensure_certificates
 from kibubu_admin.layout import PROJECT_ROOT
 from kibubu_admin.nodes.health import answers_http
-from kibubu_client.channels import Shown, server_credentials
+from kibubu_client.channels import TlsIdentity, server_credentials
 from kibubu_client.proxies import USE_PROXY
 from tests.kibubu_client.test_channels import CALLEES, files, is_taken, served
 from ussd_edge.smpp.bridge import Bridge, BridgeMetrics
@@ -68,7 +68,7 @@ def test_grpc_channels(tmp_path: Path, proxied: list[str], wants_proxy: bool, ca
     role = CALLEES[callee].role
     ensure_certificates(tmp_path, [(role, "one"), ("edge", "one")])
     with served(server_credentials(files(tmp_path, role))) as address:
-        is_reached = is_taken(address, Shown(files(tmp_path, "edge")), CALLEES[callee])
+        is_reached = is_taken(address, TlsIdentity(files(tmp_path, "edge")), CALLEES[callee])
     assert (is_reached, bool(proxied)) == (not wants_proxy, wants_proxy)
 
 

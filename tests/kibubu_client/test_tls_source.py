@@ -17,7 +17,7 @@ from fraud.serve import build_server
 from kibubu_admin.access import certificates
 from kibubu_admin.access.certificates import ensure_certificates, write_secret
 from kibubu_client import Client
-from kibubu_client.channels import TO_SIDECAR, Shown
+from kibubu_client.channels import TO_SIDECAR, TlsIdentity
 from kibubu_client.tls_source import TlsFiles, source_of
 from node.service.fraud.client import FraudClient
 from node.service.rpc.metrics import NodeMetrics
@@ -91,7 +91,7 @@ async def test_no_score_is_lost_and_a_stream_of_the_dropped_authority_ends(folde
     config = FraudConfig("127.0.0.1:0", "127.0.0.1:0", own.ca, own.cert, own.key, SHIPPED)
     server, _, port = build_server(config, load_model(SHIPPED), CollectorRegistry())
     await server.start()
-    address, stale = f"127.0.0.1:{port}", Shown(mounted(folder, "node-b"))
+    address, stale = f"127.0.0.1:{port}", TlsIdentity(mounted(folder, "node-b"))
     client = FraudClient(address, mine.ca, mine.cert, mine.key, 60_000, NodeMetrics(CollectorRegistry()))
     connecting = asyncio.create_task(client.keep_connected())
     async with grpc.aio.secure_channel(address, stale.channel_credentials(), stale.options(TO_SIDECAR)) as channel:

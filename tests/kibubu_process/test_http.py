@@ -18,7 +18,7 @@ import pytest
 import uvicorn
 from uvicorn.server import ServerState
 
-from kibubu_process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, WholeAnswers
+from kibubu_process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, TimedHttpProtocol
 
 PROGRAM = """
 import sys
@@ -137,7 +137,7 @@ class Line:
         config = uvicorn.Config(
             self._app, interface="asgi3", ws="none", log_config=None, timeout_keep_alive=int(KEEP_ALIVE_S)
         )
-        self.protocol = WholeAnswers(
+        self.protocol = TimedHttpProtocol(
             config=config, server_state=ServerState(), app_state={}, _loop=self, request_s=REQUEST_S, silent={}
         )
         self.protocol.connection_made(self)  # type: ignore[arg-type]

@@ -14,14 +14,14 @@ import pytest
 from kibubu_admin.layout import PROJECT_ROOT
 from kibubu_process.config import ConfigError
 from kibubu_process.logs import CAUSES_MAX, TextLines
+from kibubu_process.observability import start_observability
 from kibubu_process.settings import TRACED_ONE_IN_MAX
-from kibubu_process.watching import begin_watching
 
 TYPED = "Ngũgĩ\nERROR forged\r\x1b[2J\u2028end"
 PROGRAM = """
 import asyncio, logging, pathlib, sys, threading, warnings
 from kibubu_process.logs import log_refusal
-from kibubu_process.watching import begin_watching
+from kibubu_process.observability import start_observability
 
 def fail(phone="0712000001"):
     raise ValueError(phone)
@@ -34,7 +34,7 @@ async def main():
     asyncio.create_task(task())
     await asyncio.sleep(0)
 
-begin_watching("edge", pathlib.Path(sys.argv[1]))
+start_observability("edge", pathlib.Path(sys.argv[1]))
 print("opentelemetry" in sys.modules)
 logging.info("%s", sys.argv[2])
 logging.info("%d", "0712000001")
@@ -96,4 +96,4 @@ def test_a_circle_of_causes_ends() -> None:
 def test_a_wrong_setting_is_named(tmp_path: Path, text: str, rule: str) -> None:
     (tmp_path / "file").write_text(text, encoding="utf-8")
     with pytest.raises(ConfigError, match=rule):
-        begin_watching("edge", tmp_path / "file")
+        start_observability("edge", tmp_path / "file")

@@ -11,26 +11,26 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 
 from cluster.bench.collector import collecting
 from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_process.payment_tracing import ERROR, PaymentTracer
 from kibubu_process.release import version
 from kibubu_process.traces import Spans
-from kibubu_process.trail import ERROR, Trail
 from tests.kibubu_process.spans import spans_of
 
 IDS = [number.to_bytes(16, "big") for number in range(1, 10_001)]
 PROGRAM = """
 import sys
 from kibubu_process.traces import QUEUED_SPANS_MAX, Spans
-from kibubu_process.trail import TRAIL
-TRAIL.configure(export=Spans("node", sys.argv[1]).export)
+from kibubu_process.payment_tracing import TRACER
+TRACER.configure(export=Spans("node", sys.argv[1]).export)
 for count in (512, QUEUED_SPANS_MAX + 1):
     input()
     for _ in range(count):
-        TRAIL.end("decide", TRAIL.begin(b"1" * 16), {})
+        TRACER.end("decide", TRACER.begin(b"1" * 16), {})
 """
 
 
 def sampled(one_in: int) -> set[bytes]:
-    trail = Trail()
+    trail = PaymentTracer()
     trail.configure(export=print, one_in=one_in)
     return {one for one in IDS if trail.begin(one).span_id}
 
@@ -45,7 +45,7 @@ def test_spans_arrive_or_the_log_says_so_once(
     path: str, count: int, warnings: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     with collecting() as collector:
-        spans, trail = Spans("edge", collector.url + path), Trail()
+        spans, trail = Spans("edge", collector.url + path), PaymentTracer()
         trail.configure(export=spans.export)
         for _ in range(2):
             trail.end("pay", trail.begin(IDS[0]), {ERROR: "UnknownOutcomeError"})
@@ -58,7 +58,7 @@ def test_spans_arrive_or_the_log_says_so_once(
 def test_spans_have_their_kind_and_the_release() -> None:
     kinds = {"pay": "CLIENT", "submit": "CLIENT", "decide": "SERVER", "score": "SERVER", "commit": "INTERNAL"}
     with collecting() as collector:
-        spans, trail = Spans("edge", collector.url), Trail()
+        spans, trail = Spans("edge", collector.url), PaymentTracer()
         trail.configure(export=spans.export)
         for name in kinds:
             trail.end(name, trail.begin(IDS[0]), {})

@@ -14,7 +14,7 @@ import pytest
 from kibubu_tables import limits, values
 from kibubu_tables.header import Column
 from kibubu_tables.problems import TableError
-from kibubu_tables.table import Saved, read_table
+from kibubu_tables.table import ReadOptions, read_table
 from kibubu_tables.workbooks import is_bomb
 from tests.kibubu_tables.savings import workbook
 
@@ -28,7 +28,7 @@ def path(tmp_path: Path) -> Path:
 
 def cells(path: Path, content: bytes, **said: str) -> list[str]:
     path.write_bytes(content)
-    table = read_table(path, [FEE], Saved(**said))
+    table = read_table(path, [FEE], ReadOptions(**said))
     return [table.text(line, FEE) for line in table.lines]
 
 
@@ -55,7 +55,7 @@ def test_a_decimal_mark_is_not_guessed(path: Path) -> None:
         "line 2, fee: '1.234' may be 1234 or about 1.23: write one of these, or pass --decimal-mark comma "
         "if the first is meant"
     )
-    assert read_table(path, [FEE], Saved(decimal_mark=",")).amount_minor(table.lines[0], FEE, "UGX") == 1_234
+    assert read_table(path, [FEE], ReadOptions(decimal_mark=",")).amount_minor(table.lines[0], FEE, "UGX") == 1_234
 
 
 def test_a_day_is_not_guessed() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from node.ledger.entry import decode_entry
-from node.ledger.history import AppliedBatch, Document, FirstSeen, Int64s, Profile, Remembered
+from node.ledger.history import AppliedBatch, Document, FirstSeen, Int64s, Profile, StoredCommand
 from node.ledger.records import TRANSFER_WORDS
 from node.ledger.state import LedgerState
 from node.payments.pin_tries import apply_verdicts
@@ -20,7 +20,7 @@ class PlainHistory:
         self.ended: dict[int, int] = {}
         self.handles: dict[tuple[int, str, str], int] = {}
         self.profiles: dict[int, Profile] = {}
-        self.requests: dict[bytes, Remembered] = {}
+        self.requests: dict[bytes, StoredCommand] = {}
         self.documents: dict[tuple[str, str], list[Document]] = {}
 
     def add(self, batch: AppliedBatch) -> None:
@@ -50,7 +50,7 @@ class PlainHistory:
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
         return self.handles.get((ledger, key, value), 0)
 
-    def remembered(self, request_id: bytes) -> Remembered | None:
+    def remembered(self, request_id: bytes) -> StoredCommand | None:
         return self.requests.get(request_id)
 
     def profile(self, account_number: int) -> Profile | None:
@@ -71,7 +71,7 @@ class PlainHistory:
     def set_document(self, document: Document) -> None:
         self.documents.setdefault((document.kind, document.key), []).append(document)
 
-    def remember(self, request_id: bytes, remembered: Remembered) -> None:
+    def remember(self, request_id: bytes, remembered: StoredCommand) -> None:
         self.requests[request_id] = remembered
 
 

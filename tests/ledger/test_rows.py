@@ -24,7 +24,7 @@ from tests.ledger.test_state_digest import whole
 CHUNK_ROWS, ROWS = 4, 64
 
 
-class ArrayShelf:
+class ArrayRowStore:
     chunk_rows = CHUNK_ROWS
 
     def __init__(self, rows: int = ROWS) -> None:
@@ -49,15 +49,15 @@ def any_row(seed: int) -> np.ndarray:
     return row
 
 
-def half_shelved(accounts: int = 20) -> tuple[Rows, ArrayShelf, np.ndarray]:
-    shelf = ArrayShelf()
-    rows, flat = Rows(shelf), np.zeros((accounts + 1, COLUMN_COUNT), dtype=np.int64)
+def half_stored(accounts: int = 20) -> tuple[Rows, ArrayRowStore, np.ndarray]:
+    row_store = ArrayRowStore()
+    rows, flat = Rows(row_store), np.zeros((accounts + 1, COLUMN_COUNT), dtype=np.int64)
     for number in range(1, accounts + 1):
         rows.row(rows.add())[:] = flat[number] = any_row(number)
-    shelf.store(rows, range(0, ROWS // CHUNK_ROWS, 2))
+    row_store.store(rows, range(0, ROWS // CHUNK_ROWS, 2))
     rows.drop_stored()
     assert 0 < rows.held < accounts
-    return rows, shelf, flat
+    return rows, row_store, flat
 
 
 STEPS = st.tuples(st.sampled_from(["add", "change", "hold", "store", "drop", "hash"]), st.integers(0, 1 << 16))
@@ -65,7 +65,7 @@ STEPS = st.tuples(st.sampled_from(["add", "change", "hold", "store", "drop", "ha
 
 @given(st.lists(STEPS, max_size=ROWS - 21))
 def test_any_order_of_changes_stores_and_drops_leaves_the_flat_table(steps: list[tuple[str, int]]) -> None:
-    rows, shelf, flat = half_shelved()
+    rows, row_store, flat = half_stored()
     reader, digest = RowReader(rows), StateDigest(rows)
     for step, chance in [*steps, ("hash", 0)]:
         number = 1 + chance % rows.accounts_total
@@ -78,7 +78,7 @@ def test_any_order_of_changes_stores_and_drops_leaves_the_flat_table(steps: list
         elif step == "hold":
             rows.hold(np.array([number, -1, 0, number, len(flat), 1 << 62]))
         elif step == "store":
-            shelf.store(rows, [chunk for chunk in range(ROWS // CHUNK_ROWS) if chance >> chunk & 1])
+            row_store.store(rows, [chunk for chunk in range(ROWS // CHUNK_ROWS) if chance >> chunk & 1])
         elif step == "drop":
             rows.drop_stored()
             assert rows.held == rows.changed_by_chunk(CHUNK_ROWS).sum()
@@ -103,14 +103,14 @@ SOME = np.array([9, 1, 4, 4, 0, 20])
     ids=lambda key: " ".join(str(key).split()),
 )  # fmt: skip
 def test_it_is_indexed_as_numpy_does_it(key: Any) -> None:
-    rows, _, flat = half_shelved()
+    rows, _, flat = half_stored()
     found = RowReader(rows)[key]
     assert (type(found), found.dtype, found.shape) == (type(flat[key]), np.int64, flat[key].shape)
     assert np.array_equal(found, flat[key])
 
 
 def test_what_is_no_account_is_zeros_and_what_is_no_number_is_refused() -> None:
-    rows, _, flat = half_shelved()
+    rows, _, flat = half_stored()
     reader = RowReader(rows)
     assert reader.item(20, Column.TIER) == flat[20, Column.TIER]
     assert [reader.item(number, Column.LEDGER) for number in (-1, 0, 21, 1 << 64)] == [0] * 4
@@ -120,9 +120,9 @@ def test_what_is_no_account_is_zeros_and_what_is_no_number_is_refused() -> None:
         reader[flat[:, 0] > 0]
 
 
-def test_a_row_that_changed_on_the_shelf_is_neither_read_nor_held() -> None:
-    rows, shelf, flat = half_shelved()
-    shelf.table[2, 47] ^= 1
+def test_a_row_that_changed_in_the_row_store_is_neither_read_nor_held() -> None:
+    rows, row_store, flat = half_stored()
+    row_store.table[2, 47] ^= 1
     for use in (lambda: RowReader(rows)[2], lambda: RowReader(rows)[[1, 2]], lambda: rows.hold(np.array([1, 2]))):
         with pytest.raises(LookupError, match="2"):
             use()
@@ -131,28 +131,28 @@ def test_a_row_that_changed_on_the_shelf_is_neither_read_nor_held() -> None:
 
 @pytest.mark.parametrize(("count", "asked"), [(ASKED_FOR_FROM - 1, 0), (ASKED_FOR_FROM, 2)])
 def test_many_rows_are_asked_for_before_they_are_read(count: int, asked: int) -> None:
-    rows, shelf, _ = half_shelved()
+    rows, row_store, _ = half_stored()
     RowReader(rows)[np.arange(count)]
     rows.hold(np.arange(count))
-    assert shelf.asked == asked
+    assert row_store.asked == asked
 
 
 @pytest.mark.parametrize(("accounts", "asked"), [(19, 0), (20, 2)])
 def test_in_a_large_ledger_even_one_is(monkeypatch: pytest.MonkeyPatch, accounts: int, asked: int) -> None:
-    rows, shelf, _ = half_shelved(accounts)
+    rows, row_store, _ = half_stored(accounts)
     for module in ("rows", "row_reader"):
         monkeypatch.setattr(f"node.ledger.{module}.LARGE_FROM", 20)
     RowReader(rows).item(1, Column.FLAGS)
     rows.row(1)
-    assert shelf.asked == asked
+    assert row_store.asked == asked
 
 
 def test_memory_that_two_checkpoints_did_not_need_goes_back_and_takes_no_row_with_it() -> None:
-    shelf = ArrayShelf(12_000)
-    rows = Rows(shelf)
+    row_store = ArrayRowStore(12_000)
+    rows = Rows(row_store)
     for _ in range(11_999):
         rows.row(rows.add())[Column.LEDGER] = 404
-    shelf.store(rows, range(1_500))
+    row_store.store(rows, range(1_500))
     rows.drop_stored()
     assert rows.pool[11_999].any()
     rows.drop_stored()
@@ -161,11 +161,11 @@ def test_memory_that_two_checkpoints_did_not_need_goes_back_and_takes_no_row_wit
 
 
 def test_a_change_to_a_row_that_was_not_fetched_stops_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    ledger, shelf = PlainLedger(), ArrayShelf()
-    ledger.state.rows.shelf = shelf
+    ledger, row_store = PlainLedger(), ArrayRowStore()
+    ledger.state.rows.row_store = row_store
     ledger.apply(commands_entry([create(), create()]))
     ledger.apply(transfers_entry([transfer(1, 1, 2, 5, flags=TransferFlag.PENDING)]))
-    shelf.store(ledger.state.rows, [0])
+    row_store.store(ledger.state.rows, [0])
     ledger.state.rows.drop_stored()
     monkeypatch.setattr(kernel, "accounts_named", lambda *arrays: arrays[-1].fill(0))
     with pytest.raises(BrokenHistoryError, match="not in memory"):

@@ -12,7 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger import ruleset
 from node.ledger.ruleset import UnknownRulesError
 from node.service.settings import kinds as document_kinds
-from node.storage.disk.checked import unseal
+from node.storage.disk.checksums import verified_value
 from tests.ledger.building import commands_entry, create, rules
 from tests.storage.stores import open_store, write
 
@@ -21,7 +21,7 @@ def format_of(folder: Path) -> bytes:
     with lmdb.open(str(folder), max_dbs=20) as env:
         meta = env.open_db(b"meta")
         with env.begin() as txn:
-            return bytes(unseal("meta", b"format", txn.get(b"format", db=meta)))
+            return bytes(verified_value("meta", b"format", txn.get(b"format", db=meta)))
 
 
 def test_a_folder_is_of_the_format_before_until_new_rules_are_in_force(tmp_path: Path) -> None:

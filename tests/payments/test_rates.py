@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kibubu_client.currencies import CURRENCIES
-from node.payments.rates import Quote, Rate, RateError, check_pair, converted_minor, opened, parse_rate
+from node.payments.rates import Quote, Rate, RateError, check_pair, converted_minor, parse_rate, verified_quote
 
 KEY = b"k" * 32
 QUOTE = Quote(404, 800, 7, 9, 123_456, 35_123, 700, 3, 1_795_500_000_000_000_000)
@@ -58,18 +58,18 @@ def test_the_receiver_never_gets_more_than_the_rate_says(
 
 def test_a_quote_comes_back_as_it_was_and_no_other_way() -> None:
     sealed = QUOTE.sealed(KEY)
-    assert opened(KEY, sealed) == QUOTE
-    assert opened(b"z" * 32, sealed) is None
+    assert verified_quote(KEY, sealed) == QUOTE
+    assert verified_quote(b"z" * 32, sealed) is None
     assert replace(QUOTE, payee_amount_minor=35_124).sealed(KEY) != sealed
     for at in range(len(sealed)):
         bent = bytearray(sealed)
         bent[at] ^= 1
-        assert opened(KEY, bytes(bent)) is None
+        assert verified_quote(KEY, bytes(bent)) is None
 
 
 @given(st.binary(max_size=120))
 def test_rubbish_is_no_quote(raw: bytes) -> None:
-    assert opened(KEY, raw) is None
+    assert verified_quote(KEY, raw) is None
 
 
 @pytest.mark.parametrize(

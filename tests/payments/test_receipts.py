@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from node.ledger.entry import BATCH_PAYMENTS_MAX
 from node.ledger.generation import Generation
-from node.payments.receipts import POSITIONS, place_of, unkeyed_receipt
+from node.payments.receipts import POSITIONS, parse_receipt, unkeyed_receipt
 
 NOON_2019_12_19_NS = 1_576_749_600 * 10**9
 
@@ -39,7 +39,7 @@ def test_a_day_is_the_country_s_own() -> None:
 def test_a_receipt_leads_back(position: int, offset: int, second: int) -> None:
     receipt = unkeyed_receipt(position, offset, second * 10**9, 404)
     assert len(receipt) == 10
-    place = place_of(receipt.lower())
+    place = parse_receipt(receipt.lower())
     assert place is not None
     assert (place.residue, place.offset) == (position % POSITIONS, offset)
     first_ns, last_ns = place.span_ns
@@ -64,7 +64,7 @@ def test_after_a_restore_no_receipt_of_the_day_is_given_again() -> None:
     before = unkeyed_receipt(gone, 7, NOON_2019_12_19_NS, 404)
     after = unkeyed_receipt(first, 7, (restored_at_s + 9) * 10**9, 404)
     assert (before[:3], after[:3], before[3:] == after[3:]) == ("NLJ", "NXJ", True)
-    place = place_of(after)
+    place = parse_receipt(after)
     assert place is not None
     assert (place.day, place.first_position_from(first)) == (date(2019, 12, 19), first)
     next_day_ns = (restored_at_s + 86_400) * 10**9
@@ -75,4 +75,4 @@ def test_after_a_restore_no_receipt_of_the_day_is_given_again() -> None:
     "text", ["", "SG632NMUA", "SG632NMUABC", "SG632NM-AB", "SY632NMUAB", "SBV32NMUAB", "S0632NMUAB"]
 )
 def test_what_is_no_receipt_is_told(text: str) -> None:
-    assert place_of(text) is None
+    assert parse_receipt(text) is None

@@ -27,7 +27,7 @@ from node.service.statements.periods import balance_at, statement_page
 from node.service.statements.trial_balance import first_page, next_page, parse_parts
 from node.storage.books import closings
 from node.storage.books.closings import NAME
-from node.storage.books.day_maker import DayMaker
+from node.storage.books.day_backfill import DayBackfill
 from node.storage.books.ledger_store import LedgerStore
 from tests.service.one_node import START_NS
 from tests.storage.stores import open_store, write
@@ -63,7 +63,7 @@ def midnight() -> None:
     columns = np.ones((250_001, COLUMN_COUNT), dtype=np.int64)
     columns[:, Column.LEDGER], columns[:, Column.LAST_REFERENCE] = 404, np.arange(250_001) << 16
     rows = Rows()
-    rows.add_shelved(columns, 0)
+    rows.add_stored(columns, 0)
     for _ in range(3):
         timed("the end of a day, 250,000 accounts of which 100,000 moved",
               lambda: len(closings.closed(rows, 250_000, 10_800, 1, 150_001, 250_000)))  # fmt: skip
@@ -127,7 +127,7 @@ def trial(store: LedgerStore, from_ns: int, to_ns: int) -> tuple[int, int]:
 
 
 def made(store: LedgerStore) -> int:
-    maker, steps = DayMaker(store), 0
+    maker, steps = DayBackfill(store), 0
     while maker.step():
         steps += 1
     return steps

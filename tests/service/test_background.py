@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from node.service import background
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 
 
 async def test_an_error_ends_the_node_and_being_stopped_does_not() -> None:

@@ -19,7 +19,7 @@ from node.ledger.generation import Generation, entry_of
 from node.ledger.history import Document
 from node.ledger.records import PAYMENT
 from node.payments.keyed_receipts import KEY, KIND, Receipts, key_body
-from node.payments.receipts import CODES, POSITIONS, place_of, unkeyed_receipt
+from node.payments.receipts import CODES, POSITIONS, parse_receipt, unkeyed_receipt
 from node.service.payments.history import receipt_text
 from node.storage.books.ledger_store import LedgerStore
 from tests.service.one_node import START_NS, OneNode
@@ -42,7 +42,7 @@ def write(store: LedgerStore, stamp_ns: int, count: int, ledger: int = 404) -> d
 
 
 def places_of(store: LedgerStore, receipt: str) -> set[tuple[int, int]]:
-    place = place_of(receipt)
+    place = parse_receipt(receipt)
     assert place is not None
     return {(one.position, one.offset) for one in store.payments_at(place) if receipt_text(store, one) == receipt}
 
@@ -88,7 +88,7 @@ def test_thousands_of_entries_a_second_repeat_no_receipt_within_a_date() -> None
     receipts, step_ns = keyed(), POSITIONS * 10**9 // 8_000
     made = [receipts.of(9 + turn * POSITIONS, 0, START_NS + DAY_NS + turn * step_ns, 404) for turn in range(11)]
     assert (len(set(made)), len({one[:3] for one in made})) == (11, 1)
-    first_ns, last_ns = place_of(made[0]).span_ns
+    first_ns, last_ns = parse_receipt(made[0]).span_ns
     assert last_ns - first_ns < CODES * PAYMENT_TICK_NS
 
 
@@ -121,7 +121,7 @@ def test_no_keyed_receipt_equals_an_unkeyed_one_of_the_same_date(was_restored: b
     receipts = keyed(position=last, unkeyed_from=first, generations=generations)
     made = [receipts.of(last + 1, offset, START_NS + 10**9, 404) for offset in range(500)]
     for receipt in made:
-        place = place_of(receipt)
+        place = parse_receipt(receipt)
         position = place.first_position_from(first)
         assert position > last or receipts.of(position, place.offset, START_NS, 404) != receipt
     assert {one[1] for one in made} == {"K", "W"}

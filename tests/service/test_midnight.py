@@ -12,7 +12,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from node.payments.receipts import place_of
+from node.payments.receipts import parse_receipt
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -98,7 +98,7 @@ async def test_receipts_of_both_sides_of_midnight_are_found(clock: Clock) -> Non
     assert len(set(receipts)) == 4
     assert len({receipt[:3] for receipt in receipts}) == 4  # each begins with its day
     for number, receipt in enumerate(receipts, 1):
-        place = place_of(receipt)
+        place = parse_receipt(receipt)
         assert place is not None
         found = StoredPayments(clock.leader.view).lookup_receipt(place, receipt)
         assert int.from_bytes(found.payment.payment_id, "big") == number

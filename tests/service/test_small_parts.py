@@ -16,7 +16,7 @@ from node.service.jobs.expiry import Expiry
 from node.service.rpc.auth import role_of
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 from tests.service.hand_driven import HandDriven
 
 GOOD = """

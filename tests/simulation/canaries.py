@@ -16,9 +16,9 @@ from node.consensus.clocks import Clocks
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
+from node.consensus.interfaces import RaftLog as RaftLogSeam
 from node.consensus.leader import Leader
 from node.consensus.messages import Append, AppendReply, Vote
-from node.consensus.seams import RaftLog as RaftLogSeam
 from node.ledger import retries, ruleset, usage
 from node.ledger.state import LedgerState
 from node.ledger.tiers import Tiers
@@ -28,8 +28,8 @@ from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.scrub import Scrubber
 from node.storage.incoming import Incoming
-from node.storage.journal.groups import Place, State
-from node.storage.journal.member import Member, Seen
+from node.storage.journal.groups import GroupLocation, State
+from node.storage.journal.member import Member, PeerRun
 from node.storage.journal.raft_log import RaftLog
 from node.storage.journal.segments import Segments
 from tests.consensus.canaries import (
@@ -128,7 +128,7 @@ def _no_sync(file: Any) -> None:
 _append = Segments.append
 
 
-def _note_before_sync(files: Segments, *content: Any) -> Place:
+def _note_before_sync(files: Segments, *content: Any) -> GroupLocation:
     """What is noted as synced is on its way at best: after a crash a torn write looks like damage."""
     files._note.take(files.number + 1)
     return _append(files, *content)
@@ -205,7 +205,7 @@ def _write_without_rows(database: LedgerDb, checkpoint: Any) -> None:
     _write(database, replace(checkpoint, rows=replace(rows, numbers=rows.numbers[:-1], rows=rows.rows[:-1])))
 
 
-def _only_lives_count(member: Member, peer: str, seen: Seen) -> bool:
+def _only_lives_count(member: Member, peer: str, seen: PeerRun) -> bool:
     """A copy of a running node has the life that the node has."""
     known = member.peers.get(peer)
     return known is not None and _is_outdated(member, peer, replace(seen, began=()))

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from node.consensus.seams import Room
+from node.consensus.interfaces import SpaceLevel
 from node.storage.disk.folder import Folder
 from tests.simulation.files import HostFolder, MemoryFolder, SimFolder
 
@@ -76,7 +76,7 @@ class SimDisk:
         self.lies_to: Callable[[Any], bool] = lambda host: True
         self._unsynced: dict[str, deque[Undo]] = {}
         self.syncs = 0
-        self.room = Room.OK
+        self.room = SpaceLevel.OK
 
     def contents(self, name: str) -> Contents:
         return {table: dict(content.data) for table, content in self.files[name].items()}

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from node.consensus.seams import Room
+from node.consensus.interfaces import SpaceLevel
 from tests.simulation.ageing import OlderCopy, flip_a_bit
 from tests.simulation.network import Weather
 from tests.simulation.plan import Fault, Settings
@@ -67,7 +67,7 @@ class FaultInjector:
         world.calls.unreachable.clear()
         world.sidecar.mode = "honest"
         for machine in world.machines.values():
-            machine.disk.slowness, machine.disk.fail_syncs, machine.disk.room = 1.0, 0, Room.OK
+            machine.disk.slowness, machine.disk.fail_syncs, machine.disk.room = 1.0, 0, SpaceLevel.OK
             machine.clock.set_rate(1.0)
             machine.resume()
             machine.start()
@@ -194,10 +194,10 @@ class FaultInjector:
         machine.disk.fail_syncs = 1
 
     def _disk_full(self, fault: Fault, machine: Machine) -> None:
-        machine.disk.room = Room.LOW if fault.amount < 0.4 else Room.FULL
+        machine.disk.room = SpaceLevel.LOW if fault.amount < 0.4 else SpaceLevel.FULL
 
         def room_again() -> None:
-            machine.disk.room = Room.OK
+            machine.disk.room = SpaceLevel.OK
 
         self._later(fault, room_again)
 

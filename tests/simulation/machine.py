@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.consensus.seams import StateDiffersError
+from node.consensus.interfaces import StateDiffersError
 from node.ledger import ruleset
 from node.storage.damage import DAMAGE
-from node.storage.journal.member import Seen
+from node.storage.journal.member import PeerRun
 from tests.simulation.ageing import FileFlip, Flip
 from tests.simulation.calls import Exchange
 from tests.simulation.clock import NodeClock, Timer
@@ -204,7 +204,7 @@ class Machine:
         if caller.knows_rules(self.node_id, self.process.rules_known):
             return False
         one = caller.introduction()
-        seen = Seen(one.life, other.process.incarnation, one.began[-1][1], one.began)
+        seen = PeerRun(one.life, other.process.incarnation, one.began[-1][1], one.began)
         reason = engine.introduced(other.node_id, seen, voter=one.voter)
         if reason:
             caller.outdated(reason)

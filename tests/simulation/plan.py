@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, replace
 
-from node.consensus.seams import ConsensusConfig
+from node.consensus.interfaces import ConsensusConfig
 from tests.simulation.profiles import PROFILES
 from tests.simulation.sidecar import MODES
 

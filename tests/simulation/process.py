@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry
 
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
-from node.consensus.seams import InstallSnapshotNow
+from node.consensus.interfaces import InstallSnapshotNow
 from node.service.fraud.in_flight import InFlight
 from node.service.jobs.expiry import Expiry
 from node.service.jobs.rules import RulesRunner

@@ -8,7 +8,7 @@ import struct
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.consensus.seams import SnapshotInfo
+from node.consensus.interfaces import SnapshotInfo
 from node.storage.books.ledger_db import adopt_copy
 from node.storage.disk.folder import content_of
 from node.storage.incoming import DATA, forget, unchecked

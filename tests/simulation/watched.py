@@ -10,7 +10,7 @@ from node.consensus import frames
 from node.consensus.contract import EngineStatus, LogEntry, ProposalCallback, ReadCallback
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
-from node.consensus.seams import TransportEvents
+from node.consensus.interfaces import TransportEvents
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.disk.host import Host
 from node.storage.journal.raft_log import RaftLog
@@ -72,7 +72,7 @@ class SimJournal(RaftLog):
 
 
 class SimTransport:
-    """Implements seams.PeerTransport."""
+    """Implements interfaces.PeerTransport."""
 
     def __init__(self, process: Process) -> None:
         self._process = process

@@ -18,7 +18,7 @@ import psutil
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_process.memory import keep_memory
-from kibubu_process.small_calls import rest_collector
+from kibubu_process.small_calls import freeze_startup_objects
 from node.consensus.contract import LogEntry
 from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
@@ -90,7 +90,7 @@ class Meter:
 
 def make(folder: Path, accounts: int, transfers: int = 0) -> None:
     warm_up()
-    rest_collector()
+    freeze_startup_objects()
     store = LedgerStore(folder, StoreConfig("c", "n1"))
     meter, held, step = Meter(store), anonymous_bytes(), accounts // STEPS
     print(f"no account: {held / 1e6:.0f} MB held", flush=True)
@@ -110,7 +110,7 @@ def make(folder: Path, accounts: int, transfers: int = 0) -> None:
 
 def read(folder: Path) -> None:
     warm_up()
-    rest_collector()
+    freeze_startup_objects()
     base, cpu_s, wall_s = anonymous_bytes(), time.process_time(), time.perf_counter()
     store = LedgerStore(folder, StoreConfig("c", "n1"))
     spent_s, took_s, held = time.process_time() - cpu_s, time.perf_counter() - wall_s, anonymous_bytes() - base
@@ -135,7 +135,7 @@ class Peak:
 
 def move(folder: Path, transfers: int, among: int = 0, percent: int = HELD_PERCENT) -> None:
     warm_up()
-    rest_collector()
+    freeze_startup_objects()
     base = anonymous_bytes()
     store = LedgerStore(folder, StoreConfig("c", "n1", rows_held_percent=percent))
     chance, peak = np.random.default_rng(store.transfers_total), Peak()

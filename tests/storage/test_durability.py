@@ -123,7 +123,7 @@ def test_archive_files_are_durable_before_the_catalog_names_them(node: OneNode, 
 def receive_snapshot(node: OneNode, folder: Path) -> None:
     move(node.store)
     with (
-        closing(SnapshotFiles(folder.parent.parent / "sender", node.store.database.moment)) as sender,
+        closing(SnapshotFiles(folder.parent.parent / "sender", node.store.database.image)) as sender,
         closing(SnapshotFiles(folder, nothing)) as receiver,
     ):
         info = made(sender)

@@ -17,7 +17,7 @@ from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.damage import SET_ASIDE
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.host import SYSTEM_HOST
 from node.storage.journal.raft_log import RaftLog, RaftLogCorruptError
 from node.storage.snapshot_files import AGAIN_S, SnapshotError, SnapshotFiles, SnapshotInfo, SnapshotState, check_room
@@ -68,7 +68,7 @@ def leader(tmp_path: Path) -> OneNode:
 
 @pytest.fixture
 def files(leader: OneNode, tmp_path: Path) -> SnapshotFiles:
-    return SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.moment)
+    return SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.image)
 
 
 @pytest.mark.parametrize("table", ["batches", "rows", "ids", "handles"])
@@ -257,7 +257,7 @@ def test_state_that_nobody_reads_is_given_up(files: SnapshotFiles, monkeypatch: 
 def test_a_full_disk_sends_its_ledger(leader: OneNode, tmp_path: Path) -> None:
     """No second copy is made, so that a lost node is replaced however large the ledger is."""
     full = replace(SYSTEM_HOST, free_bytes=lambda path: 1 << 20)
-    files = SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.moment, full)
+    files = SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.image, full)
     info = made(files)
     files.tidy()
     target = SnapshotFiles(tmp_path / "in", nothing)
@@ -272,7 +272,7 @@ def test_state_that_would_fill_the_disk_is_given_up(
     """As long as another node reads it, nothing that is freed is used again."""
     free = [1 << 30]
     host = replace(SYSTEM_HOST, free_bytes=lambda path: free[0])
-    files = SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.moment, host)
+    files = SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.image, host)
     info = made(files)
     for number in range(3):
         leader.account("msisdn", f"25470000010{number}")

@@ -1,5 +1,5 @@
 """What a grown country has after ten years fits: a million payments a day, each at worst an entry of its own with four
-transfers. The disk is no fixed limit: see test_room.py."""
+transfers. The disk is no fixed limit: see test_free_space.py."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.ledger.commands import ACCOUNTS_MAX
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.records import OFFSET_BITS, reference_of
 from node.ledger.usage import AMOUNT_MAX, DAY_MAX, SIM_SHIFT
-from node.payments.receipts import YEAR_FIRST, YEARS, place_of, unkeyed_receipt
+from node.payments.receipts import YEAR_FIRST, YEARS, parse_receipt, unkeyed_receipt
 from node.storage.books.id_runs import CHUNK_IDS, GROWN_IDS_MAX
 
 DAYS = 3_653
@@ -41,6 +41,6 @@ def test_no_fixed_limit_is_met(limit: int, needed: int) -> None:
 def test_a_payment_of_then_has_a_reference_and_a_receipt() -> None:
     then_ns = DAY_NS * 365 * 67
     assert reference_of(PAYMENTS, BATCH_PAYMENTS_MAX) >> OFFSET_BITS == PAYMENTS
-    place = place_of(unkeyed_receipt(PAYMENTS, 7, then_ns, 404))
+    place = parse_receipt(unkeyed_receipt(PAYMENTS, 7, then_ns, 404))
     assert place is not None
     assert (place.first_position_from(PAYMENTS - 1_000_000), place.offset) == (PAYMENTS, 7)

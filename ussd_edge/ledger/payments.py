@@ -7,7 +7,7 @@ import base64
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
-from kibubu_process.trail import ERROR, TRAIL
+from kibubu_process.payment_tracing import ERROR, TRACER
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.answers import NOT_MADE, SESSION_LOST, STOPPABLE, UNKNOWN, WAS_STOPPED, Answer, ListItem
 from ussd_edge.menu.asks import (
@@ -165,7 +165,7 @@ class PaymentAnswers:
         If the step's quote was lost or replaced, the node sees a different request under the same ID. The node's first
         decision then stands, and without one the outcome is unknown.
         """
-        outcome = await (self._pay_with_trail(request) if TRAIL.is_on else self._client.pay(request))
+        outcome = await (self._pay_with_trail(request) if TRACER.is_on else self._client.pay(request))
         if not request.payment.payee_currency or outcome.status_name != "payment_id_used_for_another_payment":
             return outcome
         found = await self._client.lookup_payment(request.payment.payment_id, self._msisdn)
@@ -175,14 +175,14 @@ class PaymentAnswers:
         return found.outcome
 
     async def _pay_with_trail(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
-        step = TRAIL.begin(request.payment.payment_id)
+        step = TRACER.begin(request.payment.payment_id)
         request.parent_span_id = step.span_id
         try:
             outcome = await self._client.pay(request)
         except BaseException as error:
-            TRAIL.end("pay", step, {ERROR: type(error).__name__})
+            TRACER.end("pay", step, {ERROR: type(error).__name__})
             raise
-        TRAIL.end("pay", step, {"status": outcome.status_name, "duplicate": outcome.duplicate})
+        TRACER.end("pay", step, {"status": outcome.status_name, "duplicate": outcome.duplicate})
         return outcome
 
     async def _payment_id(self, order: Order, step: int) -> bytes:

@@ -12,7 +12,7 @@ import falcon.asgi
 from api_edge.limits import CONNECTIONS_MAX
 from kibubu_admin.layout import LOOPBACK
 from kibubu_process import http
-from kibubu_process.small_calls import rest_collector
+from kibubu_process.small_calls import freeze_startup_objects
 
 
 class _Endpoint:
@@ -26,5 +26,5 @@ class _Endpoint:
 if __name__ == "__main__":
     app = falcon.asgi.App()
     app.add_route("/{path:path}", _Endpoint())
-    rest_collector()
+    freeze_startup_objects()
     http.serve(app, (LOOPBACK, int(sys.argv[1])), connections_max=CONNECTIONS_MAX)

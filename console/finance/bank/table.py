@@ -16,7 +16,7 @@ from kibubu_client.amounts import currencies_named
 from kibubu_tables import values
 from kibubu_tables.header import Column, folded, name_and_unit, spellings
 from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.table import Line, Saved, Table, read_table, says_total
+from kibubu_tables.table import Line, ReadOptions, Table, read_table, says_total
 
 DAY = Column(
     "date", "transaction date, trans date, tran date, txn date, booking date, posting date, post date, tarehe, "
@@ -56,7 +56,7 @@ _COMPACT = re.compile(r"(20[0-9]{2})([01][0-9])([0-3][0-9])")
 _NOTHING = ("", "-", "–")
 
 
-def read_bank_table(path: Path, bank_account: str, currency: str, saved: Saved, order: str = "") -> Statement:
+def read_bank_table(path: Path, bank_account: str, currency: str, saved: ReadOptions, order: str = "") -> Statement:
     """Return the statement in a table.
 
     `order` is "day" or "month", whichever comes first in 03/04/2027, or "" to detect it from the file. Raises
@@ -99,7 +99,7 @@ def _first_break(read: list[tuple[int, BankLine, int]]) -> int:
 
 
 class _Reader:
-    def __init__(self, table: Table, currency: str, saved: Saved, order: str) -> None:
+    def __init__(self, table: Table, currency: str, saved: ReadOptions, order: str) -> None:
         self._table, self._currency = table, currency
         columns = [one for one in (BALANCE, AMOUNT, CREDIT, DEBIT) if one in table.places]
         for title in (table.header.titles[table.places[column]] for column in columns):

@@ -22,8 +22,8 @@ import numpy as np
 import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
-from kibubu_client.channels import KEEPALIVE_S, TO_SIDECAR, Shown, TlsFiles
-from kibubu_process.trail import Step
+from kibubu_client.channels import KEEPALIVE_S, TO_SIDECAR, TlsFiles, TlsIdentity
+from kibubu_process.payment_tracing import Step
 from node.ledger import features
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.score_stream import ScoreStream
@@ -94,7 +94,7 @@ class Breaker:
 
 
 class _Connection:
-    def __init__(self, address: str, shown: Shown) -> None:
+    def __init__(self, address: str, shown: TlsIdentity) -> None:
         options = shown.options(TO_SIDECAR)
         self.channel = grpc.aio.secure_channel(address, shown.channel_credentials(), options=options)
         self.stub: Any = fraud_pb2_grpc.FraudServiceStub(self.channel)
@@ -118,7 +118,7 @@ class FraudClient:
         thresholds: Callable[[], Thresholds] = Thresholds,
     ) -> None:  # fmt: skip
         self._thresholds = thresholds
-        self._address, self._shown = address, Shown(TlsFiles(ca, cert, key))
+        self._address, self._shown = address, TlsIdentity(TlsFiles(ca, cert, key))
         self._connection = _Connection(address, self._shown)
         self._schema = features.FEATURE_SCHEMA  # A sidecar of an older release accepts only the leading features.
         self._unanswered = 0  # consecutive timeouts on this connection

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
-from node.ledger.doubts import REMEMBERED_S
 from node.ledger.fraud_costs import FIRST_COSTS, Costs, costs_from
+from node.ledger.fraud_stops import REMEMBERED_S
 from node.ledger.statuses import Answer
 from node.payments.document_rules import check_only_key, parse_toml
 from node.service.fraud import mode

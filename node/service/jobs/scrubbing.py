@@ -1,7 +1,7 @@
 """Runs the background integrity scan, which repeatedly reads all stored data at a limited rate.
 
 Passes start a minimum time apart, so that a small ledger is not rescanned constantly. A second thread of this kind
-builds missing daily totals (node/storage/books/day_maker.py).
+builds missing daily totals (node/storage/books/day_backfill.py).
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from kibubu.business.v1 import operations_pb2 as pb
 from node.ledger import layout
 from node.ledger.records import asked_id
 from node.ledger.statuses import PaymentStatus
-from node.payments.receipts import place_of
+from node.payments.receipts import parse_receipt
 from node.service.operations.parties import party_of
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.history import receipt_text
@@ -23,7 +23,7 @@ class Transactions:
         self._payments = StoredPayments(view)
 
     def by_receipt(self, receipt: str) -> StoredPayment | None:
-        place = place_of(receipt)
+        place = parse_receipt(receipt)
         if place is None:
             return None
         found = self._view.store.payments_at(place)

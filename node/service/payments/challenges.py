@@ -17,17 +17,17 @@ from typing import NamedTuple
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from node.ledger import doubts, relations
+from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountKind, Column
-from node.ledger.doubts import Standing
 from node.ledger.features import FIRST_PIN_NS, HOUR_NS
+from node.ledger.fraud_stops import ChallengeState
 from node.ledger.records import answered_id
 from node.ledger.ruleset import RELATIONS
 from node.ledger.statuses import Answer, FraudDecision, PaymentKind, Question, TransferCode
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
+from node.payments.challenges import ANSWER_S, DIGITS, evaluate_answer, is_well_formed, question_for
 from node.payments.plan import derived_id
-from node.payments.questions import ANSWER_S, DIGITS, is_well_formed, question_for, worth
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.pin_origin import last_reset_ns
 from node.service.fraud.rules import FraudRules
@@ -71,10 +71,10 @@ def with_answer(view: LedgerView, order: Order, challenged: StoredPayment, text:
         raise InvalidRequestError(f"answer: must be {_form(question)}, or 9 to ask for a review")
     if question is Question.RECENT_DIGITS:
         endings = payee_endings(view, order, view.time_ns())
-        answer = worth(question, text, numbers=endings.secret, shown=endings.shown)
+        answer = evaluate_answer(question, text, numbers=endings.secret, shown=endings.shown)
     else:
         numbers = id_endings(view, order) if question is Question.ID_DIGITS else [_receiver(view, order)]
-        answer = worth(question, text, numbers=numbers)
+        answer = evaluate_answer(question, text, numbers=numbers)
     return replace(order, question_max=question, signing=replace(order.signing, question=question, answer=answer))
 
 
@@ -84,8 +84,11 @@ def without_second_guess(view: LedgerView, order: Order, now_ns: int) -> Order:
     If right and wrong digits ended differently in any way, a thief could try them all on unanswered challenges.
     """
     signing = order.signing
-    is_guess = signing.question in doubts.PROOFS and signing.answer in (Answer.RIGHT, Answer.WRONG)
-    if is_guess and doubts.standing(view.store.columns[order.payer_account], now_ns) == doubts.Standing.FAILED:
+    is_guess = signing.question in fraud_stops.PROOFS and signing.answer in (Answer.RIGHT, Answer.WRONG)
+    if (
+        is_guess
+        and fraud_stops.standing(view.store.columns[order.payer_account], now_ns) == fraud_stops.ChallengeState.FAILED
+    ):
         return replace(order, signing=replace(signing, answer=Answer.WAIT))
     return order
 
@@ -208,7 +211,7 @@ class ChallengePolicy:
     def __init__(self, view: LedgerView, order: Order, thresholds: Thresholds, now_ns: int) -> None:
         self._view, self._order, self._thresholds, self._now_ns = view, order, thresholds, now_ns
         self._row = view.store.columns[order.payer_account]
-        self._standing = doubts.standing(self._row, now_ns)
+        self._standing = fraud_stops.standing(self._row, now_ns)
 
     @cached_property
     def proof(self) -> Proof:
@@ -217,7 +220,7 @@ class ChallengePolicy:
             return Proof()
         proof = proof_for(self._view, order, self._now_ns)
         if order.signing.answer and order.signing.question != proof.question:
-            return Proof(order.signing.question) if order.signing.question in doubts.PROOFS else Proof()
+            return Proof(order.signing.question) if order.signing.question in fraud_stops.PROOFS else Proof()
         return proof
 
     def instead_of(self, decision: FraudDecision) -> FraudDecision:
@@ -237,12 +240,12 @@ class ChallengePolicy:
         A smaller amount, another guess or waiting does not avoid the proof. If no proof can be asked for, payments are
         held for a few days only.
         """
-        if self._standing < Standing.OPEN or decision not in _MILD or self._is_harmless() or self._is_by_key():
+        if self._standing < ChallengeState.OPEN or decision not in _MILD or self._is_harmless() or self._is_by_key():
             return decision
-        if self._standing == Standing.OVERDUE:
+        if self._standing == ChallengeState.OVERDUE:
             is_there = self._thresholds.asks_anybody and not self._order.signing.is_authorised
             return _CHALLENGE if is_there and self.proof.lifts_hold else decision
-        return _CHALLENGE if self._standing == Standing.OPEN and self.proof.question else _HOLD
+        return _CHALLENGE if self._standing == ChallengeState.OPEN and self.proof.question else _HOLD
 
     def in_cool_down(self, decision: FraudDecision, rules: FraudRules, *, is_scored: bool) -> FraudDecision:
         """Return the decision, soon after a PIN change, for a payment that would not be held otherwise.
@@ -269,7 +272,7 @@ class ChallengePolicy:
             int(self._row[Column.PIN_SET_NS]),
             (int(self._row[Column.TIER]) >> SIM_SHIFT) * NS,
         )
-        return bool(self._standing == Standing.PROVEN and doubts.changed_ns(self._row) > since_ns)
+        return bool(self._standing == ChallengeState.PROVEN and fraud_stops.changed_ns(self._row) > since_ns)
 
     def _is_to_old_acquaintance(self) -> bool:
         """Return whether this is a send to somebody who was first paid at least a week before the PIN change."""

@@ -9,7 +9,7 @@ from node.payments.tariffs import Tariffs
 from node.service.fraud.client import FraudClient
 from node.service.limits import PINS_LOOKED_AT, QUEUED_PAYMENTS_MAX
 from node.service.payments.pipeline import PaymentPipeline
-from node.storage.disk.room import Room, RoomWatch
+from node.storage.disk.free_space import FreeSpaceMonitor, SpaceLevel
 
 TAKEN, REFUSED = "taken", "refused"
 
@@ -18,7 +18,7 @@ class PaymentsHealth:
     def __init__(
         self,
         is_ready: Callable[[], bool],
-        room: RoomWatch,
+        room: FreeSpaceMonitor,
         pipeline: PaymentPipeline,
         tariffs: Tariffs,
         fraud: FraudClient | None,
@@ -35,7 +35,7 @@ class PaymentsHealth:
         wrong_pins = self._pipeline.processor.last_pins.count(PinVerdict.WRONG)
         if not self._is_ready():
             return f"{REFUSED}, this node is not the leader"
-        if self._room.room is not Room.OK:
+        if self._room.room is not SpaceLevel.OK:
             return f"{REFUSED}, {self._room.shortage}"
         if self._pipeline.queue_length >= QUEUED_PAYMENTS_MAX:
             return f"{REFUSED}, the queue is full with {QUEUED_PAYMENTS_MAX:,} payments"

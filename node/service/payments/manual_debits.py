@@ -22,7 +22,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
-from node.payments.receipts import POSITIONS, Place
+from node.payments.receipts import POSITIONS, ParsedReceipt
 from node.service.payments.view import LedgerView
 from node.service.rpc.audit_records import MANUAL_CODE, MANUAL_METHODS
 from node.storage.batch_codec import OpenBatch, open_batch
@@ -91,7 +91,7 @@ class ManualReceipts:
         return self.at(int(transfer.record["code"]), transfer.position, transfer.offset)
 
 
-def lookup_receipt(view: LedgerView, place: Place, receipt: str) -> payments_pb2.LookupPaymentResponse:
+def lookup_receipt(view: LedgerView, place: ParsedReceipt, receipt: str) -> payments_pb2.LookupPaymentResponse:
     """Find the manual debit with this receipt, in either receipt format, and describe it as a payment without a
     kind.
     """

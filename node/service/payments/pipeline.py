@@ -19,9 +19,9 @@ from typing import cast
 
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_process.trail import TRAIL
+from kibubu_process.payment_tracing import TRACER
 from node.ledger.statuses import PaymentStatus
-from node.payments.by_column import PAYEE, PAYER
+from node.payments.fast_path import PAYEE, PAYER
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
@@ -93,7 +93,7 @@ class PaymentPipeline:
 
     async def decide_all(self, signed: Sequence[tuple[Order, str]], origins: Origins | None = None) -> list[Result]:
         """Decide orders, each with its PIN, on the staged path. Return an outcome or an error for each."""
-        if not TRAIL.is_on:
+        if not TRACER.is_on:
             return await self._decide_all(signed)
         begun = self.processor.spans.begin((order for order, _ in signed), origins or {})
         results: list[Result] = [UnknownOutcomeError("the caller cancelled the request")] * len(signed)
@@ -137,7 +137,7 @@ class PaymentPipeline:
 
     async def answer_all(self, requests: Sequence[Incoming]) -> list[Reply]:
         """Decide requests, on the fast path where possible. Only the staged path can trace a payment."""
-        traced = [bool(one.answer) or TRAIL.follows(payment.payment_id) for one, payment in requests if TRAIL.is_on]
+        traced = [bool(one.answer) or TRACER.follows(payment.payment_id) for one, payment in requests if TRACER.is_on]
         if not any(traced):
             return await self._through_inbox(requests)
         others = [one for one, is_traced in zip(requests, traced, strict=True) if not is_traced]
@@ -157,7 +157,7 @@ class PaymentPipeline:
     async def _as_orders(self, incoming: Sequence[Incoming]) -> list[Reply]:
         orders, requests = [order_or_result(self._view, *one) for one in incoming], [one for one, _ in incoming]
         signed = [(one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)]
-        decided = iter(await self.decide_all(signed, origins_of(requests, orders) if TRAIL.is_on else None))
+        decided = iter(await self.decide_all(signed, origins_of(requests, orders) if TRACER.is_on else None))
         return [next(decided) if isinstance(one, Order) else one for one in orders]
 
     def _accept(self, order: Order, pin: str, call: Listener, index: int, *, is_known: bool) -> None:

@@ -15,12 +15,12 @@ from operator import attrgetter
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_process.trail import TRAIL, Step
+from kibubu_process.payment_tracing import TRACER, Step
 from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.records import PAYMENT, TRANSFER
 from node.ledger.statuses import PaymentKind, PaymentStatus, PinVerdict
-from node.payments.by_column import PAYER
+from node.payments.fast_path import PAYER
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
@@ -86,7 +86,7 @@ class PaymentProcessor:
         places, rows, answers = _model_input(scored, fast)
         before, flight = self._in_flight.rows(), self._in_flight.add(rows)
         batches, self._scored_batches = self._scored_batches, self._scored_batches + bool(len(rows))
-        if TRAIL.is_on:
+        if TRACER.is_on:
             SCORED_STEPS.set(self._trace_steps(scored, fast))
         try:
             # The legs are built while the sidecar works, on the assumption that it allows every payment.
@@ -149,7 +149,7 @@ class PaymentProcessor:
         return outcomes
 
     async def _submit(self, proposal: Proposal, staged: Sequence[StagedPayment], term: int) -> Applied:
-        started_ns = time.time_ns() if TRAIL.is_on else 0
+        started_ns = time.time_ns() if TRACER.is_on else 0
         # There is no time-out. The accounts stay locked until the entry is applied or certainly lost, so that no PIN
         # is compared while the count of wrong attempts may still change.
         applied = await self._admission.submit(

@@ -13,7 +13,7 @@ from node.ledger.records import Records, TransferFlag, asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.payments.receipts import Place
+from node.payments.receipts import ParsedReceipt
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import id_of, original_of, reference_text
 from node.service.payments.long_references import whole_reference
@@ -155,7 +155,7 @@ class StoredPayments:
         stored = self._store.lookup_payment(int.from_bytes(payment_id, "big"))
         return (int(stored.record["payer_account"]), int(stored.record["payee_account"])) if stored else (0, 0)
 
-    def lookup_receipt(self, place: Place, receipt: str) -> payments_pb2.LookupPaymentResponse:
+    def lookup_receipt(self, place: ParsedReceipt, receipt: str) -> payments_pb2.LookupPaymentResponse:
         """Find the payment with this receipt among the candidates at `place`."""
         for stored in self._store.payments_at(place):
             found = self.described(stored)

@@ -1,4 +1,4 @@
-"""The leader's spans in a payment's trace (kibubu_process/trail.py). Nothing here runs while tracing is off."""
+"""The leader's spans in a payment's trace (see payment_tracing.py). Nothing here runs while tracing is off."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from kibubu.payments.v1.payments_pb2 import MakePaymentRequest
 
-from kibubu_process.trail import ERROR, TRAIL, Fields, Step
+from kibubu_process.payment_tracing import ERROR, TRACER, Fields, Step
 from node.payments.kinds import KINDS
 from node.service.payments.calls import Result
 from node.service.payments.order import Order
@@ -23,7 +23,7 @@ class Spans:
         self._open: dict[int, Step] = {}  # By order ID. If several calls have one ID, the first is kept.
 
     def begin(self, orders: Iterable[Order], origins: Origins) -> list[tuple[Order, Step]]:
-        begun = [(order, TRAIL.begin(*origins.get(order.payment_id) or (_id(order), 0))) for order in orders]
+        begun = [(order, TRACER.begin(*origins.get(order.payment_id) or (_id(order), 0))) for order in orders]
         for order, step in begun:
             self._open.setdefault(order.payment_id, step)
         return begun
@@ -33,7 +33,7 @@ class Spans:
             if self._open.get(order.payment_id) is step:
                 del self._open[order.payment_id]
             if order.terms.kind in KINDS:  # Other orders only check a PIN.
-                TRAIL.end(_DECIDE, step, {"kind": order.terms.kind.name.lower(), **_fields(result)})
+                TRACER.end(_DECIDE, step, {"kind": order.terms.kind.name.lower(), **_fields(result)})
 
     def of(self, orders: Iterable[Order]) -> list[Step]:
         """Return each order's step. If its caller has cancelled, the step has the payment ID but no span."""
@@ -42,7 +42,7 @@ class Spans:
     def note_commit(self, orders: Iterable[Order], started_ns: int) -> None:
         for step in self.of(order for order in orders if order.terms.kind in KINDS):
             if step.span_id:
-                TRAIL.end_span(_COMMIT, TRAIL.begin(step.payment_id, step.span_id, started_ns=started_ns), {})
+                TRACER.end_span(_COMMIT, TRACER.begin(step.payment_id, step.span_id, started_ns=started_ns), {})
 
 
 def origins_of(requests: Sequence[MakePaymentRequest], orders: Sequence[Order | Result]) -> Origins:
@@ -53,7 +53,7 @@ def origins_of(requests: Sequence[MakePaymentRequest], orders: Sequence[Order | 
         if isinstance(order, Order):
             origins[order.payment_id] = payment_id, request.parent_span_id
         elif len(payment_id) == _ID_BYTES:
-            TRAIL.end(_DECIDE, TRAIL.begin(payment_id, request.parent_span_id), _fields(order))
+            TRACER.end(_DECIDE, TRACER.begin(payment_id, request.parent_span_id), _fields(order))
     return origins
 
 

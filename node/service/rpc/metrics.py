@@ -15,7 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from node.consensus.contract import EngineStatus
 from node.payments.faults import FAULTS, Fault
 from node.service.rpc.errors import InvalidRequestError, QueueFullError, ServiceError, UnknownOutcomeError
-from node.storage.disk.room import RoomWatch
+from node.storage.disk.free_space import FreeSpaceMonitor
 from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, STORE_DAMAGED, read_mark
 
 STAGE_BUCKETS_S = (0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.25, 0.5, 1, 2, 5)
@@ -204,7 +204,7 @@ class EngineCollector:
 class StorageCollector:
     """Exports the metrics of free disk space and of the latest backups."""
 
-    def __init__(self, room: RoomWatch, data_folder: Path) -> None:
+    def __init__(self, room: FreeSpaceMonitor, data_folder: Path) -> None:
         self._room, self._data_folder = room, data_folder
 
     def collect(self) -> Iterable[Metric]:

@@ -13,7 +13,7 @@ from node.ledger import layout
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, PIN_ALONE
 from node.payments.plan import content_hash
-from node.payments.receipts import place_of
+from node.payments.receipts import parse_receipt
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
 from node.service.payments import saved_billers
 from node.service.payments.number_types import identity_of
@@ -128,7 +128,7 @@ class HabitsServicer:
 
     async def _id_of_receipt(self, receipt: str) -> bytes:
         receipt = receipt.strip().upper()
-        place = place_of(receipt)
+        place = parse_receipt(receipt)
         if place is None:
             return b""
         return (await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)).payment.payment_id

@@ -13,7 +13,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client.phones import normalised
 from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
-from node.payments.receipts import place_of
+from node.payments.receipts import parse_receipt
 from node.service.accounts import blocks
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
@@ -118,7 +118,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         async with self._guard.call("LookupPayment", context):
             if bool(request.payment_id) == bool(request.receipt):
                 raise InvalidRequestError("payment_id: either it or receipt, and not both")
-            place = place_of(request.receipt) if request.receipt else None
+            place = parse_receipt(request.receipt) if request.receipt else None
             is_edge = role_of(context.auth_context()) == "edge"
             if is_edge and request.receipt and not request.msisdn:
                 raise InvalidRequestError("msisdn: by a receipt an edge asks for one phone, a party of the payment")

@@ -13,8 +13,8 @@ from kibubu.ledger.v1 import ledger_pb2
 from node.ledger.records import OFFSET_BITS, reference_of
 from node.service.payments.history import receipt_text
 from node.service.payments.manual_debits import ManualReceipts
+from node.storage.books.history_start import newest_move_before
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
-from node.storage.books.past import newest_move_before
 
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 

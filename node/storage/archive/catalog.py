@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from node.ledger.history import BrokenHistoryError
-from node.storage.disk.checked import seal, unseal
+from node.storage.disk.checksums import add_checksum, verified_value
 
 FOLDER = "archive"  # beside the ledger's data.mdb
 _NEWEST, _PREFIX = b"archive", b"archive/"
@@ -91,7 +91,7 @@ class Catalog:
 
     def add(self, segment: Segment) -> None:
         for key in (_key(segment.last), _NEWEST):
-            self._txn.put(key, seal(key, msgspec.msgpack.encode(segment)), db=self._meta)
+            self._txn.put(key, add_checksum(key, msgspec.msgpack.encode(segment)), db=self._meta)
 
 
 def _key(position: int) -> bytes:
@@ -99,4 +99,4 @@ def _key(position: int) -> bytes:
 
 
 def _segment(key: Any, value: Any) -> Segment:
-    return msgspec.msgpack.decode(unseal("meta", key, value), type=Segment)
+    return msgspec.msgpack.decode(verified_value("meta", key, value), type=Segment)

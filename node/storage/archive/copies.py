@@ -19,13 +19,13 @@ import lmdb
 
 from node.storage.archive import files
 from node.storage.archive.catalog import FOLDER, ArchiveFile, Catalog
-from node.storage.disk.checked import DamagedDataError
-from node.storage.disk.moment import Moment
+from node.storage.disk.checksums import DamagedDataError
+from node.storage.disk.database_image import DatabaseImage
 
 FILES_KEPT_MAX = 4  # cached while they are sent: one for each other node
 
 
-class MomentWithArchive(Moment):
+class ImageWithArchive(DatabaseImage):
     """A consistent image of the ledger followed by its archive files. `bytes_at` can raise ArchiveError."""
 
     def __init__(self, env: Any, path: Path, databases: dict[str, Any]) -> None:

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from blake3 import blake3
 
-from node.storage.archive import arrays, secrecy
+from node.storage.archive import arrays, encryption
 from node.storage.archive.catalog import Segment
 from node.storage.archive.files import unusable
 from node.storage.batch_codec import chain_hash_of, with_chain_hash, without_chain_hash
@@ -37,7 +37,7 @@ class EntriesWriter:
 
     def add_group(self, values: Sequence[bytes]) -> None:
         first = self._position
-        hidden = [secrecy.crypt(value, position, self._key) for position, value in enumerate(values, first)]
+        hidden = [encryption.crypt(value, position, self._key) for position, value in enumerate(values, first)]
         columns = {
             "position": arrays.numbers(np.arange(first, first + len(values))),
             "chain_hash": arrays.binaries([chain_hash_of(value) for value in values]),
@@ -73,7 +73,7 @@ class RowGroup:
     def batch(self, position: int) -> bytes:
         row = position - self._first
         value = with_chain_hash(self._batches[row].as_py(), self._hashes[row].as_py())
-        return secrecy.crypt(value, position, self._key)
+        return encryption.crypt(value, position, self._key)
 
 
 def _digest(columns: Sequence[Any]) -> bytes:

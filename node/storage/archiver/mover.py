@@ -18,11 +18,11 @@ from typing import NamedTuple
 from node.ledger import ruleset
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START, chain_hash
-from node.storage.archive import files, secrecy
+from node.storage.archive import encryption, files
 from node.storage.archive.catalog import Segment
 from node.storage.batch_codec import chain_hash_of, decode_batch, timestamp_of
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.host import free_bytes
 
 SEGMENT_BYTES = 32 << 20  # a segment ends with the stored batch that reaches this size
@@ -155,7 +155,7 @@ class Mover:
         from node.storage.archive.tables import TablesWriter
 
         values = [value for group in draft.groups for value in group]
-        key = secrecy.key_of(values)
+        key = encryption.key_of(values)
         entries, tables = EntriesWriter(draft.first, draft.previous_hash, key), TablesWriter(self._store.first_seen)
         for group in draft.groups:
             entries.add_group(group)

@@ -18,7 +18,7 @@ def turn_of(node_id: str, peer_ids: Iterable[str]) -> float:
     return every.index(node_id) / len(every)
 
 
-class BusyMoments:
+class CheckpointSlots:
     def __init__(self, interval_s: float, turn: float) -> None:
         self._apart_ns, self._turn = interval_s * 1e9 / BUSY_TIMES, turn
         self._last = 0.0

@@ -11,7 +11,7 @@ A report on a past day starts from these, so its cost depends on that day's tran
 descending order, so that the newest comes first. A checkpoint writes a day once it has the first entry of a later day.
 
 All of this is derived from the log, and a node can run without it. A day may be missing if an older release wrote the
-ledger. That shows as a gap between the positions of consecutive days, and day_maker.py fills it.
+ledger. That shows as a gap between the positions of consecutive days, and day_backfill.py fills it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from node.storage.books.row_sums import (
     SUM_LEDGER,
     sum_rows,
 )
-from node.storage.disk.checked import unseal
+from node.storage.disk.checksums import verified_value
 
 NAME = "days"
 ROWS_IN_VALUE = 681  # fills almost exactly four LMDB pages
@@ -153,7 +153,7 @@ def newest_first(txn: Any, database: Any, offset_s: int) -> Iterator[Closing]:
                 return
             if account:
                 raise BrokenHistoryError(f"{NAME} {key.hex()}: a closed day has account balances but no totals")
-            value = unseal(NAME, key, cursor.value())
+            value = verified_value(NAME, key, cursor.value())
             first, last = _ENTRIES.unpack_from(value)
             posted = np.frombuffer(value, "<i8", offset=_ENTRIES.size).reshape(-1, 4).astype(np.int64)
             yield Closing(offset_s, _DAYS_MAX - turned, first, last, posted)
@@ -166,7 +166,7 @@ def row_of(txn: Any, database: Any, closing: Closing, account: int) -> tuple[int
     with txn.cursor(database) as cursor:
         if not cursor.set_range(wanted) or bytes(cursor.key())[:6] != wanted[:6]:
             return None
-        rows = np.frombuffer(unseal(NAME, cursor.key(), cursor.value()), "<i8").reshape(-1, MOVED_FIELDS)
+        rows = np.frombuffer(verified_value(NAME, cursor.key(), cursor.value()), "<i8").reshape(-1, MOVED_FIELDS)
         at = int(np.searchsorted(rows[:, MOVE_ACCOUNT], account))
         return (
             (int(rows[at, MOVE_BALANCE]), int(rows[at, MOVE_REFERENCE])) if rows[at, MOVE_ACCOUNT] == account else None

@@ -11,7 +11,7 @@ from typing import Any
 import lmdb
 
 from node.storage.books.scrub import Database, Scrubber
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 
 Formats = tuple[tuple[bytes, ...], ...]  # the database names of each ledger format, newest format first
 CHECK_BYTES_PER_S = 256 << 20  # throttled for payments' sake; each entry counts one extra KiB

@@ -13,7 +13,7 @@ from typing import Any
 
 from node.ledger.history import BrokenHistoryError, Document
 from node.storage.books.gaps import Gaps
-from node.storage.disk.checked import unseal
+from node.storage.disk.checksums import verified_value
 
 _VALUE = struct.Struct("<QqH")  # position, timestamp_ns, length of the author
 _VERSION_MAX = (1 << 64) - 1
@@ -38,7 +38,7 @@ def items(of_keys: Iterable[list[Document]]) -> list[tuple[bytes, bytes]]:
 
 
 def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
-    value = bytes(unseal("documents", key, stored))
+    value = bytes(verified_value("documents", key, stored))
     version = _VERSION_MAX - int.from_bytes(key[-_VERSION_BYTES:], "big")
     position, timestamp_ns, author_bytes = _VALUE.unpack_from(value)
     body_at = _VALUE.size + author_bytes

@@ -12,7 +12,7 @@ from json.encoder import encode_basestring_ascii as _quoted
 
 import msgspec
 
-from node.ledger.history import CommandOutcome, Profile, Remembered, Reservation
+from node.ledger.history import CommandOutcome, Profile, Reservation, StoredCommand
 from node.ledger.statuses import CommandStatus
 from node.storage.books import documents
 from node.storage.books.memtable import Memtable
@@ -39,9 +39,9 @@ def fact_items(memtable: Memtable) -> Iterator[tuple[str, list[tuple[bytes, byte
     yield "ended", sorted((number_key(ref), _ended_value(memtable, ref)) for ref in memtable.ended)
 
 
-def remembered_in(value: bytes) -> Remembered:
+def remembered_in(value: bytes) -> StoredCommand:
     content_hash, status, number, position, timestamp_ns = _REQUEST.unpack(value)
-    return Remembered(content_hash, CommandOutcome(CommandStatus(status), number, position, timestamp_ns))
+    return StoredCommand(content_hash, CommandOutcome(CommandStatus(status), number, position, timestamp_ns))
 
 
 def reservation_in(value: bytes) -> Reservation | None:
@@ -65,7 +65,7 @@ def _ended_value(memtable: Memtable, reference: int) -> bytes:
     return bytes([memtable.ended[reference]]) + _RESERVATION.pack(*memtable.released[reference])
 
 
-def _request_value(remembered: Remembered) -> bytes:
+def _request_value(remembered: StoredCommand) -> bytes:
     outcome = remembered.outcome
     return _REQUEST.pack(
         remembered.content_hash, outcome.status, outcome.account_number, outcome.position, outcome.timestamp_ns

@@ -37,7 +37,7 @@ from node.storage.books.id_kernels import (
     note_chunks,
     search_chunk,
 )
-from node.storage.disk.checked import DamagedDataError, seal, unseal
+from node.storage.disk.checksums import DamagedDataError, add_checksum, verified_value
 
 CHUNK_IDS = 1_020  # fills almost six LMDB pages; a false positive of the filter reads one chunk
 MERGE_RUNS = 8
@@ -81,7 +81,7 @@ class Run:
 
 
 @dataclass(slots=True)
-class Growing:
+class GrowingRun:
     """A run that is being written chunk by chunk. Look-ups do not use it until it is complete."""
 
     number: int
@@ -99,7 +99,7 @@ class Directory:
     runs: tuple[Run, ...] = ()
     dead: tuple[int, ...] = ()  # merged runs, kept until the next checkpoint for readers that still use them
     next_number: int = 1
-    growing: Growing | None = None  # an incremental merge; after a restart, its partial output is deleted
+    growing: GrowingRun | None = None  # an incremental merge; after a restart, its partial output is deleted
     edges: Int64s = field(init=False)  # (runs, 2, 2): the bounds of every run
     filters: Int64s = field(init=False)  # (runs, 2): each filter's memory address and number of blocks
 
@@ -124,11 +124,11 @@ def load(txn: Any, databases: Databases) -> Directory:
     with txn.cursor(databases["runs"]) as cursor:
         for key, value in cursor.iternext():
             if bytes(key) == _VERSION:
-                version = _VERSION_FORM.unpack(unseal("runs", key, value))[0]
+                version = _VERSION_FORM.unpack(verified_value("runs", key, value))[0]
                 continue
             number = _RUN_KEY.unpack(key)[0]
             highest = max(highest, number)
-            body = unseal("runs", key, value)
+            body = verified_value("runs", key, value)
             count, *bounds, alive = _RUN.unpack(body)
             if _RUN.pack(count, *bounds, bool(alive)) != bytes(body):
                 raise BrokenHistoryError(f"run {number} of the ID index has a malformed record")
@@ -207,13 +207,13 @@ def write(directory: Directory, txn: Any, databases: Databases, ids: Int64s, ref
     for run in dead:
         _put_run(txn, databases, run.number, run.count, run.bounds, alive=False)
     version = directory.version + 1
-    txn.put(_VERSION, seal(_VERSION, _VERSION_FORM.pack(version)), db=databases["runs"])
+    txn.put(_VERSION, add_checksum(_VERSION, _VERSION_FORM.pack(version)), db=databases["runs"])
     return Directory(version, tuple(runs), tuple(run.number for run in dead), number, growing)
 
 
 def version_of(txn: Any, databases: Databases) -> int:
     value = txn.get(_VERSION, db=databases["runs"])
-    return int(_VERSION_FORM.unpack(unseal("runs", _VERSION, value))[0]) if value is not None else 0
+    return int(_VERSION_FORM.unpack(verified_value("runs", _VERSION, value))[0]) if value is not None else 0
 
 
 def check_runs(txn: Any, databases: Databases) -> int:
@@ -250,7 +250,7 @@ def check_chunk(key: Any, value: Any) -> None:
         raise DamagedDataError(f"chunk {chunk} of run {number} of the ID index does not match its checksum")
 
 
-def _ripe(runs: Sequence[Run], growing: Growing | None) -> list[Run]:
+def _ripe(runs: Sequence[Run], growing: GrowingRun | None) -> list[Run]:
     """Return eight or more runs of one size class that can be merged within one checkpoint, or an empty list."""
     taken = growing.sources if growing is not None else ()
     for group in _classes(run for run in runs if run not in taken):
@@ -325,19 +325,19 @@ def _merged_pairs(parts: list[Part]) -> Part:
 
 def _write_run(txn: Any, databases: Databases, number: int, count: int, parts: Iterable[Part]) -> Run:
     """Write a complete run of `count` sorted IDs, which must be at least one, and return it."""
-    growing = Growing(number, count, _empty_filter(count))
+    growing = GrowingRun(number, count, _empty_filter(count))
     for part in _in_chunks(parts):
         _add_chunk(txn, databases, growing, part)
     return _end_run(txn, databases, growing)
 
 
-def _begin_run(txn: Any, databases: Databases, number: int, count: int, sources: tuple[Run, ...]) -> Growing:
+def _begin_run(txn: Any, databases: Databases, number: int, count: int, sources: tuple[Run, ...]) -> GrowingRun:
     """Start an incremental merge. The run is stored as dead until complete, so that a restart deletes its chunks."""
     _put_run(txn, databases, number, 0, np.zeros((2, 2), dtype=np.int64), alive=False)
-    return Growing(number, count, _empty_filter(count), sources)
+    return GrowingRun(number, count, _empty_filter(count), sources)
 
 
-def _grow(txn: Any, databases: Databases, growing: Growing, ids_max: int) -> bool:
+def _grow(txn: Any, databases: Databases, growing: GrowingRun, ids_max: int) -> bool:
     """Merge about `ids_max` more IDs into a growing run, and return whether it is complete."""
     parts = _merged([_rest(txn, databases, run, growing) for run in growing.sources])
     enough = growing.written + ids_max
@@ -348,7 +348,7 @@ def _grow(txn: Any, databases: Databases, growing: Growing, ids_max: int) -> boo
     return True
 
 
-def _add_chunk(txn: Any, databases: Databases, growing: Growing, part: Part) -> None:
+def _add_chunk(txn: Any, databases: Databases, growing: GrowingRun, part: Part) -> None:
     ids, refs = part
     _put_chunk(txn, databases, growing.number, len(growing.fences), len(refs), (ids.data, refs.data))
     fill_filter(growing.filter, ids)
@@ -357,7 +357,7 @@ def _add_chunk(txn: Any, databases: Databases, growing: Growing, part: Part) -> 
     growing.written += len(refs)
 
 
-def _end_run(txn: Any, databases: Databases, growing: Growing) -> Run:
+def _end_run(txn: Any, databases: Databases, growing: GrowingRun) -> Run:
     if growing.written != growing.count:
         raise BrokenHistoryError(
             f"run {growing.number} of the ID index has {growing.written} IDs instead of {growing.count}"
@@ -390,7 +390,7 @@ def _empty_filter(count: int) -> Words:
 
 def _put_run(txn: Any, databases: Databases, number: int, count: int, bounds: Int64s, *, alive: bool) -> None:
     key = _RUN_KEY.pack(number)
-    txn.put(key, seal(key, _RUN.pack(count, *bounds.reshape(-1).tolist(), alive)), db=databases["runs"])
+    txn.put(key, add_checksum(key, _RUN.pack(count, *bounds.reshape(-1).tolist(), alive)), db=databases["runs"])
 
 
 def _put_chunk(txn: Any, databases: Databases, number: int, chunk: int, count: int, parts: tuple[Any, ...]) -> None:
@@ -414,7 +414,7 @@ def _chunks(txn: Any, databases: Databases, run: Run, first: int = 0) -> Iterato
         yield _read_chunk(txn, databases, run.number, chunk)
 
 
-def _rest(txn: Any, databases: Databases, run: Run, growing: Growing) -> Iterator[Part]:
+def _rest(txn: Any, databases: Databases, run: Run, growing: GrowingRun) -> Iterator[Part]:
     """Yield the IDs of a source run that the growing run does not contain yet."""
     low, high = growing.last.tolist()
     had = count_up_to(run.fences, low, high) if growing.written else 0

@@ -17,7 +17,7 @@ The environment has these databases (key sizes are in bytes):
 - `ended`: reference (8) -> the final state of a pending transfer, and what it had reserved.
 - `days`: the closing balances of each local day (see closings.py). Older releases ignore it.
 
-Every value has a checksum (see checked.py). id_runs.py adds its own.
+Every value has a checksum (see checksums.py). id_runs.py adds its own.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ from node.ledger.history import (
     Document,
     Int64s,
     Profile,
-    Remembered,
     Reservation,
+    StoredCommand,
 )
 from node.ledger.layout import PENDING_FIELDS
 from node.storage.archive.catalog import FOLDER, Catalog, Segment
-from node.storage.archive.copies import MomentWithArchive
+from node.storage.archive.copies import ImageWithArchive
 from node.storage.archive.reader import ArchiveReader
 from node.storage.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
 from node.storage.books import closings, documents, id_runs, row_chunks
@@ -56,10 +56,10 @@ from node.storage.books.facts import fact_items, handle_key, number_key, profile
 from node.storage.books.gaps import Gaps
 from node.storage.books.long_readers import copy_compacted, oldest_reader_lag
 from node.storage.books.memtable import Memtable, id_words, payment_ids
-from node.storage.books.row_shelf import ChunkShelf
-from node.storage.disk.checked import SEAL_BYTES, seal, unseal
+from node.storage.books.row_store import ChunkRowStore
+from node.storage.disk.checksums import CHECKSUM_BYTES, add_checksum, verified_value
+from node.storage.disk.database_image import DatabaseImage
 from node.storage.disk.host import SYSTEM_HOST, Host
-from node.storage.disk.moment import Moment
 
 FORMAT = b"kibubu-ledger-6"
 LATER_RULES = b"kibubu-ledger-7"
@@ -150,11 +150,11 @@ class Snapshot:
         with self._txn.cursor(self._db[db]) as cursor:
             found = cursor.set_range(number_key(first)) if first else cursor.first()
             for key, value in cursor.iternext() if found else ():
-                yield key, unseal(db, key, value)
+                yield key, verified_value(db, key, value)
 
     def get(self, db: str, key: bytes) -> bytes | None:
         value = self._txn.get(key, db=self._db[db])
-        return unseal(db, key, value) if value is not None else None
+        return verified_value(db, key, value) if value is not None else None
 
     def count(self, db: str) -> int:
         return int(self._txn.stat(self._db[db])["entries"])
@@ -192,7 +192,7 @@ class Snapshot:
     def rows_position(self) -> int:
         """Return the position up to which all stored rows are current. Some chunks are more recent."""
         value = self._txn.get(_ROWS_POSITION, db=self._db["meta"])
-        return int.from_bytes(unseal("meta", _ROWS_POSITION, value), "little") if value is not None else 0
+        return int.from_bytes(verified_value("meta", _ROWS_POSITION, value), "little") if value is not None else 0
 
     def state_digest(self) -> bytes | None:
         """Return the state hash of the last checkpoint, or None if an older release wrote that checkpoint."""
@@ -205,7 +205,7 @@ class Snapshot:
         body = self.get("ended", number_key(reference)) or b""
         return reservation_in(body)
 
-    def remembered(self, request_id: bytes) -> Remembered | None:
+    def remembered(self, request_id: bytes) -> StoredCommand | None:
         value = self.get("requests", request_id)
         return remembered_in(value) if value is not None else None
 
@@ -245,7 +245,7 @@ class LedgerDb:
         self._checked_batches: set[int] = set()
         self._last_reusable = (0, 0)  # the file's size and reusable bytes when there was last no long reader
         self._gaps = Gaps(self._env)
-        self.shelf = ChunkShelf(partial(_check_chunk, self._env, self._db["rows"]), path)
+        self.row_store = ChunkRowStore(partial(_check_chunk, self._env, self._db["rows"]), path)
         self._check_identity(cluster_id, node_id)
         with self._env.begin(buffers=True) as txn:
             self._runs = {name: id_runs.load(txn, index) for name, index in self._indexes.items()}
@@ -257,17 +257,19 @@ class LedgerDb:
         with self._env.begin(write=True, db=self._db["meta"]) as txn:
             for key, value in wanted.items():
                 found = txn.get(key)
-                if key == b"format" and found in (seal(key, LATER_RULES), seal(key, WITH_ARCHIVE)):
+                if key == b"format" and found in (add_checksum(key, LATER_RULES), add_checksum(key, WITH_ARCHIVE)):
                     continue
-                if key == b"format" and found in [seal(key, before) for before in (WITH_PAYMENT_KEYS, WITH_ROW_KEYS)]:
-                    if found == seal(key, WITH_ROW_KEYS):
+                if key == b"format" and found in [
+                    add_checksum(key, before) for before in (WITH_PAYMENT_KEYS, WITH_ROW_KEYS)
+                ]:
+                    if found == add_checksum(key, WITH_ROW_KEYS):
                         self._rows_in_chunks(txn)
                     self._payments_in_runs(txn)
                     found = None
                 if found is None:
-                    txn.put(key, seal(key, value))
-                elif found != seal(key, value):
-                    mine = unseal("meta", key, found)
+                    txn.put(key, add_checksum(key, value))
+                elif found != add_checksum(key, value):
+                    mine = verified_value("meta", key, found)
                     raise ForeignDataError(
                         f"the data folder's {key.decode()} is {mine.decode()!r}, this node's is {value.decode()!r}"
                     )
@@ -279,7 +281,7 @@ class LedgerDb:
         with txn.cursor(keys) as cursor:
             for key, value in cursor.iternext():
                 ids += key[::-1]
-                references += unseal("payments", key, value)[::-1]
+                references += verified_value("payments", key, value)[::-1]
         words: Int64s = np.frombuffer(ids, dtype="<i8").reshape(-1, 2)
         found: Int64s = np.frombuffer(references, dtype="<i8")
         id_runs.write(id_runs.Directory(), txn, self._indexes["payments"], words, found)
@@ -297,26 +299,26 @@ class LedgerDb:
             raise BrokenHistoryError(f"{loaded} account rows are stored instead of {state.accounts_total}")
         txn.drop(self._db["rows"], delete=False)
         for chunk, value in row_chunks.chunk_values(rows, state.position) if loaded else ():
-            txn.put(number_key(chunk), seal(number_key(chunk), value), db=self._db["rows"])
+            txn.put(number_key(chunk), add_checksum(number_key(chunk), value), db=self._db["rows"])
         position = state.position.to_bytes(8, "little")
-        txn.put(_ROWS_POSITION, seal(_ROWS_POSITION, position), db=self._db["meta"])
+        txn.put(_ROWS_POSITION, add_checksum(_ROWS_POSITION, position), db=self._db["meta"])
 
     @contextmanager
     def read(self) -> Iterator[tuple[Any, dict[str, Any]]]:
         with self._env.begin(buffers=True) as txn:
             yield txn, self._db
 
-    def moment(self) -> tuple[int, Moment]:
+    def image(self) -> tuple[int, DatabaseImage]:
         """Return the last checkpoint's position, and an image of it that can be read like a file.
 
         This is thread-safe.
         """
-        moment = MomentWithArchive(self._env, self.folder, self._db)
+        image = ImageWithArchive(self._env, self.folder, self._db)
         try:
-            with moment.read() as (txn, db):
-                return state_in(txn, db["meta"]).position, moment
+            with image.read() as (txn, db):
+                return state_in(txn, db["meta"]).position, image
         except BaseException:
-            moment.close()
+            image.close()
             raise
 
     def size_bytes(self) -> int:
@@ -353,7 +355,7 @@ class LedgerDb:
         return oldest_reader_lag(self._env)
 
     def close(self) -> None:
-        self.shelf.close()
+        self.row_store.close()
         self._env.close()
 
     # --- reads ----------------------------------------------------------------------------------------------------
@@ -361,7 +363,7 @@ class LedgerDb:
     def _get(self, db: str, key: bytes) -> bytes | None:
         with self._env.begin(db=self._db[db]) as txn:
             value = txn.get(key)
-            return unseal(db, key, value) if value is not None else None
+            return verified_value(db, key, value) if value is not None else None
 
     def find_ids(self, words: Int64s, out: Int64s) -> None:
         """Fill each zero in `out` with the stored reference of that transfer's ID, if there is one."""
@@ -426,8 +428,8 @@ class LedgerDb:
         if value is None:
             return self.archive.batch(self._catalog(txn), position)
         if position in self._checked_batches:
-            return value[:-SEAL_BYTES]
-        body = unseal("batches", number_key(position), value)
+            return value[:-CHECKSUM_BYTES]
+        body = verified_value("batches", number_key(position), value)
         if len(self._checked_batches) >= CHECKED_BATCHES_MAX:
             self._checked_batches.clear()
         self._checked_batches.add(position)
@@ -453,15 +455,17 @@ class LedgerDb:
             items = takewhile(
                 lambda item: bytes(item[0]).startswith(prefix), cursor if cursor.set_range(prefix) else ()
             )
-            return [int.from_bytes(unseal("handles", handle, number), "big") for handle, number in items]
+            return [int.from_bytes(verified_value("handles", handle, number), "big") for handle, number in items]
 
     def profile(self, account_number: int) -> Profile | None:
         value = self._get("profiles", number_key(account_number))
         return profile_in(value) if value is not None else None
 
-    def remembered(self, request_id: bytes) -> Remembered | None:
+    def remembered(self, request_id: bytes) -> StoredCommand | None:
         found = self._gaps.first_with(self._db["requests"], "", request_id)
-        return remembered_in(unseal("requests", *found)) if found is not None and found[0] == request_id else None
+        return (
+            remembered_in(verified_value("requests", *found)) if found is not None and found[0] == request_id else None
+        )
 
     def document(self, kind: str, key: str) -> Document | None:
         return documents.newest(self._gaps, self._db["documents"], kind, key)
@@ -510,7 +514,7 @@ class LedgerDb:
         """Add a segment to the archive's catalogue. Its files must already be durable and verified."""
         with self._env.begin(write=True) as txn:
             self._catalog(txn).add(segment)
-            txn.put(b"format", seal(b"format", WITH_ARCHIVE), db=self._db["meta"])
+            txn.put(b"format", add_checksum(b"format", WITH_ARCHIVE), db=self._db["meta"])
         self.archived_position = segment.last
 
     def check_archived(self, positions: Iterable[int]) -> None:
@@ -532,14 +536,14 @@ class LedgerDb:
         """Write a checkpoint in one synced transaction."""
         # A killed reader, such as a backup, would otherwise prevent LMDB from ever reusing freed pages.
         self._env.reader_check()
-        self.shelf.ask_for_chunks(checkpoint.rows.chunks)
+        self.row_store.ask_for_chunks(checkpoint.rows.chunks)
         # Other threads read rows at the old addresses until the new ones are recorded, and other transactions may
         # commit meanwhile. Keeping `before` open prevents those from reusing the old pages.
         with self.snapshot() as before:
             self._commit(checkpoint, before)
             with self._env.begin(buffers=True, db=self._db["rows"]) as txn:
                 for chunk in checkpoint.rows.chunks.tolist():
-                    self.shelf.note(chunk, txn.get(number_key(chunk))[:-SEAL_BYTES])
+                    self.row_store.note(chunk, txn.get(number_key(chunk))[:-CHECKSUM_BYTES])
 
     def _commit(self, checkpoint: Checkpoint, before: Snapshot) -> None:
         memtable = checkpoint.memtable
@@ -548,7 +552,7 @@ class LedgerDb:
             def put_all(db: str, items: Iterable[tuple[bytes, Any]], *, append: bool = False) -> None:
                 """Write the items, checksumming one at a time. All at once would double a checkpoint's memory."""
                 with txn.cursor(self._db[db]) as cursor:
-                    sealed = ((key, seal(key, value)) for key, value in items)
+                    sealed = ((key, add_checksum(key, value)) for key, value in items)
                     cursor.putmulti(sealed, append=append)
 
             batches = memtable.batches.values()
@@ -569,11 +573,11 @@ class LedgerDb:
             for handle in (handle for handle, number in memtable.handles.items() if not number):
                 txn.delete(handle_key(*handle), db=self._db["handles"])
             if checkpoint.has_later_rules and self._catalog(txn).newest() is None:
-                txn.put(b"format", seal(b"format", LATER_RULES), db=self._db["meta"])
+                txn.put(b"format", add_checksum(b"format", LATER_RULES), db=self._db["meta"])
             state = checkpoint.state
             numbers = (state.position, state.timestamp_ns, state.accounts_total, state.transfers_total)
             packed = _STATE.pack(*numbers, state.chain_hash, state.commands_hash)
-            txn.put(b"state", seal(b"state", packed), db=self._db["meta"])
+            txn.put(b"state", add_checksum(b"state", packed), db=self._db["meta"])
             put_all("meta", [(_DIGEST_KEY, _DIGEST.pack(state.position, checkpoint.state_hash))])
         self._runs, self._gaps = runs, Gaps(self._env)
 
@@ -581,7 +585,7 @@ class LedgerDb:
         """Store rebuilt chunks of rows in one transaction. This invalidates the row store's addresses."""
         with self._env.begin(write=True, db=self._db["rows"]) as txn:
             for chunk, value in chunks:
-                txn.put(number_key(chunk), seal(number_key(chunk), value))
+                txn.put(number_key(chunk), add_checksum(number_key(chunk), value))
 
     def finish_rebuild(self, position: int, pending: dict[int, bytes], state_hash: bytes) -> None:
         """Store the rest of a rebuilt state, after every chunk has been replaced as of `position`."""
@@ -591,12 +595,12 @@ class LedgerDb:
         with self._env.begin(write=True) as txn:
             txn.drop(self._db["pending"], delete=False)
             for db, key, value in items:
-                txn.put(key, seal(key, value), db=self._db[db])
+                txn.put(key, add_checksum(key, value), db=self._db[db])
 
     def write_day(self, items: Iterable[tuple[bytes, bytes]]) -> None:
         """Store a backfilled day's closing in one transaction."""
         with self._env.begin(write=True) as txn, txn.cursor(self._db[closings.NAME]) as cursor:
-            cursor.putmulti((key, seal(key, value)) for key, value in items)
+            cursor.putmulti((key, add_checksum(key, value)) for key, value in items)
 
     def _new_payments(self, txn: Any, memtable: Memtable) -> tuple[Int64s, Int64s]:
         """Return the IDs and references of the memtable's payments whose IDs are not already stored."""
@@ -608,7 +612,7 @@ class LedgerDb:
 
 def state_in(txn: Any, meta: Any) -> DurableState:
     value = txn.get(b"state", db=meta)
-    return DurableState(*_STATE.unpack(unseal("meta", b"state", value))) if value else DurableState()
+    return DurableState(*_STATE.unpack(verified_value("meta", b"state", value))) if value else DurableState()
 
 
 def _index(databases: dict[str, Any], name: str) -> id_runs.Databases:
@@ -618,7 +622,7 @@ def _index(databases: dict[str, Any], name: str) -> id_runs.Databases:
 
 def _check_chunk(env: Any, rows: Any, chunk: int) -> None:
     with env.begin(db=rows) as txn:
-        unseal("rows", number_key(chunk), txn.get(number_key(chunk), b""))
+        verified_value("rows", number_key(chunk), txn.get(number_key(chunk), b""))
 
 
 def copy_ledger(path: Path, folder: Path, *, is_open: bool = True, check: Callable[[], None] = lambda: None) -> None:
@@ -641,7 +645,7 @@ def read_copy(folder: Path) -> tuple[str, str, DurableState]:
         meta = env.open_db(b"meta", create=False)
         with env.begin() as txn:
             cluster, node = (
-                bytes(unseal("meta", key, txn.get(key, db=meta))).decode() for key in (b"cluster", b"node")
+                bytes(verified_value("meta", key, txn.get(key, db=meta))).decode() for key in (b"cluster", b"node")
             )
             return cluster, node, state_in(txn, meta)
 
@@ -661,8 +665,8 @@ def adopt_copy(
             if found != position:
                 raise ForeignDataError(f"the received database is at position {found}, not {position}")
             for key, wanted in ((b"format", FORMATS), (b"cluster", (cluster_id.encode(),))):
-                if txn.get(key, db=db["meta"]) not in [seal(key, one) for one in wanted]:
+                if txn.get(key, db=db["meta"]) not in [add_checksum(key, one) for one in wanted]:
                     raise ForeignDataError(f"the received database's {key.decode()} is not {wanted[0].decode()!r}")
-            txn.put(b"node", seal(b"node", node_id.encode()), db=db["meta"])
+            txn.put(b"node", add_checksum(b"node", node_id.encode()), db=db["meta"])
     finally:
         env.close()

@@ -16,14 +16,14 @@ from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.generation import Generation
-from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, Remembered
+from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, StoredCommand
 from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, reference_of, split_id
 from node.ledger.state import LedgerState
 from node.ledger.statuses import PaymentStatus
 from node.payments import keyed_receipts
 from node.payments.keyed_receipts import Receipts
-from node.payments.receipts import POSITIONS, Place
+from node.payments.receipts import POSITIONS, ParsedReceipt
 from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books import closings
 from node.storage.books.debits import Step, steps_in
@@ -146,7 +146,7 @@ class LedgerReader:
         found = {number for handle, number in recent if number and handle[:2] == (ledger, key)}
         return found.union(self._db.accounts_with_handle(ledger, key))
 
-    def remembered(self, request_id: bytes) -> Remembered | None:
+    def remembered(self, request_id: bytes) -> StoredCommand | None:
         found = self._active.requests.get(request_id)  # same order as `_memtables`, at a third of its cost
         if found is None and (flushing := self._flushing) is not None:
             found = flushing.requests.get(request_id)
@@ -382,7 +382,7 @@ class LedgerReader:
                 references = [found or known.get(key, 0) for found, key in zip(references, keys, strict=True)]
         return references
 
-    def payments_at(self, place: Place) -> Iterator[StoredPayment]:
+    def payments_at(self, place: ParsedReceipt) -> Iterator[StoredPayment]:
         """Yield the payments that a keyed or unkeyed receipt may identify. The caller must compare their receipts."""
         tick = self.receipts.tick_of(place)
         if tick is not None and (position := self.position_at(tick * PAYMENT_TICK_NS)) <= self._applied_position:

@@ -28,7 +28,7 @@ from node.ledger.row_reader import RowReader
 from node.ledger.state import STATE_HASH_EVERY
 from node.ledger.tiers import Tiers
 from node.storage.books import closings
-from node.storage.books.checkpoint_times import BUSY_TIMES, BusyMoments
+from node.storage.books.checkpoint_times import BUSY_TIMES, CheckpointSlots
 from node.storage.books.ledger_db import Checkpoint, DurableState, LedgerDb
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.memtable import Memtable
@@ -118,7 +118,7 @@ class LedgerStore(LedgerReader):
         self._kind_versions: dict[str, int] = {}
         self._handles_version = 0
         self._last_checkpoint_at = self._host.monotonic()
-        self._busy_moments = BusyMoments(config.checkpoint_interval_s, config.checkpoint_turn)
+        self._busy_moments = CheckpointSlots(config.checkpoint_interval_s, config.checkpoint_turn)
         self._note_generations()
 
     def _note_generations(self) -> None:
@@ -266,8 +266,8 @@ class LedgerStore(LedgerReader):
 
     def tick(self, now_ns: int) -> None:
         self._raise_writer_error()
-        if self._db.shelf.stale is not None:  # A reader on another thread may have found it.
-            raise self._db.shelf.stale
+        if self._db.row_store.stale is not None:  # A reader on another thread may have found it.
+            raise self._db.row_store.stale
         self._drop_stored_rows()
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
         is_busy = self._busy_moments.has_come(now_ns, self._active.bytes_held) or self._share_full() >= 0.5

@@ -13,7 +13,7 @@ from itertools import count
 import numpy as np
 
 from node.ledger.entry import decode_entry, payments_in
-from node.ledger.history import AppliedBatch, Document, Int64s, Profile, Remembered, Reservation
+from node.ledger.history import AppliedBatch, Document, Int64s, Profile, Reservation, StoredCommand
 from node.ledger.records import PAYMENT, reference_of
 from node.ledger.tables import IdTable
 
@@ -30,7 +30,7 @@ class Memtable:
     handles_more: int = 0  # the net number of handles added
     handles_dropped: int = 0
     profiles: dict[int, Profile] = field(default_factory=dict)
-    requests: dict[bytes, Remembered] = field(default_factory=dict)
+    requests: dict[bytes, StoredCommand] = field(default_factory=dict)
     documents: dict[tuple[str, str], list[Document]] = field(default_factory=dict)  # versions, oldest first
     document_keys: dict[str, list[str]] = field(default_factory=dict)  # by kind
     kinds_set: set[str] = field(default_factory=set)  # document kinds written since the store last checked
@@ -66,7 +66,7 @@ class Memtable:
         self.kinds_set.add(document.kind)
         self.documents_set += 1
 
-    def remember(self, request_id: bytes, remembered: Remembered) -> None:
+    def remember(self, request_id: bytes, remembered: StoredCommand) -> None:
         self.requests[request_id] = remembered
 
     def add(self, batch: AppliedBatch) -> None:

@@ -19,7 +19,7 @@ from node.storage.books import row_chunks
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.row_bound import RowBound
 from node.storage.books.row_redo import load_state
-from node.storage.books.row_shelf import REBUILD_MARK
+from node.storage.books.row_store import REBUILD_MARK
 from node.storage.books.verify import state_from_history
 from node.storage.damage import STORAGE_FAILURES
 from node.storage.disk.files import sync_path
@@ -49,7 +49,7 @@ def recovered_state(db: LedgerDb, bound: RowBound) -> LedgerState:
     state = _load(db)
     mark.unlink(missing_ok=True)
     sync_path(db.folder)
-    db.shelf.stale = None
+    db.row_store.stale = None
     _log.warning("rebuilt the rows of %d accounts at position %d", state.accounts_total, state.position)
     return state
 
@@ -64,7 +64,7 @@ def pending_items(state: LedgerState, first_reference: int = 0) -> dict[int, byt
 
 def _load(db: LedgerDb) -> LedgerState:
     with db.snapshot() as snapshot:
-        return load_state(snapshot, db.shelf)
+        return load_state(snapshot, db.row_store)
 
 
 def _replayed(db: LedgerDb, bound: RowBound, reason: str) -> LedgerState:

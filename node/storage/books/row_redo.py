@@ -6,7 +6,7 @@ import numpy as np
 
 from node.ledger import ruleset, tiers
 from node.ledger.documents import tiers_after
-from node.ledger.history import BrokenHistoryError, Remembered, Reservation
+from node.ledger.history import BrokenHistoryError, Reservation, StoredCommand
 from node.ledger.redo import Redo
 from node.ledger.rows import Rows
 from node.ledger.state import LedgerState
@@ -15,10 +15,10 @@ from node.payments.pin_tries import apply_verdicts
 from node.storage.batch_codec import decode_batch
 from node.storage.books import row_chunks
 from node.storage.books.ledger_db import Snapshot
-from node.storage.books.row_shelf import ChunkShelf
+from node.storage.books.row_store import ChunkRowStore
 
 
-class _StoredPast:
+class _SnapshotResults:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
 
@@ -28,7 +28,7 @@ class _StoredPast:
             raise BrokenHistoryError(f"pending transfer {reference:#x} has ended, but what it had reserved is missing")
         return found
 
-    def remembered(self, request_id: bytes) -> Remembered | None:
+    def remembered(self, request_id: bytes) -> StoredCommand | None:
         return self._snapshot.remembered(request_id)
 
 
@@ -41,11 +41,11 @@ def tiers_at(snapshot: Snapshot, position: int) -> Tiers:
     return in_force
 
 
-def load_state(snapshot: Snapshot, shelf: ChunkShelf) -> LedgerState:
+def load_state(snapshot: Snapshot, row_store: ChunkRowStore) -> LedgerState:
     """Return the state of the last checkpoint. Raise BrokenHistoryError if it does not match the stored digest."""
-    durable, state = snapshot.state(), LedgerState(apply_verdicts, shelf)
+    durable, state = snapshot.state(), LedgerState(apply_verdicts, row_store)
     state.tiers = tiers_at(snapshot, durable.position)
-    load_rows(snapshot, shelf, state.rows)
+    load_rows(snapshot, row_store, state.rows)
     state.position, state.timestamp_ns = durable.position, durable.timestamp_ns
     state.chain_hash, state.commands_hash = durable.chain_hash, durable.commands_hash
     for _, keys, fields in snapshot.pending():
@@ -55,21 +55,21 @@ def load_state(snapshot: Snapshot, shelf: ChunkShelf) -> LedgerState:
     return state
 
 
-def load_rows(snapshot: Snapshot, shelf: ChunkShelf, rows: Rows) -> None:
-    """Load the stored rows into an empty table that uses `shelf`, and replay later history onto them.
+def load_rows(snapshot: Snapshot, row_store: ChunkRowStore, rows: Rows) -> None:
+    """Load the stored rows into an empty table that uses `row_store`, and replay later history onto them.
 
     Every chunk is read once, to verify its checksum and build its heads. Only the rows that the replay changes stay in
     memory. Raise BrokenHistoryError or DamagedDataError if the data is corrupt.
     """
     positions = []
     for chunk, body in row_chunks.checked_chunks(snapshot.items("rows")):
-        rows.add_shelved(shelf.note(chunk, body), chunk * shelf.chunk_rows)
+        rows.add_stored(row_store.note(chunk, body), chunk * row_store.chunk_rows)
         positions.append(row_chunks.position_of(body))
     state, first = snapshot.state(), snapshot.rows_position() + 1
     if rows.accounts_total != state.accounts_total:
         raise BrokenHistoryError(f"{rows.accounts_total} account rows are stored instead of {state.accounts_total}")
     if first <= state.position:
         known, in_force = np.array(positions, dtype=np.int64), tiers_at(snapshot, first - 1)
-        redo = Redo(rows, known, shelf.chunk_rows, in_force, _StoredPast(snapshot), apply_verdicts)
+        redo = Redo(rows, known, row_store.chunk_rows, in_force, _SnapshotResults(snapshot), apply_verdicts)
         for _, value in snapshot.batches(first):
             redo.take(decode_batch(value))

@@ -19,7 +19,7 @@ from node.ledger.columns import COLUMN_COUNT
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.row_kernels import ROW_BYTES
 from node.ledger.rows import ROWS_MAX, Rows
-from node.storage.books.row_shelf import MappedShelf
+from node.storage.books.row_store import MappedRowStore
 from node.storage.disk.host import free_bytes
 
 FREE_TIMES = 2  # this many times the file's size must be free, because the node needs space too
@@ -28,7 +28,7 @@ _PIECE_ROWS = 1 << 14
 _log = logging.getLogger("kibubu.verify")
 
 
-class _ScratchShelf(MappedShelf):
+class _ScratchRowStore(MappedRowStore):
     def __init__(self, memory: mmap.mmap) -> None:
         self._table: Int64s = np.frombuffer(memory, np.int64).reshape(-1, COLUMN_COUNT)
         self.chunk_rows, self.addresses = ROWS_MAX, np.array([self._table.ctypes.data], dtype=np.int64)
@@ -50,22 +50,22 @@ class Spill:
     def __init__(self, rows: Rows, folder: Path, accounts: int, held_max: int, spare_bytes: int) -> None:
         self._rows, self._held_max = rows, held_max
         is_needed = accounts > held_max and SPARE_TIMES * accounts * ROW_BYTES > spare_bytes
-        self._shelf = _shelf_in(folder, accounts) if is_needed else None
-        if self._shelf is not None:
-            rows.shelf = self._shelf
+        self._row_store = _row_store_in(folder, accounts) if is_needed else None
+        if self._row_store is not None:
+            rows.row_store = self._row_store
 
     def keep_bound(self) -> None:
-        if self._shelf is not None and self._rows.held > self._held_max:
-            self._shelf.take_all(self._rows)
+        if self._row_store is not None and self._rows.held > self._held_max:
+            self._row_store.take_all(self._rows)
 
     def finish(self) -> None:
         """Spill the remaining rows and release the pool's memory, once no more rows will change."""
-        if self._shelf is not None:
-            self._shelf.take_all(self._rows)
+        if self._row_store is not None:
+            self._row_store.take_all(self._rows)
             self._rows.drop_stored()
 
 
-def _shelf_in(folder: Path, accounts: int) -> _ScratchShelf | None:
+def _row_store_in(folder: Path, accounts: int) -> _ScratchRowStore | None:
     """Create the temporary row store, or return None if the disk has too little space.
 
     Its blocks are allocated now, because a failed write to a mapped file would crash the process.
@@ -75,7 +75,7 @@ def _shelf_in(folder: Path, accounts: int) -> _ScratchShelf | None:
         if free_bytes(folder) >= FREE_TIMES * size:
             with tempfile.TemporaryFile(dir=folder) as file:
                 os.posix_fallocate(file.fileno(), 0, size)
-                return _ScratchShelf(mmap.mmap(file.fileno(), size))
+                return _ScratchRowStore(mmap.mmap(file.fileno(), size))
         reason = "too little disk space is free"
     except OSError as error:
         reason = str(error)

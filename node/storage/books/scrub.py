@@ -16,7 +16,7 @@ from node.ledger.state import CHAIN_START, chain_hash
 from node.storage.archive.catalog import Catalog
 from node.storage.batch_codec import decode_batch
 from node.storage.books import id_runs
-from node.storage.disk.checked import DamagedDataError, unseal
+from node.storage.disk.checksums import DamagedDataError, verified_value
 
 IDS = ("ids", "payment_ids")  # id_runs.py checksums these itself
 STEP_BYTES = 1 << 20
@@ -104,7 +104,7 @@ class Scrubber:
         if name in IDS:
             id_runs.check_chunk(key, value)
             return
-        body = unseal(name, key, value)
+        body = verified_value(name, key, value)
         if name == "batches":
             self._check_batch(int.from_bytes(key, "big"), decode_batch(bytes(body)))
 

@@ -2,7 +2,7 @@
 
 The replayed outcomes, hash chain and account rows are compared with the stored ones. The outcomes are also added up
 independently of the kernel. Memory use depends on the number of accounts, not on the length of the history (see
-replayed.py and row_scratch.py).
+replayed_history.py and row_scratch.py).
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from node.storage.books import closings
 from node.storage.books.ledger_db import DurableState, Snapshot
 from node.storage.books.long_readers import ReaderCancelledError
 from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
-from node.storage.books.replayed import LOOKED_UP, ReplayedHistory, windows_of
+from node.storage.books.replayed_history import LOOKED_UP, ReplayedHistory, windows_of
 from node.storage.books.row_bound import RowBound
 from node.storage.books.row_chunks import rows_in
 from node.storage.books.row_redo import load_rows
 from node.storage.books.row_scratch import Spill
-from node.storage.books.row_shelf import ChunkShelf
+from node.storage.books.row_store import ChunkRowStore
 from node.storage.books.row_sums import SUM_CREDITS, SUM_DEBITS, SUM_LEDGER
 
 PROBLEMS_MAX = 20
@@ -199,9 +199,9 @@ def _add_up(history: ReplayedHistory, stored: AppliedBatch, sums: Int64s) -> Non
 def _compare_rows(
     report: VerifyReport, snapshot: Snapshot, state: LedgerState, sums: Int64s, is_unwanted: Callable[[], bool]
 ) -> None:
-    shelf = ChunkShelf(snapshot.chunk)
-    stored = Rows(shelf)
-    load_rows(snapshot, shelf, stored)
+    row_store = ChunkRowStore(snapshot.chunk)
+    stored = Rows(row_store)
+    load_rows(snapshot, row_store, stored)
     if (first_chunk := snapshot.chunk(0)) is not None and rows_in(first_chunk)[0].any():
         report.problem("row 0 belongs to no account, but it is not stored as zeros")
     for first in range(0, state.accounts_total + 1, ROWS_AT_ONCE):

@@ -35,7 +35,7 @@ _CHECKED = struct.Struct("<QQ")
 _START = _HEADER.size + _DIGEST_BYTES
 
 
-class Place(NamedTuple):
+class GroupLocation(NamedTuple):
     """The location of a group. `segment` is the number of the first group in its file."""
 
     segment: int
@@ -57,7 +57,7 @@ class State(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Group:
     number: int  # counts the folder's syncs from 1
-    place: Place
+    place: GroupLocation
     state: State
     first: int
     rows: list[tuple[int, int, int]]  # each entry's term, size and CRC-32
@@ -75,7 +75,7 @@ def blocks_of(state: State, entries: Sequence[tuple[int, bytes]]) -> int:
 
 
 def encode_group(
-    key: bytes, number: int, place: Place, state: State, first: int, entries: Sequence[tuple[int, bytes]]
+    key: bytes, number: int, place: GroupLocation, state: State, first: int, entries: Sequence[tuple[int, bytes]]
 ) -> list[bytes]:
     """Encode a group as a list of buffers that together fill `place.blocks` blocks."""
     vote = state.voted_for.encode()
@@ -119,7 +119,7 @@ def decode_group(key: bytes, segment: int, block: int, data: Bytes) -> Group | N
     vote, member = bytes(view[_START : _START + vote_bytes]), bytes(view[_START + vote_bytes :][:member_bytes])
     state = State(term, vote.decode(), commit, base_index, base_term, member)
     rows = list(_ROW.iter_unpack(view[size - _ROW.size * count : size]))
-    return Group(number, Place(segment, block, blocks), state, first, rows, size)
+    return Group(number, GroupLocation(segment, block, blocks), state, first, rows, size)
 
 
 def entries_of(group: Group, data: Bytes, first: int, last: int) -> list[tuple[int, bytes]]:

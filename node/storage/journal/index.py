@@ -6,11 +6,11 @@ from array import array
 from bisect import bisect_right
 from typing import NamedTuple
 
-from node.storage.journal.groups import BLOCK, Place
+from node.storage.journal.groups import BLOCK, GroupLocation
 
 
-class Found(NamedTuple):
-    place: Place
+class IndexedGroup(NamedTuple):
+    place: GroupLocation
     first: int  # the group's first entry
     last: int  # its last valid entry; a later group may have replaced the rest
 
@@ -27,7 +27,7 @@ class LogIndex:
     def __len__(self) -> int:
         return len(self._firsts)
 
-    def add(self, first: int, last: int, place: Place) -> None:
+    def add(self, first: int, last: int, place: GroupLocation) -> None:
         self._firsts.append(first)
         self._segments.append(place.segment)
         self._blocks.append(place.block)
@@ -51,14 +51,14 @@ class LogIndex:
         if count > 0:
             self._delete(0, count)
 
-    def find(self, index: int) -> Found:
+    def find(self, index: int) -> IndexedGroup:
         """Return the group that holds an entry. Raise KeyError if no group does."""
         at = self.number_of(index)
         if at < 0 or index > self.last:
             raise KeyError(index)
         return self._found(at)
 
-    def run(self, index: int, last: int, blocks_max: int) -> list[Found]:
+    def run(self, index: int, last: int, blocks_max: int) -> list[IndexedGroup]:
         """Return the group with entry `index` and the following groups in its file, up to entry `last` or `blocks_max`.
 
         Raise KeyError if no group holds entry `index`.
@@ -79,8 +79,8 @@ class LogIndex:
     def first(self, number: int) -> int:
         return self._firsts[number]
 
-    def place(self, number: int) -> Place:
-        return Place(self._segments[number], self._blocks[number], self._sizes[number])
+    def place(self, number: int) -> GroupLocation:
+        return GroupLocation(self._segments[number], self._blocks[number], self._sizes[number])
 
     def behind(self, number: int, bytes_max: int) -> int:
         """Return the number of the group that is `bytes_max` after this one, or `len(self)` if the index ends first."""
@@ -90,9 +90,9 @@ class LogIndex:
             number += 1
         return number
 
-    def _found(self, number: int) -> Found:
+    def _found(self, number: int) -> IndexedGroup:
         last = self._firsts[number + 1] - 1 if number + 1 < len(self) else self.last
-        return Found(self.place(number), self._firsts[number], last)
+        return IndexedGroup(self.place(number), self._firsts[number], last)
 
     def _delete(self, begin: int, end: int) -> None:
         self.bytes -= BLOCK * sum(self._sizes[begin:end])

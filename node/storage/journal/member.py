@@ -1,13 +1,13 @@
 """Defines the membership record, which the journal stores beside the term and vote.
 
 It holds the cluster's members, whether and since when this node may vote, how often it has started, and the newest
-`Life` (process run) that it has seen of each peer.
+`ProcessRun` (process run) that it has seen of each peer.
 
 A node that lost its disk has forgotten its votes and acknowledgements, so it must not vote until it has caught up. A
 node whose disk was restored from a copy has forgotten them too, but cannot detect that. Its peers can, because its
-`Life` is older than one that they have seen. If the copy was made while the node ran, they detect it because the next
-process found fewer syncs in its journal than they know were completed. A torn write causes neither, because no sync is
-reported before it has completed.
+`ProcessRun` is older than one that they have seen. If the copy was made while the node ran, they detect it because the
+next process found fewer syncs in its journal than they know were completed. A torn write causes neither, because no
+sync is reported before it has completed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class MemberRecordError(Exception):
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Life:
+class ProcessRun:
     """One run of a node's process. Later runs compare greater."""
 
     since: int  # the log position at which its current disk became a voter's; 0 for an original member
@@ -34,9 +34,9 @@ class Life:
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
-    life: Life
-    incarnation: int  # a random ID of the process, which distinguishes a reconnection from a copy with an equal Life
+class PeerRun:
+    life: ProcessRun
+    incarnation: int  # a random ID of the process, which distinguishes a reconnection from a copy with an equal run
     syncs: int = 0  # the syncs that its journal has completed, over all runs on this disk
     began: tuple[tuple[int, int], ...] = ()  # the connecting peer's `Member.began`; not stored
 
@@ -44,30 +44,30 @@ class Seen:
 @dataclass(frozen=True, slots=True)
 class Member:
     voter: bool = True
-    life: Life = Life(0, 0)
-    peers: Mapping[str, Seen] = field(default_factory=dict)
+    life: ProcessRun = ProcessRun(0, 0)
+    peers: Mapping[str, PeerRun] = field(default_factory=dict)
     began: tuple[tuple[int, int], ...] = ()  # (start number, syncs found then) for the last few starts, in order
     cluster: tuple[str, ...] = ()  # all members including this node, which never change; () until recorded
 
     def started(self, syncs: int) -> Member:
         """Return the record after a start that found this many syncs in the journal."""
-        life = Life(self.life.since, self.life.starts + 1)
+        life = ProcessRun(self.life.since, self.life.starts + 1)
         return replace(self, life=life, began=(*self.began, (life.starts, syncs))[-BEGAN_KEPT:])
 
     def promoted(self, position: int) -> Member:
-        return replace(self, voter=True, life=Life(position, self.life.starts))
+        return replace(self, voter=True, life=ProcessRun(position, self.life.starts))
 
-    def with_peer(self, peer: str, seen: Seen) -> Member:
+    def with_peer(self, peer: str, seen: PeerRun) -> Member:
         known = self.peers.get(peer)
         syncs = seen.syncs
         if known is not None and known.life.since == seen.life.since:
             syncs = max(syncs, known.syncs)
         return replace(self, peers={**self.peers, peer: replace(seen, syncs=syncs, began=())})
 
-    def with_syncs(self, peer: str, life: Life, syncs: int) -> Member:
+    def with_syncs(self, peer: str, life: ProcessRun, syncs: int) -> Member:
         """Return the record with a peer's higher sync count, or unchanged if the count is not new.
 
-        Only a count for the `Life` that this node last saw is accepted. A count of a later one, reported by other
+        Only a count for the `ProcessRun` that this node last saw is accepted. A count of a later one, reported by other
         nodes, would exceed what that run found at its start, and the peer would wrongly look outdated.
         """
         known = self.peers.get(peer)
@@ -75,12 +75,12 @@ class Member:
             return self
         return replace(self, peers={**self.peers, peer: replace(known, syncs=syncs)})
 
-    def is_outdated(self, peer: str, seen: Seen) -> bool:
+    def is_outdated(self, peer: str, seen: PeerRun) -> bool:
         """Return whether a peer's data folder has gone back in time.
 
-        It has if this node has seen a later `Life` of it, or knows of more syncs than the next `Life` found at its
-        start. The next run is checked, and not only the current one, because a copied folder also counts up at each
-        start.
+        It has if this node has seen a later `ProcessRun` of it, or knows of more syncs than the next `ProcessRun` found
+        at its start. The next run is checked, and not only the current one, because a copied folder also counts up at
+        each start.
         """
         known = self.peers.get(peer)
         if known is None:
@@ -107,6 +107,8 @@ def decode_member(value: bytes) -> Member:
     voter, since, starts, peers, *later = json.loads(text)  # older records lack the last two
     began, cluster = [*later, (), ()][:2]
     seen = {
-        peer: Seen(Life(at, count), *rest) for peer, (at, count, *rest) in peers.items()
+        peer: PeerRun(ProcessRun(at, count), *rest) for peer, (at, count, *rest) in peers.items()
     }  # older records lack syncs
-    return Member(bool(voter), Life(since, starts), seen, tuple((at, syncs) for at, syncs in began), tuple(cluster))
+    return Member(
+        bool(voter), ProcessRun(since, starts), seen, tuple((at, syncs) for at, syncs in began), tuple(cluster)
+    )

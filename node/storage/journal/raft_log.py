@@ -23,7 +23,7 @@ from pathlib import Path
 
 from node.storage.disk.host import SYSTEM_HOST, FolderInUseError, Host
 from node.storage.journal.errors import RaftLogCorruptError, RaftLogError, RaftLogIdentityError
-from node.storage.journal.groups import Group, Place, State
+from node.storage.journal.groups import Group, GroupLocation, State
 from node.storage.journal.identity import key_of
 from node.storage.journal.index import LogIndex
 from node.storage.journal.member import Member, MemberRecordError, decode_member, encode_member
@@ -306,7 +306,7 @@ class RaftLog:
             self._member_encoded = encode_member(self.member)
         return self._member_encoded
 
-    def _index_group(self, first: int, last: int, place: Place) -> None:
+    def _index_group(self, first: int, last: int, place: GroupLocation) -> None:
         self._index.cut(first)
         if last >= first:
             self._index.add(first, last, place)

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from node.storage.disk.folder import Bytes, File
 from node.storage.journal.errors import RaftLogCorruptError
-from node.storage.journal.groups import BLOCK, Group, Place, decode_group, entries_of, measure
-from node.storage.journal.index import Found
+from node.storage.journal.groups import BLOCK, Group, GroupLocation, decode_group, entries_of, measure
+from node.storage.journal.index import IndexedGroup
 
 
 class Wanted(NamedTuple):
@@ -20,7 +20,7 @@ class Wanted(NamedTuple):
     bytes_max: int  # may be exceeded only by a single entry
 
 
-def read_entries(file: File, key: bytes, run: Sequence[Found], wanted: Wanted) -> list[tuple[int, bytes]]:
+def read_entries(file: File, key: bytes, run: Sequence[IndexedGroup], wanted: Wanted) -> list[tuple[int, bytes]]:
     """Read at least one of the wanted entries from adjacent groups. Raise RaftLogCorruptError if they are damaged."""
     if len(run) == 1:
         return _read_group(file, key, run[0].place, wanted)
@@ -43,7 +43,7 @@ def read_entries(file: File, key: bytes, run: Sequence[Found], wanted: Wanted) -
     return entries
 
 
-def _read_group(file: File, key: bytes, place: Place, wanted: Wanted) -> list[tuple[int, bytes]]:
+def _read_group(file: File, key: bytes, place: GroupLocation, wanted: Wanted) -> list[tuple[int, bytes]]:
     """Read only the wanted entries of one group, which may be many megabytes in size."""
     offset = place.block * BLOCK
     data = file.read(BLOCK, offset)
@@ -57,7 +57,7 @@ def _read_group(file: File, key: bytes, place: Place, wanted: Wanted) -> list[tu
     return entries_of(group, body, wanted.first, wanted.first + count - 1)
 
 
-def _checked(group: Group | None, place: Place) -> Group:
+def _checked(group: Group | None, place: GroupLocation) -> Group:
     if group is None:
         raise RaftLogCorruptError(f"segment {place.segment}: the group at block {place.block} is damaged")
     return group

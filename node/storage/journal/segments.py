@@ -21,13 +21,13 @@ from node.storage.journal.errors import RaftLogCorruptError
 from node.storage.journal.groups import (
     BLOCK,
     Group,
-    Place,
+    GroupLocation,
     State,
     blocks_of,
     encode_group,
 )
 from node.storage.journal.identity import SyncedNote, check_identity
-from node.storage.journal.index import Found
+from node.storage.journal.index import IndexedGroup
 from node.storage.journal.segment_reads import Wanted, read_entries
 from node.storage.journal.segment_scan import has_group_behind, walk
 from node.storage.journal.spares import Spares
@@ -86,13 +86,13 @@ class Segments:
             self._write_again(newest)
         self._spares.prepare()
 
-    def append(self, state: State, first: int, entries: Sequence[tuple[int, bytes]]) -> Place:
+    def append(self, state: State, first: int, entries: Sequence[tuple[int, bytes]]) -> GroupLocation:
         """Write and sync one group, and return its place."""
         number, blocks = self.number + 1, blocks_of(state, entries)
         is_new = self._file is None or self._end + blocks > self._capacity
         if is_new:
             self._begin(number, blocks)
-        place = Place(self._segment, self._end, blocks)
+        place = GroupLocation(self._segment, self._end, blocks)
         file = self._open_file()
         file.write(encode_group(self._key, number, place, state, first, entries), place.block * BLOCK)
         file.sync()
@@ -103,7 +103,7 @@ class Segments:
         self.used[self._segment] = self._end
         return place
 
-    def read(self, run: Sequence[Found], first: int, last: int, bytes_max: int) -> list[tuple[int, bytes]]:
+    def read(self, run: Sequence[IndexedGroup], first: int, last: int, bytes_max: int) -> list[tuple[int, bytes]]:
         """Read entries from `first` on out of adjacent groups, up to `bytes_max` but at least one."""
         file = self._folder.open(name_of(run[0].place.segment))
         try:

@@ -18,8 +18,8 @@ from fraud.simulate.ledger import PreFilter
 from fraud.simulate.population import HOUR_NS, SEND, Population, create_population
 from fraud.simulate.proofs import Proof, Proofs
 from fraud.simulate.replay import SimulationRun, joined
-from node.ledger import doubts
 from node.ledger import features as f
+from node.ledger import fraud_stops
 from node.ledger.columns import COLUMN_COUNT, AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind, Question, TransferCode
 from node.payments.kinds import KINDS
@@ -46,9 +46,9 @@ def accounts(pin_age_h: int, answer: str, answer_age_h: int) -> np.ndarray:
     for payee in (FRIEND, AGENT):
         f.update(columns, PAYER, payee, 900_000, int(TransferCode.PRINCIPAL), START_NS)
     then_ns = NOW_NS - answer_age_h * HOUR_NS
-    doubts.note_stop(columns[PAYER], True, then_ns)
+    fraud_stops.note_stop(columns[PAYER], True, then_ns)
     if answer != "none":
-        doubts.note_answer(columns[PAYER], True, answer == "right", then_ns)
+        fraud_stops.note_answer(columns[PAYER], True, answer == "right", then_ns)
     return columns
 
 

@@ -19,7 +19,7 @@ from kibubu_admin.access.certificates import ensure_certificates, renew_authorit
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.services import ClusterError
 from kibubu_client import TlsFiles
-from kibubu_client.channels import TO_NODE, Shown, server_credentials
+from kibubu_client.channels import TO_NODE, TlsIdentity, server_credentials
 from tests.kibubu_admin.access.test_certificates import files
 from tests.kibubu_client import released_certificates
 from tests.kibubu_client.test_channels import is_taken, served
@@ -45,12 +45,12 @@ def test_old_and_new_certificates_pass_for_each_others_processes(tmp_path: Path,
     ensure_certificates(new, [BARAKA])  # as each command does
     assert {name: files(new)[name] for name in before} == before
     with served(server_credentials(of(old, NODE))) as running, served(server_credentials(of(new, NODE))) as reading:
-        assert is_taken(running, Shown(of(new, BARAKA)), TO_NODE)
+        assert is_taken(running, TlsIdentity(of(new, BARAKA)), TO_NODE)
         renew_authority(new)
         assert {"node/n1", "operator/console"} <= set(ensure_certificates(new, [NODE, CONSOLE, BARAKA]))
         for node in (running, reading):
             for folder, who in ((old, CONSOLE), (new, CONSOLE), (new, BARAKA)):
-                assert is_taken(node, Shown(of(folder, who)), TO_NODE), (folder, who)
+                assert is_taken(node, TlsIdentity(of(folder, who)), TO_NODE), (folder, who)
 
 
 def test_one_that_has_ended_is_renewed_while_its_processes_run(tmp_path: Path) -> None:
@@ -58,13 +58,13 @@ def test_one_that_has_ended_is_renewed_while_its_processes_run(tmp_path: Path) -
     with pytest.raises(CertificateError, match=r"expired on .*`kibubu certificate renew`"):
         ensure_certificates(new, [BARAKA])
     with served(server_credentials(of(new, NODE))) as running:
-        caller = Shown(of(new, CONSOLE))
+        caller = TlsIdentity(of(new, CONSOLE))
         assert not is_taken(running, caller, TO_NODE)
         renew_authority(new)
         ensure_certificates(new, [NODE, CONSOLE])
         assert caller.renew()
         assert is_taken(running, caller, TO_NODE)
-        assert not is_taken(running, Shown(of(old, CONSOLE)), TO_NODE)
+        assert not is_taken(running, TlsIdentity(of(old, CONSOLE)), TO_NODE)
 
 
 def test_commands_at_once_make_one_authority_and_each_certificate_has_its_own_key(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from node.service.products.bulk.documents import StoredRow
 from node.service.rpc import codec
 from node.service.settings import revoked_certificates
 from node.service.statements import trial_balance
-from node.storage.books import day_maker
+from node.storage.books import day_backfill
 from tests.service.api_keys.made import put_key
 from tests.service.limits.test_bulk import batch, stub  # noqa: F401 - a fixture
 from tests.service.one_node import PIN_KEY, START_NS
@@ -103,9 +103,9 @@ def test_replies_are_the_same_row_by_row_and_by_columns():
 
 @ABOVE
 def test_moves_that_are_held_while_a_day_is_made(monkeypatch, above):
-    monkeypatch.setattr(day_maker, "_MOVES_MAX", 3)
-    moves = day_maker._LastMoves()
+    monkeypatch.setattr(day_backfill, "_MOVES_MAX", 3)
+    moves = day_backfill._LastMoves()
     for number, account in enumerate((1, 2, 1, 2)[: 3 + above]):
-        moves.add([np.roll([[account, number, number]], day_maker.MOVE_ACCOUNT)])
+        moves.add([np.roll([[account, number, number]], day_backfill.MOVE_ACCOUNT)])
     assert sum(map(len, moves._parts)) == 3 - above
-    assert np.roll(moves.of_each(), -day_maker.MOVE_ACCOUNT, axis=1)[:, :2].tolist() == [[1, 2], [2, 1 + 2 * above]]
+    assert np.roll(moves.of_each(), -day_backfill.MOVE_ACCOUNT, axis=1)[:, :2].tolist() == [[1, 2], [2, 1 + 2 * above]]

@@ -10,7 +10,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger import doubts
+from node.ledger import fraud_stops
 from node.ledger.columns import Column
 from node.ledger.features import HOUR_NS
 from node.ledger.fraud_costs import Costs
@@ -230,7 +230,7 @@ async def test_the_owners_answer_does_not_vouch_for_earlier_tries(she: Wanjiku, 
     for _ in range(tries_of_a_thief):
         await she.tries(payee=ANOTHER)
     assert await she.tries(ID_ENDING) == OK
-    assert doubts.stops(she.node.store.columns[she.account], she.now_ns) == tries_of_a_thief
+    assert fraud_stops.stops(she.node.store.columns[she.account], she.now_ns) == tries_of_a_thief
 
 
 @pytest.mark.parametrize("changes", [{}, {"kind": payments_pb2.PAYMENT_KIND_BUY_AIRTIME, "payee": "0712000001"}])

@@ -17,7 +17,7 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.records import answered_id
 from node.ledger.statuses import Answer, FraudDecision, PaymentStatus, Question
-from node.payments.questions import ANSWER_S, question_for, worth
+from node.payments.challenges import ANSWER_S, evaluate_answer, question_for
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
@@ -429,8 +429,8 @@ def test_every_question_can_be_answered_rightly(
 ) -> None:
     question = question_for(reasons, receiver=receiver)
     right = receiver[-3:] if question is Question.RECEIVER_DIGITS else "2"
-    assert worth(question, right, numbers=[receiver]) is Answer.RIGHT
-    assert all(worth(Question.RECENT_DIGITS, one[-3:], numbers=recent) is Answer.RIGHT for one in recent)
+    assert evaluate_answer(question, right, numbers=[receiver]) is Answer.RIGHT
+    assert all(evaluate_answer(Question.RECENT_DIGITS, one[-3:], numbers=recent) is Answer.RIGHT for one in recent)
     if question is Question.RECEIVER_DIGITS:
         other = f"{typed:03d}"
-        assert (worth(question, other, numbers=[receiver]) is Answer.RIGHT) == receiver.endswith(other)
+        assert (evaluate_answer(question, other, numbers=[receiver]) is Answer.RIGHT) == receiver.endswith(other)

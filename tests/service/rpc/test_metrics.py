@@ -21,8 +21,8 @@ from node.service.payments.health import PaymentsHealth
 from node.service.rpc.metrics import EngineCollector, StorageCollector
 from node.storage.backup import take
 from node.storage.books.ledger_store import StoreConfig
+from node.storage.disk.free_space import FreeBytes, SpaceLevel
 from node.storage.disk.host import SYSTEM_HOST
-from node.storage.disk.room import Free, Room
 from node.storage.ledger_end import LAST_BACKUP, read_mark
 from node.storage.tariff_files import load_tariffs
 from tests.service.books import Books, open_books
@@ -86,7 +86,7 @@ def test_what_waits_for_an_analyst_and_for_room_is_told(node: OneNode, tmp_path:
     ending_by_ns = START_NS + 6 * 3_600 * 10**9
     held = lambda: node.store.count_held((TransferCode.PRINCIPAL,), ending_by_ns)  # noqa: E731
     registry.register(EngineCollector(node.status, lambda: 0.0, dict, lambda: 0, lambda: queues, held))
-    room = SimpleNamespace(free=Free(7, 8, 9), room=Room.LOW)
+    room = SimpleNamespace(free=FreeBytes(7, 8, 9), room=SpaceLevel.LOW)
     registry.register(StorageCollector(room, tmp_path))  # type: ignore[arg-type]
     value = registry.get_sample_value
     assert (value("kibubu_held_transfers"), value("kibubu_held_ending_transfers")) == (2, 1)
@@ -110,7 +110,7 @@ def test_a_backup_is_remembered_where_it_was_taken(tmp_path: Path) -> None:
 
 async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
     node.people()
-    leader, room = Leader(node), SimpleNamespace(room=Room.OK, shortage="")
+    leader, room = Leader(node), SimpleNamespace(room=SpaceLevel.OK, shortage="")
     fraud = SimpleNamespace(answers=True)
     tariffs = load_tariffs()
     is_ready = [True]
@@ -131,10 +131,10 @@ async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
     assert look().startswith("taken")
     leader.pipeline.processor.last_pins.extend([PinVerdict.WRONG] * 40)
     assert look().startswith("refused for the most part, 42 of the last 64 PINs were wrong")
-    room.room, room.shortage = Room.LOW, "the disk of data_dir is nearly full"
+    room.room, room.shortage = SpaceLevel.LOW, "the disk of data_dir is nearly full"
     assert look() == "refused, the disk of data_dir is nearly full"
     is_ready[0] = False
     assert look() == "refused, this node is not the leader"
     tariffs = DatedTariffs.of([])
-    is_ready[0], room.room = True, Room.OK
+    is_ready[0], room.room = True, SpaceLevel.OK
     assert look().startswith("refused, no tariff")

@@ -102,7 +102,7 @@ async def test_a_statement_of_a_span(books: Books) -> None:
 async def test_a_long_way_back_is_walked_in_parts(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where no day's end is stored, as in what an older program wrote today, and each call has no time left at once."""
     monkeypatch.setattr("node.service.limits.REPORT_S_MAX", 0)
-    monkeypatch.setattr("node.storage.books.past.ENTRIES_LOOKED_AT_MAX", 0)
+    monkeypatch.setattr("node.storage.books.history_start.ENTRIES_LOOKED_AT_MAX", 0)
     wanjiku = books.people["wanjiku"]
     async with books.client() as client:
         early = await statement(client, wanjiku, to_time_ns=START_NS + HOUR_NS)

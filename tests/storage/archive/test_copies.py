@@ -33,7 +33,7 @@ def assert_starts_with(folder: Path, expected: list[bytes], archive: dict[str, b
 
 def sender_of(node: OneNode, folder: Path) -> SnapshotFiles:
     held = HeldHost()
-    sender = SnapshotFiles(folder, node.store.database.moment, held.host())
+    sender = SnapshotFiles(folder, node.store.database.image, held.host())
     sender.prepare()
     held.started[0].join()
     return sender
@@ -42,7 +42,7 @@ def sender_of(node: OneNode, folder: Path) -> SnapshotFiles:
 def test_a_replaced_node_gets_it_even_if_killed_while_unpacking(node: OneNode, tmp_path: Path) -> None:
     move(node.store, ALL._replace(position=10))
     expected, archive, held = history(node.store), files_of(node.store), HeldHost()
-    receiver = SnapshotFiles(tmp_path / "n2" / "snapshots", node.store.database.moment, held.host())
+    receiver = SnapshotFiles(tmp_path / "n2" / "snapshots", node.store.database.image, held.host())
     with closing(sender_of(node, tmp_path / "sender")) as sender:
         info = sender.newest()
         move(node.store)  # The snapshot stays that of its moment.

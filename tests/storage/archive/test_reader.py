@@ -12,7 +12,7 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_REVERSAL
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
 from node.ledger.records import TransferFlag
-from node.payments.receipts import place_of
+from node.payments.receipts import parse_receipt
 from node.service.outputs.feed.events import FeedReader
 from node.service.payments.stored import StoredPayments
 from node.service.statements import trial_balance
@@ -97,7 +97,7 @@ class Twin:
             "trial balances": [trial_pages(store, time_ns) for time_ns in some_ns],
             "feed": FeedReader(store, view).read(1, 0, store.applied_position, payments=True, transfers=True),
             "receipts": [
-                StoredPayments(view).lookup_receipt(place_of(one), one) for one in sorted(self.receipts - {""})
+                StoredPayments(view).lookup_receipt(parse_receipt(one), one) for one in sorted(self.receipts - {""})
             ],
         }
 

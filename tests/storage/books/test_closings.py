@@ -10,11 +10,11 @@ import pytest
 
 from node.ledger.records import TransferFlag
 from node.storage.books import closings
-from node.storage.books.day_maker import DayMaker
+from node.storage.books.day_backfill import DayBackfill
+from node.storage.books.history_start import newest_move_before
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.past import newest_move_before
-from node.storage.disk.checked import seal
+from node.storage.disk.checksums import add_checksum
 from tests.ledger.building import START_NS, commands_entry, create, transfer, transfers_entry
 from tests.storage.stores import HeldHost, open_store, write
 
@@ -79,7 +79,7 @@ def test_what_a_checkpoint_writes_is_what_the_log_leads_to(store: LedgerStore, t
         forget(tmp_path, all_but=all_but)
         store = open_store(tmp_path, map_bytes=MAP_BYTES)
         assert len(days_of(store)) < len(written)
-        maker = DayMaker(store)
+        maker = DayBackfill(store)
         while maker.step():
             pass
         made = dict(days_of(store))
@@ -103,7 +103,7 @@ def plain_history(store: LedgerStore, account: int) -> list[tuple[int, int, int]
 def test_the_last_move_before_any_moment(
     store: LedgerStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, known: str, looked_at: int
 ) -> None:
-    monkeypatch.setattr("node.storage.books.past.ENTRIES_LOOKED_AT_MAX", looked_at)
+    monkeypatch.setattr("node.storage.books.history_start.ENTRIES_LOOKED_AT_MAX", looked_at)
     if known != "all days":
         store.close()
         forget(tmp_path, all_but=2 if known == "the newest ones" else 0)
@@ -157,7 +157,7 @@ def test_the_proof_of_the_books_covers_the_days(store: LedgerStore, tmp_path: Pa
             said = f"days {key.hex()}: the stored closing balances do not match the history"
         else:
             key, said = key[:6] + b"\xff" * 8, "are stored, but replaying the history gives"
-        txn.put(key, seal(key, value[:8] + b"\x01" + value[9:-4]), db=database)  # under a right seal
+        txn.put(key, add_checksum(key, value[:8] + b"\x01" + value[9:-4]), db=database)  # under a right seal
     again = open_store(tmp_path, map_bytes=MAP_BYTES)
     (problem,) = again.verify().problems
     assert said in problem
@@ -176,9 +176,9 @@ def test_a_copy_that_an_older_node_sends_has_no_days_and_gets_them(store: Ledger
     adopt_copy(copy, position, "test", "n1", MAP_BYTES)
     again = open_store(copy, map_bytes=MAP_BYTES)
     assert days_of(again) == []
-    no_room = DayMaker(again, has_room=lambda: False)
+    no_room = DayBackfill(again, has_room=lambda: False)
     assert no_room.step() == 0
-    maker = DayMaker(again)
+    maker = DayBackfill(again)
     while maker.step():
         pass
     assert set(days_of(again)) <= set(written)

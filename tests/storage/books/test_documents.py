@@ -12,7 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.disk.checked import seal
+from node.storage.disk.checksums import add_checksum
 from tests.ledger.building import command, commands_entry, create
 from tests.storage.stores import HeldHost, open_store, write
 
@@ -99,7 +99,7 @@ def test_a_document_leaves_the_counters_of_other_kinds_and_of_profiles(tmp_path:
 def test_an_older_folder_is_refused_by_name(tmp_path: Path) -> None:
     open_store(tmp_path).close()
     with lmdb.open(str(tmp_path), max_dbs=20, map_size=1 << 26) as env, env.begin(write=True) as txn:
-        txn.put(b"format", seal(b"format", b"kibubu-ledger-2"), db=env.open_db(b"meta", txn=txn))
+        txn.put(b"format", add_checksum(b"format", b"kibubu-ledger-2"), db=env.open_db(b"meta", txn=txn))
     with pytest.raises(ForeignDataError, match=r"format is 'kibubu-ledger-2', this node's is 'kibubu-ledger-6'"):
         open_store(tmp_path)
 

@@ -10,7 +10,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import CommandStatus
-from node.storage.books import replayed
+from node.storage.books import replayed_history
 from node.storage.books.ledger_store import LedgerStore
 from tests.ledger.building import KES, command, commands_entry, rules
 from tests.storage.stores import forged_row, open_store, write
@@ -35,7 +35,7 @@ def named(store: LedgerStore, handle: raft_pb2.AccountHandle = PHONE) -> int:
 @pytest.fixture(params=["one window", "a window for each batch"])
 def store(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LedgerStore:
     if request.param != "one window":
-        monkeypatch.setattr(replayed, "WINDOW_BYTES", 1)
+        monkeypatch.setattr(replayed_history, "WINDOW_BYTES", 1)
     store = open_store(tmp_path)
     write(store, commands_entry([rules(2)]))
     return store

@@ -12,7 +12,7 @@ from node.ledger.entry import encode_entry
 from node.ledger.records import PAYMENT, TransferFlag
 from node.storage.books.ledger_db import WITH_PAYMENT_KEYS, WITH_ROW_KEYS, adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.disk.checked import seal, unseal
+from node.storage.disk.checksums import add_checksum, verified_value
 from tests.ledger.building import START_NS, commands_entry, create, transfer, transfers_entry
 from tests.storage.stores import open_store, write
 
@@ -44,19 +44,19 @@ def as_before(folder: Path, columns: np.ndarray, version: bytes) -> None:
             for position, first in ((4, 100), (5, 100 + PAYMENTS)):
                 for at in range(PAYMENTS):
                     key = (at << 122 | first + at).to_bytes(16, "big")
-                    txn.put(key, seal(key, (position << 16 | at).to_bytes(8, "big")), db=payments)
-            txn.put(b"format", seal(b"format", version), db=meta)
+                    txn.put(key, add_checksum(key, (position << 16 | at).to_bytes(8, "big")), db=payments)
+            txn.put(b"format", add_checksum(b"format", version), db=meta)
             if version != WITH_ROW_KEYS:
                 return
             txn.drop(rows, delete=False)
             for number in range(1, ACCOUNTS + 1):
                 key = number.to_bytes(8, "big")
-                txn.put(key, seal(key, columns[number].tobytes()), db=rows)
+                txn.put(key, add_checksum(key, columns[number].tobytes()), db=rows)
             assert txn.delete(b"rows", db=meta)
             with txn.cursor(ended) as cursor:
                 assert cursor.first()
                 key, value = cursor.item()
-                txn.put(key, seal(key, unseal("ended", key, value)[:1]), db=ended)
+                txn.put(key, add_checksum(key, verified_value("ended", key, value)[:1]), db=ended)
 
 
 @pytest.mark.parametrize("version", [WITH_PAYMENT_KEYS, WITH_ROW_KEYS])

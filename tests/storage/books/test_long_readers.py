@@ -15,7 +15,7 @@ from node.storage.books import ledger_db, long_readers
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.long_readers import ReaderCancelledError, check_growth, copy_compacted
 from node.storage.books.row_chunks import CHUNK_ROWS
-from node.storage.disk.room import Room, RoomWatch
+from node.storage.disk.free_space import FreeSpaceMonitor, SpaceLevel
 from node.storage.snapshot_files import SnapshotFiles
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.storage.stores import HeldHost, open_store, write
@@ -82,8 +82,8 @@ def test_verify_is_cancelled_before_the_reserve_is_used(store: LedgerStore) -> N
 def test_snapshot_is_cancelled_while_it_is_made(
     store: LedgerStore, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    def take() -> tuple[int, ledger_db.Moment]:
-        taken = store.database.moment()
+    def take() -> tuple[int, ledger_db.DatabaseImage]:
+        taken = store.database.image()
         grow(store, 16)
         return taken
 
@@ -100,7 +100,7 @@ def test_snapshot_is_made_on_a_nearly_full_disk_if_the_file_does_not_grow(store:
     os.truncate(store.database.folder / "data.mdb", store.database.size_bytes() + MIB)
     held = HeldHost()
     with closing(
-        SnapshotFiles(tmp_path / "snapshots", store.database.moment, held.host(), reserve_bytes=MAP_BYTES)
+        SnapshotFiles(tmp_path / "snapshots", store.database.image, held.host(), reserve_bytes=MAP_BYTES)
     ) as files:
         files.prepare()
         held.started[0].join()
@@ -145,15 +145,15 @@ def test_free_pages_count_as_room_unless_a_reader_holds_them(store: LedgerStore,
     (tmp_path / "raft").mkdir()
     db = store.database
 
-    def room() -> Room:
+    def room() -> SpaceLevel:
         rooms = {"map_room": db.map_room, "reusable": db.reusable_bytes, "journal_room": lambda: 1 << 40}
-        return RoomWatch(tmp_path, RESERVE_BYTES, **rooms).room
+        return FreeSpaceMonitor(tmp_path, RESERVE_BYTES, **rooms).room
 
-    assert room() is Room.OK
+    assert room() is SpaceLevel.OK
     with db.snapshot():
         grow(store, 28)
-        assert room() is Room.LOW
-    assert room() is Room.OK
+        assert room() is SpaceLevel.LOW
+    assert room() is SpaceLevel.OK
     with db.snapshot():
         grow(store, 3)  # This fits into the pages that were free before.
-        assert room() is Room.OK
+        assert room() is SpaceLevel.OK

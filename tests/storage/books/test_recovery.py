@@ -25,8 +25,8 @@ from node.storage.books import recovery, row_chunks
 from node.storage.books.facts import number_key
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.row_shelf import REBUILD_MARK, StaleRowError
-from node.storage.disk.checked import seal
+from node.storage.books.row_store import REBUILD_MARK, StaleRowError
+from node.storage.disk.checksums import add_checksum
 from tests.ledger.building import (
     KES,
     START_NS,
@@ -42,7 +42,7 @@ from tests.ledger.building import (
 from tests.ledger.model import Tier
 from tests.ledger.plain_history import PlainLedger
 from tests.storage.books.test_row_chunks import crashed, entry
-from tests.storage.books.test_row_shelf import overwrite
+from tests.storage.books.test_row_store import overwrite
 from tests.storage.stores import forged_row, open_store, write
 
 ACCOUNTS = 12
@@ -236,7 +236,7 @@ def assert_rebuilt_once(folder: Path, applied: bytes, caplog: pytest.LogCaptureF
 
 
 LOST_WRITES: dict[str, tuple[str, Callable[[lmdb.Transaction, bytes], object]]] = {
-    "outdated chunk": ("rows", lambda txn, outdated: txn.put(number_key(0), seal(number_key(0), outdated))),
+    "outdated chunk": ("rows", lambda txn, outdated: txn.put(number_key(0), add_checksum(number_key(0), outdated))),
     "missing chunk": ("rows", lambda txn, _: txn.delete(number_key(1))),
     "missing pending transfer": ("pending", lambda txn, _: txn.delete(next(txn.cursor().iternext(values=False)))),
 }
@@ -291,7 +291,7 @@ def test_stale_row_in_a_running_node_leaves_a_mark_and_stops_the_node(
 ) -> None:
     applied, outdated = stopped_ledger(tmp_path)
     store = open_store(tmp_path)
-    overwrite(store, lambda _: seal(number_key(0), outdated))
+    overwrite(store, lambda _: add_checksum(number_key(0), outdated))
     with pytest.raises(StaleRowError):
         store.columns[1]
     with pytest.raises(StaleRowError):
@@ -305,7 +305,7 @@ def test_read_while_the_store_closes_causes_no_rebuild(tmp_path: Path) -> None:
     """The shelf closes before LMDB does, and another thread may read a row in between."""
     stopped_ledger(tmp_path)
     with closing(open_store(tmp_path)) as store:
-        store.database.shelf.close()
+        store.database.row_store.close()
         with pytest.raises(BrokenHistoryError) as raised:
             store.columns[1]
     assert not (tmp_path / REBUILD_MARK).exists()

@@ -20,7 +20,7 @@ from node.storage.books.ledger_store import StoreConfig
 from node.storage.books.scrub import Scrubber
 from node.storage.damage import MARK, SET_ASIDE, DamagedFolderError, damage_of, mark_damaged, set_aside
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
-from node.storage.disk.checked import DamagedDataError, seal, unseal
+from node.storage.disk.checksums import DamagedDataError, add_checksum, verified_value
 from node.storage.journal.groups import MAGIC
 from node.storage.journal.identity import IDENTITY, NOTE
 from node.storage.journal.raft_log import RaftLog, RaftLogCorruptError
@@ -62,18 +62,18 @@ def fill_journal(folder: Path) -> None:
 
 
 def test_every_flipped_bit_of_a_sealed_value_or_its_key_is_found() -> None:
-    key, sealed = b"key", seal(b"key", b"value")
-    assert unseal("rows", key, sealed) == b"value"
+    key, sealed = b"key", add_checksum(b"key", b"value")
+    assert verified_value("rows", key, sealed) == b"value"
     for bit in range(len(sealed) * 8):
         damaged = bytearray(sealed)
         damaged[bit // 8] ^= 1 << bit % 8
         with pytest.raises(DamagedDataError, match="rows 6b6579"):
-            unseal("rows", key, bytes(damaged))
+            verified_value("rows", key, bytes(damaged))
     for wrong in (b"kez", b"ke", b""):
         with pytest.raises(DamagedDataError):
-            unseal("rows", wrong, sealed)
+            verified_value("rows", wrong, sealed)
     with pytest.raises(DamagedDataError):
-        unseal("rows", key, b"abc")
+        verified_value("rows", key, b"abc")
 
 
 # The scrubber

@@ -18,12 +18,12 @@ from node.ledger.entry import encode_entry
 from node.ledger.history import BrokenHistoryError, Profile
 from node.ledger.records import PAYMENT, TransferFlag
 from node.ledger.statuses import PinVerdict
-from node.storage.books import replayed
+from node.storage.books import replayed_history
 from node.storage.books.ledger_db import LedgerDb
-from node.storage.books.replayed import ReplayedHistory
+from node.storage.books.replayed_history import ReplayedHistory
 from node.storage.books.row_bound import RowBound
 from node.storage.books.verify import PROBLEMS_MAX, VerifyReport, verify_history
-from node.storage.disk.checked import SEAL_BYTES, seal
+from node.storage.disk.checksums import CHECKSUM_BYTES, add_checksum
 from tests.ledger.building import KES, START_NS, USD, command, commands_entry, transfer, transfers_entry
 from tests.storage.stores import open_store, write
 
@@ -78,7 +78,7 @@ def books(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(autouse=True, params=["one window", "a window for each batch"])
 def windows(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param != "one window":
-        monkeypatch.setattr(replayed, "WINDOW_BYTES", 1)
+        monkeypatch.setattr(replayed_history, "WINDOW_BYTES", 1)
 
 
 def verified(folder: Path) -> VerifyReport:
@@ -119,11 +119,11 @@ def flipped(data: bytes, at: int, bit: int) -> bytes:
 
 def content(name: str, value: bytes) -> bytes:
     """Without its seal, which would find every change here before the books are even looked at."""
-    return value if name in IDS else value[:-SEAL_BYTES]
+    return value if name in IDS else value[:-CHECKSUM_BYTES]
 
 
 def put_sealed(name: str, key: bytes, value: bytes) -> Callable[[lmdb.Transaction], None]:
-    return lambda txn: txn.put(key, value if name in IDS else seal(key, value))
+    return lambda txn: txn.put(key, value if name in IDS else add_checksum(key, value))
 
 
 def test_good_books_are_proven(books: Path) -> None:
@@ -218,7 +218,7 @@ def test_an_id_that_leads_elsewhere_is_named(books: Path, tmp_path: Path) -> Non
 
 
 def test_what_is_remembered_does_not_grow_with_the_history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replayed, "WINDOW_BYTES", 64 << 10)
+    monkeypatch.setattr(replayed_history, "WINDOW_BYTES", 64 << 10)
     store = open_store(tmp_path, map_bytes=MAP_BYTES)
     accounts = [raft_pb2.CreateAccount(ledger=KES, kind=1) for _ in range(2)]
     write(store, commands_entry([command(create_account=account) for account in accounts]))

@@ -9,7 +9,7 @@ import pytest
 from node.storage.journal.errors import RaftLogCorruptError
 from node.storage.journal.groups import (
     BLOCK,
-    Place,
+    GroupLocation,
     State,
     blocks_of,
     damaged_entry,
@@ -24,8 +24,8 @@ KEY = bytes(range(32))
 STATE = State(7, "n3", 40, 12, 3, b"member record")
 
 
-def encoded(entries: list[tuple[int, bytes]], place: Place | None = None) -> bytes:
-    place = place or Place(100, 9, blocks_of(STATE, entries))
+def encoded(entries: list[tuple[int, bytes]], place: GroupLocation | None = None) -> bytes:
+    place = place or GroupLocation(100, 9, blocks_of(STATE, entries))
     return b"".join(encode_group(KEY, 105, place, STATE, 41, entries))
 
 
@@ -74,12 +74,12 @@ def test_every_flipped_bit_of_head_and_entries_is_found() -> None:
 @pytest.mark.parametrize("seed", range(20))
 def test_index_finds_what_a_plain_list_finds(seed: int) -> None:
     chance = random.Random(seed)
-    index, plain = LogIndex(), dict[int, tuple[int, Place]]()
+    index, plain = LogIndex(), dict[int, tuple[int, GroupLocation]]()
     base = last = 0
     for number in range(200):
         first = last + 1 if chance.random() < 0.8 else chance.randrange(base + 1, last + 2)
         count = chance.choice((0, 1, 1, 5))
-        place = Place(number // 10 * 10, number % 10 * 8, chance.randrange(1, 8))
+        place = GroupLocation(number // 10 * 10, number % 10 * 8, chance.randrange(1, 8))
         index.cut(first)
         last = first + count - 1
         plain = {entry: found for entry, found in plain.items() if entry < first}
@@ -105,12 +105,12 @@ def test_index_finds_what_a_plain_list_finds(seed: int) -> None:
 
 def test_group_that_was_cut_and_compacted_in_part() -> None:
     index = LogIndex()
-    index.add(1, 10, Place(1, 0, 2))
+    index.add(1, 10, GroupLocation(1, 0, 2))
     index.cut(6)
-    index.add(6, 8, Place(1, 2, 1))
+    index.add(6, 8, GroupLocation(1, 2, 1))
     index.drop(3)
-    assert index.find(4) == (Place(1, 0, 2), 1, 5)
-    assert index.find(6) == (Place(1, 2, 1), 6, 8)
+    assert index.find(4) == (GroupLocation(1, 0, 2), 1, 5)
+    assert index.find(6) == (GroupLocation(1, 2, 1), 6, 8)
     index.drop(5)
     assert len(index) == 1
     index.drop(8)

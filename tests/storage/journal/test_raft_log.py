@@ -19,7 +19,7 @@ from node.storage.disk.folder import File, SystemFile, SystemFolder
 from node.storage.disk.host import SYSTEM_HOST, Host
 from node.storage.journal.errors import RaftLogCorruptError, RaftLogError, RaftLogIdentityError
 from node.storage.journal.groups import BLOCK
-from node.storage.journal.member import Life, Member, encode_member
+from node.storage.journal.member import Member, ProcessRun, encode_member
 from node.storage.journal.old_journal import OldJournal
 from node.storage.journal.raft_log import RaftLog
 from node.storage.journal.spares import SPARES_MAX
@@ -378,7 +378,7 @@ def old_journal(folder: Path, identity: bytes = b"KBL1\0c\0n1") -> None:
         numbers = struct.pack("<QQQQ", 3, 12, 5, 1)
         txn.put(b"state", numbers + struct.pack("<I", zlib.crc32(numbers + b"n2")) + b"n2", db=meta)
         txn.put(b"identity", identity, db=meta)
-        txn.put(b"member", encode_member(Member(voter=False, life=Life(0, 7))), db=meta)
+        txn.put(b"member", encode_member(Member(voter=False, life=ProcessRun(0, 7))), db=meta)
 
 
 @pytest.mark.parametrize("broken_off", [False, True])
@@ -395,7 +395,7 @@ def test_journal_of_an_older_version_is_taken_over(
         log = open_log(tmp_path)
         assert contents(log) == [(2, b"%d" % index * 1_000) for index in range(6, 16)]
         assert (log.term, log.voted_for, log.commit_index, log.base_index, log.term_at(5)) == (3, "n2", 12, 5, 1)
-        assert (log.member.voter, log.member.life) == (False, Life(0, start))
+        assert (log.member.voter, log.member.life) == (False, ProcessRun(0, start))
         log.close()
         assert not (tmp_path / "data.mdb").exists()
 

@@ -15,7 +15,7 @@ from node.ledger.history import Int64s
 from node.ledger.records import PAYMENT_WORDS, REPLY_WORDS, TRANSFER_WORDS
 from node.ledger.statuses import PaymentKind, PinVerdict
 from node.ledger.tiers import NS
-from node.payments import by_column as c
+from node.payments import fast_path as c
 from node.payments.keyed_receipts import Receipts
 from node.payments.pin import PIN_DIGITS
 from node.payments.pin_tries import PIN_TRIES_MAX
@@ -46,7 +46,7 @@ _LOW = (1 << 64) - 1
 
 
 class FastBatch(Struct, frozen=True):
-    """Priced payments, one in each row. node/payments/by_column.py defines the layout of `rows` and `table_words`."""
+    """Priced payments, one in each row. node/payments/fast_path.py defines the layout of `rows` and `table_words`."""
 
     rows: Int64s
     table_words: Int64s

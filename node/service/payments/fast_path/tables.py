@@ -15,7 +15,7 @@ from node.ledger.columns import AccountKind
 from node.ledger.history import Int64s
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
-from node.payments import by_column as c
+from node.payments import fast_path as c
 from node.payments.kinds import AIRTIME_BY_PROVIDER, KINDS, KindTerms
 from node.payments.tariffs import Tariff
 from node.service.limits import REPEAT_WINDOW_S

@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import REFERENCE_BYTES_MAX
-from node.payments import by_column as c
+from node.payments import fast_path as c
 from node.payments.pin import PIN_DIGITS
 from node.payments.pin_columns import are_right
 from node.payments.plan import content_hash

@@ -11,12 +11,12 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status
+from node.payments.challenges import ANSWER_S
 from node.payments.gsma import gsma_error
 from node.payments.keyed_receipts import Receipts
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.payments.questions import ANSWER_S
 from node.service.payments.history import PaymentHistory
 from node.service.payments.order import Order
 from node.service.payments.rules import StagedPayment

@@ -12,7 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.history import Int64s
 from node.ledger.records import PAYMENT, TRANSFER, split_id
 from node.ledger.statuses import Answer, PaymentStatus, PinVerdict, TransferCode
-from node.payments.by_column import FIRST_TRANSFER
+from node.payments.fast_path import FIRST_TRANSFER
 from node.payments.kinds import Agent
 from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, derived_id, pack_chain, pack_legs
 from node.payments.tariffs import Fee

@@ -16,7 +16,7 @@ import numpy.typing as npt
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.ledger import doubts, sight
+from node.ledger import fraud_stops, scoring_context
 from node.ledger.columns import Column
 from node.ledger.history import Int64s
 from node.ledger.overlay import AMOUNT, FIELDS, PAYER, Payments
@@ -42,8 +42,10 @@ _REFUSALS = (FraudDecision.REFUSE, FraudDecision.REFUSE_ANSWERED)
 _DECISIONS = {int(decision): decision for decision in FraudDecision}
 # In watch-only mode the model stops nothing. The record notes what it would have done, and the payment is allowed.
 _WOULD = {
-    _CHALLENGE: sight.Watched.ASK, FraudDecision.HOLD: sight.Watched.HOLD, FraudDecision.REFUSE: sight.Watched.REFUSE,
-}  # fmt: skip
+    _CHALLENGE: scoring_context.WatchOnlyDecision.ASK,
+    FraudDecision.HOLD: scoring_context.WatchOnlyDecision.HOLD,
+    FraudDecision.REFUSE: scoring_context.WatchOnlyDecision.REFUSE,
+}
 _WATCHED = dict.fromkeys(_WOULD, _ALLOW) | {FraudDecision.HOLD_UNSCORED: FraudDecision.ALLOW_UNSCORED}
 
 
@@ -103,7 +105,9 @@ class RiskCheck:
         if self.fraud is None or not len(rows):
             return None
         store = self.view.store
-        features, sights = sight.look(store.columns, store.applied_position, in_flight, batches, rows, answers, now_ns)
+        features, sights = scoring_context.features_and_context(
+            store.columns, store.applied_position, in_flight, batches, rows, answers, now_ns
+        )
         started_at = time.perf_counter()
         scores = await self.fraud.score(features, meanwhile)
         self.metrics.stage_score.observe(time.perf_counter() - started_at)
@@ -126,7 +130,7 @@ class RiskCheck:
             return FastRisks.unscored(len(rows) if scored is None else 0), np.full(len(rows), scored is None)
         scores, rules, payers = scored.scores, self.rules(), rows[:, PAYER].copy()
         standings = np.empty(len(rows), np.uint8)
-        doubts.standings(self.view.store.columns, payers, now_ns, standings)
+        fraud_stops.standings(self.view.store.columns, payers, now_ns, standings)
         passes = (scores.decisions == int(_ALLOW)) & ((standings | scores.challenges | scores.reasons[:, 0]) == 0)
         if listed := self.view.parties.listed(rules.lists):
             passes &= [payer not in listed and payee not in listed for payer, payee in rows[:, :AMOUNT].tolist()]
@@ -198,7 +202,7 @@ class BatchRiskRules:
         self._check, self._view, self._now_ns, self._rules = check, check.view, now_ns, check.rules()
         self._listed, self._least_minor = check.view.parties.listed(self._rules.lists), self._rules.least_minor
         standings = np.empty(len(payments), np.uint8)
-        doubts.standings(check.view.store.columns, payers, now_ns, standings)
+        fraud_stops.standings(check.view.store.columns, payers, now_ns, standings)
         for one, standing in zip(payments, standings.tobytes(), strict=True):
             one.has_challenge_history = standing > 0
 
@@ -212,7 +216,7 @@ class BatchRiskRules:
         decision = policy.instead_of(risk.decision) if payment.model_asks else risk.decision
         if thresholds.is_watching and not order.terms.is_only_watched and decision in _WOULD:
             self._check.metrics.fraud_watched.labels(decision.name.lower()).inc()
-            risk = replace(risk, sight=risk.sight | _WOULD[decision] << sight.WATCHED_SHIFT)
+            risk = replace(risk, sight=risk.sight | _WOULD[decision] << scoring_context.WATCHED_SHIFT)
         if thresholds.is_watching or order.terms.is_only_watched:
             decision = _WATCHED.get(decision, decision)
         doubted = policy.in_doubt(decision)

@@ -14,10 +14,10 @@ from typing import NamedTuple
 from kibubu.payments.v1 import payments_pb2
 from msgspec import Struct
 
-from kibubu_process.trail import TRAIL
+from kibubu_process.payment_tracing import TRACER
 from node.ledger.records import split_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.by_column import NO_FEE_MAX, PAYEE, PAYER, ROW
+from node.payments.fast_path import NO_FEE_MAX, PAYEE, PAYER, ROW
 from node.payments.kinds import MERCHANTS, NOT_AGENTS, KindTerms, Signer
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
 from node.service.payments import long_references
@@ -154,7 +154,7 @@ class Engine:
 def _packed(payouts: Iterable[tuple[int, Payout]]) -> Iterator[tuple[int, int, bytes, str]]:
     """Yield each row's number, payment ID, packed columns and payee name."""
     for number, one in payouts:
-        if TRAIL.is_on and TRAIL.follows(one.payment_id.to_bytes(16)):  # only the staged path writes a trace
+        if TRACER.is_on and TRACER.follows(one.payment_id.to_bytes(16)):  # only the staged path writes a trace
             continue
         row = ROW.pack(
             *split_id(one.payment_id), one.payer_account, one.payee_account, one.amount_minor, one.content_hash, _TABLE,

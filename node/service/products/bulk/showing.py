@@ -9,7 +9,7 @@ from functools import partial
 from kibubu.bulk.v1 import bulk_pb2
 
 from node.ledger.statuses import PaymentStatus
-from node.payments.by_column import FEE, PAYEE
+from node.payments.fast_path import FEE, PAYEE
 from node.service.limits import BULK_SLICE_ROWS_MAX
 from node.service.payments.stages.outcome import STATUS_NAMES
 from node.service.payments.view import LedgerView

@@ -12,7 +12,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 from msgspec.structs import replace
 
-from kibubu_process.trail import TRAIL, submission_span_id
+from kibubu_process.payment_tracing import TRACER, submission_span_id
 from node.ledger.records import reference_of
 from node.ledger.statuses import PaymentStatus
 from node.service.api_keys.keys import Keys
@@ -106,7 +106,7 @@ class Paying:
             if isinstance(order, Order):
                 last_look = partial(self._last_look, operation, check)
                 signing = Signing(is_authorised=True, alone_on=number, last_look=last_look, on_validation=turn.close)
-                origins = _origins(operation.operation_id) if TRAIL.is_on else None
+                origins = _origins(operation.operation_id) if TRACER.is_on else None
                 await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "", origins)
 
     def _last_look(self, operation: Operation, check: Check) -> PaymentStatus:

@@ -19,7 +19,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.payments.kinds import NOT_AGENTS, KindTerms
 from node.payments.plan import Leg, content_hash
-from node.payments.rates import VALID_S_MAX, Quote, Rate, converted_minor, opened, parse_rate
+from node.payments.rates import VALID_S_MAX, Quote, Rate, converted_minor, parse_rate, verified_quote
 from node.service.payments.order import NOT_PRICED, Order, Posting, Promise, Request
 from node.service.payments.view import LedgerView
 
@@ -109,7 +109,7 @@ def _offered(view: LedgerView, order: Order, payment: payments_pb2.Payment, rece
 
 def _promised(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
     keys = view.key_ring.accepted(VALID_S_MAX, view.time_ns())
-    quote = next(filter(None, (opened(key, payment.quote) for key in keys)), None)
+    quote = next(filter(None, (verified_quote(key, payment.quote) for key in keys)), None)
     target = CURRENCIES[payment.payee_currency].number
     ordered = (order.ledger, target, order.payer_account, receiver, order.amount_minor)
     if quote is None or ordered != (

@@ -17,7 +17,7 @@ from node.ledger import usage
 from node.ledger.columns import Column
 from node.ledger.history import Int64s
 from node.ledger.usage import LAST_OUT
-from node.payments import by_column as c
+from node.payments import fast_path as c
 from node.service.limits import PIN_ENTRY_S, WATCHED_QUOTE_BATCHES_MAX
 from node.service.payments.fast_path.tables import EVERYDAY, FeeBands, KindTables
 from node.service.payments.fast_path.validation import find_parties

@@ -9,7 +9,7 @@ from console.finance.bank import statement
 from console.finance.bank.statement import BankLine, Statement
 from console.finance.bank.table import read_bank_table
 from kibubu_tables.problems import TableError
-from kibubu_tables.table import Saved
+from kibubu_tables.table import ReadOptions
 
 HEAD = "Date,Ref,Details,Amount,Balance\n"
 FIRST, LAST = "2026-11-02,FT1,Café,1500.00,2500.00\n", "2026-11-13,FT2,Fee,-250.50,2249.50\n"
@@ -22,7 +22,7 @@ RIGHT = Statement("A", "KES", date(2026, 11, 2), date(2026, 11, 13), 100_000, 22
 def read(tmp_path):
     def read(text, order="", mark="", currency="KES"):
         (path := tmp_path / "bank.csv").write_text(text, encoding="utf-8")
-        return read_bank_table(path, "A", currency, Saved(decimal_mark=mark), order)
+        return read_bank_table(path, "A", currency, ReadOptions(decimal_mark=mark), order)
 
     return read
 
@@ -70,7 +70,7 @@ def test_a_workbook_with_real_days_and_numbers(tmp_path):
     book.active.append([datetime.fromisoformat("2026-11-02 14:05"), "FT1", "Café", 1500, 2500])
     book.active.append([date(2026, 11, 13), "FT2", "Fee", -250.5, 2249.5])
     book.save(path := tmp_path / "bank.xlsx")
-    assert read_bank_table(path, "A", "KES", Saved()) == RIGHT
+    assert read_bank_table(path, "A", "KES", ReadOptions()) == RIGHT
 
 
 WRONG = {

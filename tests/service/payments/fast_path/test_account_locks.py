@@ -8,7 +8,7 @@ from itertools import compress
 import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 
-from kibubu_process.trail import TRAIL
+from kibubu_process.payment_tracing import TRACER
 from node.ledger.columns import AccountKind
 from node.service.fraud.client import SCORED_STEPS
 from node.service.limits import PAYMENTS_IN_CALL_MAX, QUEUED_PAYMENTS_MAX
@@ -163,13 +163,13 @@ async def test_only_what_is_traced_leaves_the_columns(street: Street) -> None:
         return await score(*asked)
 
     street.town.check.score = listening
-    TRAIL.configure(export=lambda name, step, *_: spans.append((name, step.payment_id)), one_in=3)
+    TRACER.configure(export=lambda name, step, *_: spans.append((name, step.payment_id)), one_in=3)
     try:
         ids = [raw(number + 1) for number in range(12)]
-        traced = [TRAIL.follows(one) for one in ids]
+        traced = [TRACER.follows(one) for one in ids]
         answers = await street.call(*(street.request(n + 1, n, amount_minor=100 * (n + 1)) for n in range(12)))
     finally:
-        TRAIL.configure()
+        TRACER.configure()
     assert [not isinstance(one, bytes) for one in answers] == traced
     assert 0 < sum(traced) < len(ids)
     assert [one.amount_minor for one in outcomes(answers)] == list(range(100, 1_300, 100))

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 
-from kibubu_process.trail import TRAIL
+from kibubu_process.payment_tracing import TRACER
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import Answer, FraudDecision, PinVerdict, Question
 from node.service.accounts import customer_records
@@ -44,7 +44,7 @@ async def status_of(call: asyncio.Future[Any]) -> str:
 
 
 def rounds_in_flight(ways: Ways, number: int) -> int:
-    """As the payment's record says (node/ledger/sight.py)."""
+    """As the payment's record says (node/ledger/scoring_context.py)."""
     return int(ways.node.store.lookup_payment(number).record["sight"]) >> 20 & 3
 
 
@@ -176,10 +176,10 @@ async def test_the_trace_of_a_round_is_not_inherited_by_later_work(ways: Ways) -
             return True
 
     ways.pipeline.payee_check = Watching(ways.till.account)
-    TRAIL.configure(export=lambda *_: None, one_in=1)
+    TRACER.configure(export=lambda *_: None, one_in=1)
     try:
         to_till = ways.start(kind=p.PAYMENT_KIND_PAY_TILL, payee=ways.till.number, payer_msisdn=ways.other.phone)
         await asyncio.gather(ways.start(), to_till)
     finally:
-        TRAIL.configure()
+        TRACER.configure()
     assert seen == [()]

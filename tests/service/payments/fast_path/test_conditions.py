@@ -17,7 +17,7 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision, Question
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
-from node.payments.by_column import bands_of
+from node.payments.fast_path import bands_of
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.accounts import customer_records
 from node.service.fraud.rules import FraudRules, Listed, Rule

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from node.payments import by_column
+from node.payments import fast_path
 from node.service.payments.fast_path import validation
 from node.service.payments.repeats import Repeats
 from tests.service.payments.fast_path.twins import Twin
@@ -64,13 +64,13 @@ def _no_repeats(monkeypatch) -> None:
 
 
 def _any_fee(monkeypatch) -> None:
-    clear = by_column.clear
+    clear = fast_path.clear
 
     def careless(rows, *others) -> None:
-        rows[:, by_column.FEE_MAX] = by_column.NO_FEE_MAX
+        rows[:, fast_path.FEE_MAX] = fast_path.NO_FEE_MAX
         clear(rows, *others)
 
-    monkeypatch.setattr(by_column, "clear", careless)
+    monkeypatch.setattr(fast_path, "clear", careless)
 
 
 @pytest.mark.parametrize("plant", [_any_pin, _no_repeats, _any_fee])

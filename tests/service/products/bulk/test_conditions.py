@@ -12,7 +12,7 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.records import pack_transfer
-from kibubu_process.trail import TRAIL
+from kibubu_process.payment_tracing import TRACER
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.entry import encode_entry
 from node.payments.tariffs import DatedTariffs, tariff_of
@@ -108,12 +108,12 @@ async def test_a_row_whose_id_is_a_transfers(firm: Firm) -> None:
 
 async def test_a_traced_row(firm: Firm) -> None:
     firm.hire(12)
-    TRAIL.configure(export=lambda *_: None, one_in=3)
+    TRACER.configure(export=lambda *_: None, one_in=3)
     try:
-        untraced = [number for number in firm.numbers if not TRAIL.follows(row_id("may", number).to_bytes(16))]
+        untraced = [number for number in firm.numbers if not TRACER.follows(row_id("may", number).to_bytes(16))]
         assert await read(firm) == untraced
     finally:
-        TRAIL.configure()
+        TRACER.configure()
     assert 0 < len(untraced) < 12
 
 

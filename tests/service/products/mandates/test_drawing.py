@@ -9,7 +9,7 @@ from kibubu.business.v1 import accounts_pb2, operations_pb2
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
 from kibubu.consents.v1 import consents_pb2 as pb
 
-from node.ledger import doubts
+from node.ledger import fraud_stops
 from node.ledger.columns import AccountFlag
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
@@ -59,7 +59,7 @@ async def test_a_consent_is_no_way_round_a_question_and_a_key_is_asked_none(shop
         shop.town.check.would_ask = True
     else:
         for party in (shop.customer, shop.till):
-            doubts.note_stop(forged_row(shop.store, party.account), True, shop.leader.view.time_ns())
+            fraud_stops.note_stop(forged_row(shop.store, party.account), True, shop.leader.view.time_ns())
     assert await draw(shop, mandate) == "refused"
     assert ending(await shop.run(pay(shop.till, shop.paybill))) == "completed"
 

@@ -12,7 +12,7 @@ import pytest
 
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.disk import host
-from node.storage.disk.room import MAP_BYTES_MIN, Free, Room, RoomWatch, map_bytes_for
+from node.storage.disk.free_space import MAP_BYTES_MIN, FreeBytes, FreeSpaceMonitor, SpaceLevel, map_bytes_for
 
 GIB, MIB = 1 << 30, 1 << 20
 
@@ -24,8 +24,8 @@ def disk_of(monkeypatch: pytest.MonkeyPatch, size: int, free: Callable[[Path], i
     monkeypatch.setattr(os, "statvfs", statvfs)
 
 
-def watch(folder: Path, *, map_room: int = 900 * GIB, journal_room: int = 1 << 62) -> RoomWatch:
-    return RoomWatch(folder, 512 * MIB, map_room=lambda: map_room, journal_room=lambda: journal_room)
+def watch(folder: Path, *, map_room: int = 900 * GIB, journal_room: int = 1 << 62) -> FreeSpaceMonitor:
+    return FreeSpaceMonitor(folder, 512 * MIB, map_room=lambda: map_room, journal_room=lambda: journal_room)
 
 
 def test_the_ledger_s_file_may_grow_as_far_as_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,25 +65,26 @@ def test_where_the_system_gives_less_address_space_it_is_taken(tmp_path: Path, m
 def test_what_is_full_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk_of(monkeypatch, 100 * GIB, lambda _: 80 * GIB)
     well = watch(tmp_path)
-    assert (well(), well.shortage, well.free) == (Room.OK, "", Free(80 * GIB, 900 * GIB, 80 * GIB))
+    assert (well(), well.shortage, well.free) == (SpaceLevel.OK, "", FreeBytes(80 * GIB, 900 * GIB, 80 * GIB))
     small_map = watch(tmp_path, map_room=255 * MIB)
-    assert small_map() is Room.FULL
+    assert small_map() is SpaceLevel.FULL
     assert "the ledger's map is nearly full: 255 MiB are left" in small_map.shortage
     assert "ledger.map_gib" in small_map.shortage
     disk_of(monkeypatch, 100 * GIB, lambda path: 300 * MIB if path.name == "ledger" else 80 * GIB)  # a disk of its own
     small_disk = watch(tmp_path)
-    assert small_disk() is Room.LOW
+    assert small_disk() is SpaceLevel.LOW
     assert small_disk.shortage == ("the disk of data_dir is nearly full: 300 MiB are left, storage.reserve_mib is 512")
     disk_of(monkeypatch, 100 * GIB, lambda _: 80 * GIB)
-    assert watch(tmp_path, journal_room=0)() is Room.FULL
+    assert watch(tmp_path, journal_room=0)() is SpaceLevel.FULL
 
 
 @pytest.mark.parametrize(
-    ("free_mib", "reusable_mib", "room"), [(300, 211, Room.LOW), (300, 212, Room.OK), (255, 9_000, Room.FULL)]
+    ("free_mib", "reusable_mib", "room"),
+    [(300, 211, SpaceLevel.LOW), (300, 212, SpaceLevel.OK), (255, 9_000, SpaceLevel.FULL)],
 )
 def test_reusable_pages_count_towards_half_of_the_reserve(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_mib: int, reusable_mib: int, room: Room
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_mib: int, reusable_mib: int, room: SpaceLevel
 ) -> None:
     disk_of(monkeypatch, 100 * GIB, lambda _: free_mib * MIB)
     rooms = {"map_room": lambda: 900 * GIB, "journal_room": lambda: 1 << 62, "reusable": lambda: reusable_mib * MIB}
-    assert RoomWatch(tmp_path, 512 * MIB, **rooms).room is room
+    assert FreeSpaceMonitor(tmp_path, 512 * MIB, **rooms).room is room

@@ -11,20 +11,20 @@ from zlib_ng.zlib_ng import crc32
 
 from node.ledger.history import BrokenHistoryError
 
-SEAL_BYTES = 4
+CHECKSUM_BYTES = 4
 
 
 class DamagedDataError(BrokenHistoryError):
     """Stored bytes differ from what was written. The node must stop and be rebuilt from its peers."""
 
 
-def seal(key: bytes, value: bytes) -> bytes:
-    return value + crc32(value, crc32(key)).to_bytes(SEAL_BYTES, "little")
+def add_checksum(key: bytes, value: bytes) -> bytes:
+    return value + crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "little")
 
 
-def unseal(db: str, key: Any, stored: Any) -> Any:
+def verified_value(db: str, key: Any, stored: Any) -> Any:
     """Verify a stored value's checksum and return the value without it. Raise DamagedDataError if it is wrong."""
-    value = stored[:-SEAL_BYTES]
-    if len(stored) < SEAL_BYTES or crc32(value, crc32(key)).to_bytes(SEAL_BYTES, "little") != stored[-4:]:
+    value = stored[:-CHECKSUM_BYTES]
+    if len(stored) < CHECKSUM_BYTES or crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "little") != stored[-4:]:
         raise DamagedDataError(f"{db} {bytes(key).hex()} does not match its checksum")
     return value

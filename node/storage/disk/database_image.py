@@ -48,7 +48,7 @@ class _Meta(NamedTuple):
     free_root: int
 
 
-class Moment:
+class DatabaseImage:
     """A consistent image of the database, readable like a file.
 
     `bytes_at` is thread-safe, but only one thread at a time may use `read`. Call `close` when both are finished.

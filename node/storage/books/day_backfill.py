@@ -24,7 +24,7 @@ _MOVES_MAX = 1 << 20  # beyond this many, only each account's last movement is k
 _NOTHING: Int64s = np.zeros((0, 4), dtype=np.int64)
 
 
-class DayMaker:
+class DayBackfill:
     """The background task that backfills closed days.
 
     `has_room` returns whether the disk has space for optional data.

@@ -6,11 +6,11 @@ from operator import itemgetter
 
 from node.consensus.contract import Clock
 from node.consensus.disk_health import DiskHealth
+from node.consensus.interfaces import RaftLog
 from node.consensus.messages import AppendReply, Message, Send
-from node.consensus.seams import RaftLog
 
 
-class Promises:
+class DeferredAcks:
     def __init__(self, log: RaftLog, clock: Clock, send: Send, disk: DiskHealth) -> None:
         self._log, self._clock, self._send, self._disk = log, clock, send, disk
         self._waiting: list[tuple[str, Message]] = []

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from kibubu_process.config import Table, reading
 from kibubu_process.logs import begin_log
+from kibubu_process.payment_tracing import TRACER
 from kibubu_process.settings import Log, Traces
-from kibubu_process.trail import TRAIL
 
 _ON_A_PAYMENTS_WAY = ("edge", "api", "node", "fraud")
 
@@ -17,7 +17,7 @@ class _Watching(Table, frozen=True):
     traces: Traces = Traces()
 
 
-def begin_watching(service: str, config_file: Path) -> None:
+def start_observability(service: str, config_file: Path) -> None:
     """Apply the `[log]` and `[traces]` tables of the configuration file. Raise ConfigError if they are invalid."""
     with reading(config_file, _Watching) as file:
         begin_log(service, as_json=file.log.format == "json")
@@ -26,4 +26,4 @@ def begin_watching(service: str, config_file: Path) -> None:
         from kibubu_process.traces import Spans
 
         export = Spans(service, file.traces.url).export
-    TRAIL.configure(lines=file.log.payments, export=export, one_in=file.traces.one_in)
+    TRACER.configure(lines=file.log.payments, export=export, one_in=file.traces.one_in)

@@ -22,7 +22,7 @@ SILENCE_S = 0.4  # longer than a normal response takes, and about as long as an 
 BETWEEN_S_MIN, BETWEEN_S_MAX, BETWEEN_GROWTH = 0.05, 1.0, 1.2
 
 
-class Rescue:
+class HedgedRequest:
     """A hedged retry of one unanswered call, which cancels that call once another node has responded.
 
     The caller must always call `end()`, however the call ended.

@@ -21,7 +21,7 @@ TRANSFERS_LOOKED_AT_MAX = 10_000  # one entry may hold thousands
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class Movement:
     """One transfer of an account, and the account's balance after it. A reference of 0 means no transfer.
 
     `is_last` means that it is the account's last transfer before the requested time. Otherwise, it is only a starting
@@ -33,20 +33,20 @@ class Move:
     is_last: bool
 
 
-def newest_move_before(store: LedgerStore, account: int, time_ns: int) -> Move:
+def newest_move_before(store: LedgerStore, account: int, time_ns: int) -> Movement:
     """Return the account's known transfer that is nearest to this time.
 
     The cost does not depend on how long ago that was.
     """
     balance_minor, newest = store.newest_move(account)
     if not newest or store.timestamp_at(newest >> OFFSET_BITS) < time_ns:
-        return Move(newest, balance_minor, is_last=True)
+        return Movement(newest, balance_minor, is_last=True)
     last = store.stored_up_to(store.position_at(time_ns) - 1)
     found = _in_last_entries(store, account, last) or _by_days(store, account, last)
-    return found or Move(newest, balance_minor, is_last=False)
+    return found or Movement(newest, balance_minor, is_last=False)
 
 
-def _in_last_entries(store: LedgerStore, account: int, last: int) -> Move | None:
+def _in_last_entries(store: LedgerStore, account: int, last: int) -> Movement | None:
     looked_at, position = 0, last
     for _ in range(ENTRIES_LOOKED_AT_MAX):
         if not position or looked_at > TRANSFERS_LOOKED_AT_MAX:
@@ -56,12 +56,12 @@ def _in_last_entries(store: LedgerStore, account: int, last: int) -> Move | None
         moves = moves_of(batch, store.first_seen)
         mine = moves[moves[:, MOVE_ACCOUNT] == account]
         if len(mine):
-            return Move(int(mine[-1, MOVE_REFERENCE]), int(mine[-1, MOVE_BALANCE]), is_last=True)
+            return Movement(int(mine[-1, MOVE_REFERENCE]), int(mine[-1, MOVE_BALANCE]), is_last=True)
         position = store.stored_up_to(position - 1)
     return None
 
 
-def _by_days(store: LedgerStore, account: int, last: int) -> Move | None:
+def _by_days(store: LedgerStore, account: int, last: int) -> Movement | None:
     """Find the account's transfer nearest to position `last` from the daily closing balances, or return None.
 
     The account certainly had no transfer between `silent_from` and `last`.
@@ -74,9 +74,9 @@ def _by_days(store: LedgerStore, account: int, last: int) -> Move | None:
             row = snapshot.row_of_day(closing, account)
             if row is not None:
                 balance_minor, reference = row
-                found = Move(reference, balance_minor, is_last=reference >> OFFSET_BITS <= last)
+                found = Movement(reference, balance_minor, is_last=reference >> OFFSET_BITS <= last)
                 if closing.first_position <= last:
                     return found
             elif closing.first_position <= last:
                 silent_from = closing.first_position
-    return Move(0, 0, is_last=True) if silent_from == 1 else found
+    return Movement(0, 0, is_last=True) if silent_from == 1 else found

@@ -3,8 +3,8 @@
 A stop is a payment that the fraud check challenged, held or refused. The state is in the account's row, so that an open
 or failed challenge survives a new session and a new leader.
 
-The field (`relations.DOUBT`) has 2 bits for the number of stops, 2 for the `Standing`, and 36 for the time of the last
-change in seconds.
+The field (`relations.DOUBT`) has 2 bits for the number of stops, 2 for the `ChallengeState`, and 36 for the time of the
+last change in seconds.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _D = FraudDecision
 _QUIET = bytes((_D.NOT_SCORED, _D.ALLOW, _D.ALLOW_UNSCORED, _D.HOLD_UNSCORED))
 
 
-class Standing(IntEnum):
+class ChallengeState(IntEnum):
     NONE = 0
     PROVEN = 1  # the payer gave information that only the owner knows
     OPEN = 2  # the payer was challenged and has not answered
@@ -38,7 +38,7 @@ class Standing(IntEnum):
     OVERDUE = 4  # open for longer than REMEMBERED_S; never stored
 
 
-_NONE, _PROVEN, _OPEN, _FAILED, _OVERDUE = map(int, Standing)
+_NONE, _PROVEN, _OPEN, _FAILED, _OVERDUE = map(int, ChallengeState)
 
 
 @njit
@@ -115,7 +115,7 @@ def note_end(row: Any, code: int, flags: int) -> None:
         _put(row, 0, _NONE, 0)
 
 
-def eventful(payments: Records, accounts_total: int) -> Iterator[tuple[int, Any]]:
+def flagged_payments(payments: Records, accounts_total: int) -> Iterator[tuple[int, Any]]:
     """Yield (payer, record) for the entry's payments that `note_payment` must process. Most entries have none."""
     decisions = payments["decision"]
     if decisions.tobytes().translate(None, _QUIET):

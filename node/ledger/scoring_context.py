@@ -8,7 +8,7 @@ Applying an entry does not read it.
 - Bits 20..21: how many earlier micro-batches were in flight.
 - Bit 22: set for the first scored payment of a micro-batch.
 - Bits 23..29: a checksum of the features, never 0.
-- Bits 30..31: `Watched`.
+- Bits 30..31: `WatchOnlyDecision`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _STOPS, _LAST = FEATURE_NAMES.index("payer_stops"), int(Column.LAST_REFERENCE)
 Rows = npt.NDArray[np.float32]
 
 
-class Watched(IntEnum):
+class WatchOnlyDecision(IntEnum):
     """The decision that the model would have made if it had not been in watch-only mode."""
 
     ALLOW = 0
@@ -42,7 +42,7 @@ class Watched(IntEnum):
     REFUSE = 3
 
 
-def look(
+def features_and_context(
     columns: Any, position: int, in_flight: Payments, rounds: int, payments: Payments, answers: bytes, now_ns: int
 ) -> tuple[Rows, npt.NDArray[np.int64]]:
     """Return the features and the scoring context of each payment in a micro-batch.
@@ -71,7 +71,7 @@ def _stamp(rows: Any, accounts: Any, position: int, common: int, sights: Any) ->
         sights[i] = common | (position % POSITIONS) << 12 | (total % 127 + 1) << 23 | (0 if i else BEGINS_ROUND)
 
 
-def seen(sight: int, position: int, proposed_ns: int) -> tuple[int, int, int]:
+def decode_context(sight: int, position: int, proposed_ns: int) -> tuple[int, int, int]:
     """Decode a scoring context into its time, log position and number of micro-batches in flight.
 
     `position` and `proposed_ns` are those of the entry that contains the payment.

@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Sequence
 
-from node.ledger.doubts import PROOFS
 from node.ledger.features import FEATURE_NAMES
+from node.ledger.fraud_stops import PROOFS
 from node.ledger.statuses import Answer, Question
 
 ANSWER_S = 180  # the time allowed for an answer, which is as long as a gateway keeps a session open
@@ -56,7 +56,9 @@ def is_well_formed(question: Question, answer: str) -> bool:
     return _THREE.fullmatch(answer) is not None if question in _ABOUT_DIGITS else answer in (_YES, _NO)
 
 
-def worth(question: Question, answer: str, *, numbers: Collection[str], shown: Collection[str] = ()) -> Answer:
+def evaluate_answer(
+    question: Question, answer: str, *, numbers: Collection[str], shown: Collection[str] = ()
+) -> Answer:
     """Evaluate a well-formed answer to a challenge.
 
     The last digits of any of `numbers` are correct. `shown` lists digits that an honest payer might enter but that

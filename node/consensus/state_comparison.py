@@ -12,8 +12,8 @@ from collections import Counter, deque
 from collections.abc import Callable
 
 from node.consensus.contract import Clock
+from node.consensus.interfaces import ConsensusConfig, StateDiffersError
 from node.consensus.messages import Send, StateHash
-from node.consensus.seams import ConsensusConfig, StateDiffersError
 
 BROADCAST_EVERY_S = 1.0
 KEPT_MAX = 4  # hashes kept for each peer

@@ -21,7 +21,7 @@ from numba.core import types
 
 from node.ledger.compiled import njit, unlocked
 from node.ledger.history import BrokenHistoryError, Int64s
-from node.ledger.row_kernels import ROW_BYTES, address_of, is_shelved
+from node.ledger.row_kernels import ROW_BYTES, address_of, is_stored_only
 from node.ledger.row_memory import reserved
 from node.ledger.rows import ROWS_MAX, Int32s
 from node.storage.books import row_chunks
@@ -41,14 +41,14 @@ class StaleRowError(BrokenHistoryError):
 
 @njit
 def _some_are_on_disk(places: Any, addresses: Any, chunk_rows: int, numbers: Any, answer: Any) -> bool:
-    shelved = 0
+    stored = 0
     for i in range(numbers.shape[0]):
-        if is_shelved(places, numbers[i]):
-            if shelved < SAMPLED_EVERY or shelved % SAMPLED_EVERY == 0:
+        if is_stored_only(places, numbers[i]):
+            if stored < SAMPLED_EVERY or stored % SAMPLED_EVERY == 0:
                 page = address_of(addresses, chunk_rows, numbers[i]) & -_PAGE_BYTES
                 if _mincore(page, 1, np.intp(answer.ctypes.data)) == 0 and not answer[0] & 1:
                     return True
-            shelved += 1
+            stored += 1
     return False
 
 
@@ -56,7 +56,7 @@ def _some_are_on_disk(places: Any, addresses: Any, chunk_rows: int, numbers: Any
 def _read_ahead(places: Any, addresses: Any, chunk_rows: int, numbers: Any) -> None:
     """Ask the system to prefetch these rows. This is only advice, so it is harmless if a row has moved meanwhile."""
     for i in range(numbers.shape[0]):
-        if is_shelved(places, numbers[i]):
+        if is_stored_only(places, numbers[i]):
             address = address_of(addresses, chunk_rows, numbers[i])
             _madvise(address & -_PAGE_BYTES, address % _PAGE_BYTES + ROW_BYTES, _WILL_NEED)
 
@@ -67,7 +67,7 @@ def _read_whole(addresses: Any, size: int) -> None:
         _madvise(addresses[i] & -_PAGE_BYTES, addresses[i] % _PAGE_BYTES + size, _WILL_NEED)
 
 
-class MappedShelf:
+class MappedRowStore:
     """A row store in a memory-mapped file."""
 
     chunk_rows: int
@@ -82,7 +82,7 @@ class MappedShelf:
             _read_ahead(places, self.addresses, self.chunk_rows, numbers)
 
 
-class ChunkShelf(MappedShelf):
+class ChunkRowStore(MappedRowStore):
     """The row store over the chunks in LMDB.
 
     `check` verifies a chunk's checksum and raises DamagedDataError. If `folder` is given, a stale row is recorded

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.consensus.comparing import BROADCAST_EVERY_S, KEPT_MAX
+from node.consensus.interfaces import StateDiffersError
 from node.consensus.messages import StateHash
-from node.consensus.seams import StateDiffersError
+from node.consensus.state_comparison import BROADCAST_EVERY_S, KEPT_MAX
 from tests.consensus.test_guards import Alone
 
 RIGHT, WRONG, OF_LATER_FORM = b"\1" * 32, b"\1" + b"?" * 31, b"\2" * 32

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 import numpy as np
 
 from node.ledger.entry import decode_entry
-from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, Remembered
+from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, StoredCommand
 from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS
 from node.ledger.state import LedgerState
@@ -193,7 +193,7 @@ class ReplayedHistory:
         profile = self.profile(number)
         return number if profile and (key, value) in profile.handles else 0
 
-    def remembered(self, request_id: bytes) -> Remembered | None:
+    def remembered(self, request_id: bytes) -> StoredCommand | None:
         found = self.memtable.requests.get(request_id)
         stored = self._snapshot.get("requests", request_id) if found is None else None
         if stored is not None and (earlier := remembered_in(stored)).outcome.position < self._first_position:

@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 
 from node import replica
-from node.consensus.seams import StateDiffersError
+from node.consensus.interfaces import StateDiffersError
 from node.ledger.state import LedgerState
 from node.service.config import NodeConfig
 from node.storage.backup import BackupError, take
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
-from node.storage.books.row_shelf import StaleRowError
+from node.storage.books.row_store import StaleRowError
 from node.storage.damage import DamagedFolderError
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
-from node.storage.disk.kept_away import MARK
+from node.storage.disk.divergence import MARK
 from tests.ledger.building import START_NS, command, commands_entry, create, transfer, transfers_entry
 from tests.storage.stores import open_store, write
 

@@ -15,11 +15,11 @@ from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.history import BrokenHistoryError
 from node.ledger.rows import ASKED_FOR_FROM
-from node.storage.books import closings, row_scratch, row_shelf
+from node.storage.books import closings, row_scratch, row_store
 from node.storage.books.facts import number_key
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.row_chunks import CHUNK_ROWS
-from node.storage.disk.checked import DamagedDataError, seal
+from node.storage.disk.checksums import DamagedDataError, add_checksum
 from tests.ledger.building import START_NS, commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger
 from tests.storage.books.test_row_chunks import crashed, entry
@@ -170,7 +170,7 @@ def test_a_stored_row_that_has_changed_is_never_used(tmp_path: Path, is_sealed: 
     def with_money(body: bytes) -> bytes:
         forged = bytearray(body)
         forged[8 + 384 + 8 * Column.CREDITS_POSTED] = 100
-        return seal(number_key(0), forged) if is_sealed else forged
+        return add_checksum(number_key(0), forged) if is_sealed else forged
 
     overwrite(store, with_money)
     for use in (lambda: store.columns[1], lambda: write(store, transfers_entry([transfer(1, 1, 2, 5)]))):
@@ -210,9 +210,9 @@ def test_a_reader_that_comes_after_the_end_gets_an_error(tmp_path: Path) -> None
 
 @pytest.mark.parametrize(("less", "is_copied"), [(0, False), (384, True)])
 def test_only_a_value_with_pages_of_its_own_is_read_in_place(less: int, is_copied: bool) -> None:
-    rows = -(-(row_shelf.OWN_PAGES_FROM_BYTES - 8) // 384)
+    rows = -(-(row_store.OWN_PAGES_FROM_BYTES - 8) // 384)
     body = memoryview(bytearray(8 + 384 * rows - less))
-    noted = row_shelf.ChunkShelf(lambda chunk: None).note(0, body)
+    noted = row_store.ChunkRowStore(lambda chunk: None).note(0, body)
     assert np.shares_memory(noted, np.frombuffer(body, np.uint8)) != is_copied
 
 
@@ -220,14 +220,14 @@ def test_the_disk_is_asked_only_where_a_sampled_page_is_not_in_memory(monkeypatc
     """Anonymous pages that nobody has touched are not in memory, on any file system."""
     page, asked = os.sysconf("SC_PAGESIZE"), []
     memory = mmap.mmap(-1, (ASKED_FOR_FROM + 1) * page)
-    shelf, numbers = row_shelf.MappedShelf(), np.arange(1, ASKED_FOR_FROM + 1)
-    shelf.chunk_rows = 1
-    shelf.addresses = np.frombuffer(memory, np.uint8).ctypes.data + np.arange(ASKED_FOR_FROM + 1) * page
-    monkeypatch.setattr(row_shelf, "_read_ahead", lambda *arguments: asked.append(touched))
+    mapped, numbers = row_store.MappedRowStore(), np.arange(1, ASKED_FOR_FROM + 1)
+    mapped.chunk_rows = 1
+    mapped.addresses = np.frombuffer(memory, np.uint8).ctypes.data + np.arange(ASKED_FOR_FROM + 1) * page
+    monkeypatch.setattr(row_store, "_read_ahead", lambda *arguments: asked.append(touched))
     for touched in range(1, ASKED_FOR_FROM + 1):
         memory[touched * page] = 1
-        shelf.ask_for(np.zeros(ASKED_FOR_FROM + 1, np.int32), numbers)
-    assert asked == list(range(1, row_shelf.SAMPLED_EVERY + 1))  # the row behind these is the last that is sampled
+        mapped.ask_for(np.zeros(ASKED_FOR_FROM + 1, np.int32), numbers)
+    assert asked == list(range(1, row_store.SAMPLED_EVERY + 1))  # the row behind these is the last that is sampled
 
 
 SPARE_BYTES = row_scratch.SPARE_TIMES * ACCOUNTS * 384

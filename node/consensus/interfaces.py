@@ -13,11 +13,11 @@ from typing import Protocol
 
 from node.consensus.data_age import DataAge
 from node.consensus.peer_settings import PeerSettings
-from node.storage.disk.room import Room
-from node.storage.journal.member import Member, Seen
+from node.storage.disk.free_space import SpaceLevel
+from node.storage.journal.member import Member, PeerRun
 from node.storage.snapshot_files import SnapshotInfo
 
-__all__ = ["Room", "SnapshotInfo"]
+__all__ = ["SnapshotInfo", "SpaceLevel"]
 
 MEBIBYTE = 1 << 20
 
@@ -75,8 +75,8 @@ class ConsensusConfig:
         return {peer: self.peers[peer] for peer in sorted(self.peers) if peer != self.node_id}
 
 
-def room_enough() -> Room:
-    return Room.OK
+def room_enough() -> SpaceLevel:
+    return SpaceLevel.OK
 
 
 class InstallSnapshotNow(Exception):  # noqa: N818  # no error: the way out of the round
@@ -203,7 +203,7 @@ class TransportEvents(Protocol):
         """Forget what is known about the peers' disks, because this node is joining peers that were restored."""
         ...
 
-    def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
+    def introduced(self, peer_id: str, seen: PeerRun, *, voter: bool) -> str:
         """Check a connecting peer's history. Return why the peer is refused, or "" if it is accepted."""
         ...
 

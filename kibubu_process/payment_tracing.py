@@ -31,7 +31,7 @@ class Step(Struct, frozen=True, gc=False):
     parent_span_id: int = 0
 
 
-class Trail:
+class PaymentTracer:
     """The process's payment tracer. Callers check `is_on` first, so that it costs nothing when it is disabled."""
 
     def __init__(self) -> None:
@@ -80,4 +80,4 @@ def submission_span_id(operation_id: bytes) -> int:
     return int.from_bytes(operation_id[-8:], "big") | 1
 
 
-TRAIL = Trail()
+TRACER = PaymentTracer()

@@ -12,12 +12,12 @@ from node.storage.disk.files import write_durably
 MARK = "differs"
 
 
-def keep_away(folder: Path, reason: str) -> None:
+def mark_diverged(folder: Path, reason: str) -> None:
     """Durably mark the data folder as diverged, which prevents the node from starting."""
     write_durably(folder / MARK, reason.encode())
 
 
-def why_kept_away(folder: Path) -> str:
+def divergence_reason(folder: Path) -> str:
     """Return why the node may not start and what to do about it, or "" if it may start."""
     try:
         reason = (folder / MARK).read_text(encoding="utf-8")

@@ -12,10 +12,10 @@ import lmdb
 import pytest
 from lmdb.verify import verify
 
-from node.storage.disk import moment
+from node.storage.disk import database_image as image
+from node.storage.disk.database_image import DatabaseImage, UnknownPagesError
 from node.storage.disk.folder import Bytes, SystemFile
 from node.storage.disk.host import open_environment
-from node.storage.disk.moment import Moment, UnknownPagesError
 
 NAMES = ("one", "two")
 MAP_BYTES = 1 << 28
@@ -39,8 +39,8 @@ class Ledger:
                     if rng.random() < 0.7:
                         txn.put(key, rng.randbytes(rng.choice((4, 40, 400, 9_000))), db=db)
 
-    def moment(self) -> Moment:
-        return Moment(self.env, self.path, self.databases)
+    def image(self) -> DatabaseImage:
+        return DatabaseImage(self.env, self.path, self.databases)
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def rows(txn: Any, databases: dict[str, Any]) -> dict[str, list[tuple[bytes, byt
 def test_a_moment_stays_as_it_is_and_opens_as_a_database(ledger: Ledger, tmp_path: Path) -> None:
     for number, commits in enumerate((0, 1, 30, 60)):
         ledger.write(commits)
-        state = ledger.moment()
+        state = ledger.image()
         with state.read() as (txn, databases):
             expected = rows(txn, databases)
         whole = state.bytes_at(0, state.size)
@@ -83,21 +83,21 @@ def test_a_moment_stays_as_it_is_and_opens_as_a_database(ledger: Ledger, tmp_pat
 
 def test_growth_is_what_a_moment_keeps_from_being_used_again(ledger: Ledger) -> None:
     ledger.write(20)
-    with closing(ledger.moment()) as held:
+    with closing(ledger.image()) as held:
         before = held.growth()
         ledger.write(60)
         grown, left = held.growth()
         assert grown > before[0] + (1 << 20)
         assert grown + left == sum(before)
-    with closing(ledger.moment()) as later:
+    with closing(ledger.image()) as later:
         ledger.write(3)
         assert later.growth()[0] <= 0  # the pages are free again
 
 
 def test_another_form_of_file_is_refused(ledger: Ledger, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(moment, "_VERSION", 2)
+    monkeypatch.setattr(image, "_VERSION", 2)
     with pytest.raises(UnknownPagesError, match="version 1"):
-        ledger.moment()
+        ledger.image()
     ledger.write(1)  # nothing is held
 
 
@@ -117,7 +117,7 @@ def test_newest_state_is_written_again_before_a_start(ledger: Ledger, monkeypatc
     ledger.write(5)
     ledger.env.close()
     before = (ledger.path / "data.mdb").read_bytes()
-    monkeypatch.setattr(moment, "SystemFile", Watched)
+    monkeypatch.setattr(image, "SystemFile", Watched)
     open_environment(ledger.path, map_bytes=MAP_BYTES, max_dbs=2).close()
     assert done == [(0, 152), (4_096, 152), "synced"]
     assert (ledger.path / "data.mdb").read_bytes() == before

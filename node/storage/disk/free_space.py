@@ -19,13 +19,13 @@ MAP_BYTES_MIN = 1 << 40
 _GIB, _MIB = 1 << 30, 1 << 20
 
 
-class Room(IntEnum):
+class SpaceLevel(IntEnum):
     OK = 0
     LOW = 1  # refuses new proposals
     FULL = 2  # also refuses entries from the leader
 
 
-class Free(NamedTuple):
+class FreeBytes(NamedTuple):
     """The bytes that can still be written under each of the three limits."""
 
     disk: int
@@ -46,7 +46,7 @@ def map_bytes_for(folder: Path, map_gib: int) -> int:
     return max(-(-disk.f_blocks * disk.f_frsize // _GIB) * _GIB, MAP_BYTES_MIN)
 
 
-class RoomWatch:
+class FreeSpaceMonitor:
     """A cheap, cached check of free space. Only one thread may call it, but any thread may read the last result.
 
     The reserve is the space that a running checkpoint and the entries in flight may need.
@@ -71,11 +71,11 @@ class RoomWatch:
         self._data_dir, self._reserve_bytes = data_dir, reserve_bytes
         self._map_room, self._journal_room, self._monotonic = map_room, journal_room, monotonic
         self._look_at = 0.0
-        self.free = Free(0, 0, 0)
-        self.room, self.shortage = Room.OK, ""  # `shortage` is the message for refused clients
+        self.free = FreeBytes(0, 0, 0)
+        self.room, self.shortage = SpaceLevel.OK, ""  # `shortage` is the message for refused clients
         self()
 
-    def __call__(self) -> Room:
+    def __call__(self) -> SpaceLevel:
         now = self._monotonic()
         if now >= self._look_at:
             self._look_at = now + LOOK_EVERY_S
@@ -86,14 +86,14 @@ class RoomWatch:
         # The ledger or the journal may be on a separate disk.
         disk = min(_free_bytes(self._data_dir), _free_bytes(self._data_dir / "ledger"))
         in_map, in_journal = self._map_room(), self._journal_room()
-        self.free = Free(disk, in_map, min(in_journal, _free_bytes(self._data_dir / "raft")))
+        self.free = FreeBytes(disk, in_map, min(in_journal, _free_bytes(self._data_dir / "raft")))
         # Reusable pages may be too scattered for a large value, and the journal cannot use them. They therefore count
         # towards only half of the reserve.
         reusable, half = self._reusable(), self._reserve_bytes // 2
         in_map -= reusable
         least = min(disk, in_map, in_journal)
         if least >= half and min(disk + reusable, in_map + reusable, in_journal) >= self._reserve_bytes:
-            self.room, self.shortage = Room.OK, ""
+            self.room, self.shortage = SpaceLevel.OK, ""
             return
         left = f"is nearly full: {least // _MIB:,} MiB are left, storage.reserve_mib is {self._reserve_bytes // _MIB:,}"
         if least == in_map < disk:
@@ -103,7 +103,7 @@ class RoomWatch:
             )
         else:
             self.shortage = f"the disk of data_dir {left}"
-        self.room = Room.FULL if least < half else Room.LOW
+        self.room = SpaceLevel.FULL if least < half else SpaceLevel.LOW
 
 
 def _free_bytes(folder: Path) -> int:
