@@ -55,7 +55,9 @@ def note_certificate(source: TlsSource, registry: CollectorRegistry) -> None:
         raise ConfigError(f"tls.cert: {files.cert} expired on {day}, so no other process would accept it; renew it")
     if authority_ends_s < time.time():
         day = time.strftime("%Y-%m-%d", time.gmtime(authority_ends_s))
-        raise ConfigError(f"tls.ca: the authority in {files.ca} ended on {day}; renew it (`kibubu certificate renew`)")
+        raise ConfigError(
+            f"tls.ca: the CA certificate in {files.ca} expired on {day}; renew it (`kibubu certificate renew`)"
+        )
     registry.register(_Collector(source))
 
 
