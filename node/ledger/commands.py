@@ -32,6 +32,7 @@ ACCOUNTS_MAX = 100_000_000
 LEDGER_MAX = 999  # ISO 4217 numbers
 _LANGUAGE = re.compile(r"[a-z]{2,3}", re.ASCII)
 PIN_VERIFIER_BYTES = 16
+_CHECKED_TOGETHER_MIN = 4  # with fewer commands, it is cheaper to look up each request ID
 _HANDLE_VALUE = re.compile(r"[0-9A-Za-z/_.-]{1,32}", re.ASCII)
 # A plain int, because the complement of an IntFlag contains only known members and would hide unknown flags.
 _SETTABLE_FLAGS = int(
@@ -74,39 +75,52 @@ def is_request_id(request_id: bytes) -> bool:
     return len(request_id) == 16 and any(request_id)
 
 
-def apply_command(
-    accounts: Accounts, history: History, facts: Facts, written: bytes, position: int, timestamp_ns: int
-) -> CommandOutcome:
-    """Apply one encoded command, at most once for each request ID, and return its outcome.
+def apply_commands(
+    accounts: Accounts, history: History, facts: Facts, commands: bytes, position: int, timestamp_ns: int
+) -> list[CommandOutcome]:
+    """Apply the commands of one log entry in order, each only once for its request ID.
 
-    A retry receives the original result and account number. Reusing an ID for a different command is refused.
+    A retry gets the first outcome, and a request ID that was used for another command is refused. Under API load an
+    entry holds many documents, so this loop avoids every call that it can.
     """
-    command = raft_pb2.Command.FromString(written)
-    request_id = command.request_id
-    if not is_request_id(request_id):
-        return CommandOutcome(C.REQUEST_ID_MUST_NOT_BE_ZERO, 0, position, timestamp_ns)
-    content_hash = content_of(written)
-    before = history.remembered(request_id)
-    if before is not None:
-        if before.content_hash != content_hash:
-            return CommandOutcome(C.REQUEST_ID_USED_FOR_ANOTHER_REQUEST, 0, position, timestamp_ns)
-        first = before.outcome
-        status = C.EXISTS if first.status is C.OK else first.status
-        return CommandOutcome(status, first.account_number, first.position, first.timestamp_ns)
-    decided, number = _apply(accounts, history, facts, command, position, timestamp_ns)
-    outcome = CommandOutcome(decided, number, position, timestamp_ns)
-    facts.remember(request_id, StoredCommand(content_hash, outcome))
-    return outcome
+    parsed = raft_pb2.Commands.FromString(commands).commands[:]
+    as_written = raft_pb2.WrittenCommands.FromString(commands).commands[:]
+    request_ids = [command.request_id for command in parsed]
+    are_new = len(request_ids) >= _CHECKED_TOGETHER_MIN and _are_valid_and_new(history, request_ids)
+    outcomes, remember = list[CommandOutcome](), facts.remember
+    for command, written, request_id in zip(parsed, as_written, request_ids, strict=True):
+        if not are_new and not is_request_id(request_id):
+            outcome = CommandOutcome(C.REQUEST_ID_MUST_NOT_BE_ZERO, 0, position, timestamp_ns)
+        elif not are_new and (first := history.remembered(request_id)) is not None:
+            outcome = _outcome_of_retry(first, written, position, timestamp_ns)
+        else:
+            if (action := command.WhichOneof("action")) == "put_document":
+                status, number = put_document(accounts, history, facts, command.put_document, position, timestamp_ns)
+            else:
+                status, number = _apply(accounts, history, facts, command, action, timestamp_ns)
+            outcome = CommandOutcome(status, number, position, timestamp_ns)
+            remember(request_id, StoredCommand(content_of(written), outcome))
+        outcomes.append(outcome)
+    return outcomes
+
+
+def _are_valid_and_new(history: History, request_ids: list[bytes]) -> bool:
+    """Check all IDs at once. After False, each must be checked separately."""
+    are_valid = set(map(len, request_ids)) == {16} and is_request_id(min(request_ids))
+    return are_valid and len(set(request_ids)) == len(request_ids) and not history.may_remember_any(request_ids)
+
+
+def _outcome_of_retry(first: StoredCommand, written: bytes, position: int, timestamp_ns: int) -> CommandOutcome:
+    if first.content_hash != content_of(written):
+        return CommandOutcome(C.REQUEST_ID_USED_FOR_ANOTHER_REQUEST, 0, position, timestamp_ns)
+    return replace(first.outcome, status=C.EXISTS) if first.outcome.status is C.OK else first.outcome
 
 
 def _apply(
-    accounts: Accounts, history: History, facts: Facts, command: raft_pb2.Command, position: int, timestamp_ns: int
+    accounts: Accounts, history: History, facts: Facts, command: raft_pb2.Command, kind: str | None, timestamp_ns: int
 ) -> tuple[C, int]:
-    kind = command.WhichOneof("action")
     if kind == "create_account":
         return _create(accounts, history, facts, command.create_account, timestamp_ns)
-    if kind == "put_document":
-        return put_document(accounts, history, facts, command.put_document, position, timestamp_ns)
     if kind in ("note_wrong_secret", "note_declined"):
         return C.OK, 0  # their only effect is that the request ID is stored
     if kind is None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from functools import lru_cache
 from typing import Protocol
 
 from kibubu.raft.v1 import raft_pb2
@@ -21,6 +22,8 @@ BODY_BYTES_MAX = 64 * 1_024
 AUTHOR_BYTES_MAX = 64
 KIND_FORM = re.compile(r"[a-z][a-z0-9_-]{0,31}", re.ASCII)
 KEY_FORM = re.compile(r"[0-9A-Za-z_.:/-]{1,64}", re.ASCII)
+_READ_BY_LEDGER = frozenset({tiers.KIND, ruleset.KIND})  # the kinds that `tiers_after` parses
+_OK = C.OK
 
 
 class DocumentState(Protocol):
@@ -36,27 +39,41 @@ def put_document(
 
     The version is 0 if the kind, key, size or author is invalid.
     """
-    kind, key, body, author = put.kind, put.key, put.body, put.author  # each field access makes a copy
-    if not KIND_FORM.fullmatch(kind):
+    kind, key, body, author = _checked_kind(put.kind), put.key, put.body, _checked_author(put.author)
+    if not kind:
         return C.DOCUMENT_KIND_MALFORMED, 0
     if not KEY_FORM.fullmatch(key):
         return C.DOCUMENT_KEY_MALFORMED, 0
     if len(body) > BODY_BYTES_MAX:
         return C.DOCUMENT_TOO_LARGE, 0
-    if not 0 < len(author.encode()) <= AUTHOR_BYTES_MAX:
+    if not author:
         return C.DOCUMENT_AUTHOR_MALFORMED, 0
     before = history.document(kind, key)
-    version = before.version if before else 0
+    version = 0 if before is None else before.version
     if put.replaces_version != version and put.HasField("replaces_version"):
         return C.DOCUMENT_VERSION_DIFFERS, version
-    if kind == ruleset.KIND and key != ruleset.KEY:  # a restart would not find it under another key
-        return C.DOCUMENT_BREAKS_ITS_RULES, version
-    try:
-        readers.tiers = tiers_after(kind, key, body, readers.tiers)
-    except TierError:
-        return C.DOCUMENT_BREAKS_ITS_RULES, version
+    if kind in _READ_BY_LEDGER:
+        if kind == ruleset.KIND and key != ruleset.KEY:  # a restart would not find it under another key
+            return C.DOCUMENT_BREAKS_ITS_RULES, version
+        try:
+            readers.tiers = tiers_after(kind, key, body, readers.tiers)
+        except TierError:
+            return C.DOCUMENT_BREAKS_ITS_RULES, version
     facts.set_document(Document(kind, key, version + 1, body, author, position, timestamp_ns))
-    return C.OK, version + 1
+    return _OK, version + 1
+
+
+# Kinds and authors repeat. These caches save the check, and let the documents in memory share one string.
+@lru_cache(maxsize=256)
+def _checked_kind(kind: str) -> str:
+    """Return the kind, or an empty string if it is malformed."""
+    return kind if KIND_FORM.fullmatch(kind) else ""
+
+
+@lru_cache(maxsize=256)
+def _checked_author(author: str) -> str:
+    """Return the author, or an empty string if it is malformed."""
+    return author if len(author.encode()) <= AUTHOR_BYTES_MAX else ""
 
 
 def tiers_after(kind: str, key: str, body: bytes, before: Tiers) -> Tiers:

@@ -110,6 +110,10 @@ class History(Protocol):
 
     def remembered(self, request_id: bytes) -> StoredCommand | None: ...
 
+    def may_remember_any(self, request_ids: list[bytes]) -> bool:
+        """Return False only if none of these request IDs is remembered. True is always a correct answer."""
+        ...
+
     def profile(self, account_number: int) -> Profile | None: ...
 
     def document(self, kind: str, key: str) -> Document | None:

@@ -12,10 +12,9 @@ from collections.abc import Callable, Sequence
 import numpy as np
 import numpy.typing as npt
 from blake3 import blake3
-from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import fraud_stops, kernel, layout, retries, ruleset
-from node.ledger.commands import apply_command
+from node.ledger.commands import apply_commands
 from node.ledger.counting import count_transfers, new_counts
 from node.ledger.entry import Entry, decode_entry, timestamp_of
 from node.ledger.generation import may_follow
@@ -245,9 +244,7 @@ class LedgerState:
         batch.ended += [(reference, layout.EXPIRED) for reference in expired]
         batch.released.update(expired)
         if entry.commands:
-            for written in raft_pb2.WrittenCommands.FromString(entry.commands).commands:
-                outcome = apply_command(self, history, facts, written, position, timestamp_ns)
-                batch.command_outcomes.append(outcome)
+            batch.command_outcomes = apply_commands(self, history, facts, entry.commands, position, timestamp_ns)
             self.commands_hash = commands_hash(self.commands_hash, entry.commands, batch.command_outcomes)
         if len(entry.payments):
             batch.pin_tries = self._apply_verdicts(entry)

@@ -50,6 +50,9 @@ class PlainHistory:
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
         return self.handles.get((ledger, key, value), 0)
 
+    def may_remember_any(self, request_ids: list[bytes]) -> bool:
+        return not self.requests.keys().isdisjoint(request_ids)
+
     def remembered(self, request_id: bytes) -> StoredCommand | None:
         return self.requests.get(request_id)
 

@@ -34,7 +34,7 @@ def fact_items(memtable: Memtable) -> Iterator[tuple[str, list[tuple[bytes, byte
     """Yield each database's name with its new (key, value) pairs in key order, except transfers and account rows."""
     yield "handles", sorted((handle_key(*handle), number_key(n)) for handle, n in memtable.handles.items() if n)
     yield "profiles", sorted((number_key(n), _profile_value(profile)) for n, profile in memtable.profiles.items())
-    yield "requests", sorted((key, _request_value(found)) for key, found in memtable.requests.items())
+    yield "requests", _request_items(memtable.requests)
     yield "documents", documents.items(memtable.documents.values())
     yield "ended", sorted((number_key(ref), _ended_value(memtable, ref)) for ref in memtable.ended)
 
@@ -65,8 +65,11 @@ def _ended_value(memtable: Memtable, reference: int) -> bytes:
     return bytes([memtable.ended[reference]]) + _RESERVATION.pack(*memtable.released[reference])
 
 
-def _request_value(remembered: StoredCommand) -> bytes:
-    outcome = remembered.outcome
-    return _REQUEST.pack(
-        remembered.content_hash, outcome.status, outcome.account_number, outcome.position, outcome.timestamp_ns
-    )
+def _request_items(requests: dict[bytes, StoredCommand]) -> list[tuple[bytes, bytes]]:
+    items, pack = [], _REQUEST.pack
+    for request_id in sorted(requests):
+        one = requests[request_id]
+        first = one.outcome
+        value = pack(one.content_hash, first.status, first.account_number, first.position, first.timestamp_ns)
+        items.append((request_id, value))
+    return items

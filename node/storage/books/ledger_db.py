@@ -467,6 +467,11 @@ class LedgerDb:
             remembered_in(verified_value("requests", *found)) if found is not None and found[0] == request_id else None
         )
 
+    def has_request_between(self, first_id: bytes, last_id: bytes) -> bool:
+        with self._env.begin() as txn:
+            cursor = txn.cursor(self._db["requests"])
+            return bool(cursor.set_range(first_id) and cursor.key() <= last_id)
+
     def document(self, kind: str, key: str) -> Document | None:
         return documents.newest(self._gaps, self._db["documents"], kind, key)
 

@@ -146,6 +146,12 @@ class LedgerReader:
         found = {number for handle, number in recent if number and handle[:2] == (ledger, key)}
         return found.union(self._db.accounts_with_handle(ledger, key))
 
+    def may_remember_any(self, request_ids: list[bytes]) -> bool:
+        """Check many IDs with one lookup. The IDs of a transaction are consecutive, so no stored ID lies between."""
+        if not all(memtable.requests.keys().isdisjoint(request_ids) for memtable in self._memtables()):
+            return True
+        return self._db.has_request_between(min(request_ids), max(request_ids))
+
     def remembered(self, request_id: bytes) -> StoredCommand | None:
         found = self._active.requests.get(request_id)  # same order as `_memtables`, at a third of its cost
         if found is None and (flushing := self._flushing) is not None:

@@ -59,11 +59,13 @@ class Memtable:
         self.profiles_set += 1
 
     def set_document(self, document: Document) -> None:
-        versions = self.documents.setdefault((document.kind, document.key), [])
-        versions.append(document)
-        if len(versions) == 1:
-            self.document_keys.setdefault(document.kind, []).append(document.key)
-        self.kinds_set.add(document.kind)
+        name = kind, key = document.kind, document.key
+        if (versions := self.documents.get(name)) is None:
+            self.documents[name] = [document]
+            self.document_keys.setdefault(kind, []).append(key)
+        else:
+            versions.append(document)
+        self.kinds_set.add(kind)
         self.documents_set += 1
 
     def remember(self, request_id: bytes, remembered: StoredCommand) -> None:

@@ -193,6 +193,9 @@ class ReplayedHistory:
         profile = self.profile(number)
         return number if profile and (key, value) in profile.handles else 0
 
+    def may_remember_any(self, request_ids: list[bytes]) -> bool:
+        return True
+
     def remembered(self, request_id: bytes) -> StoredCommand | None:
         found = self.memtable.requests.get(request_id)
         stored = self._snapshot.get("requests", request_id) if found is None else None

@@ -60,6 +60,8 @@ def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *,
     A duplicate gets the position and time of the original. The term is not stored, so it is 0 except while the entry is
     being applied. A held transfer gets its own status, so that no client mistakes it for a posted one.
     """
+    if not len(batch.outcomes):
+        return np.empty(0, REPLY)
     outcomes = batch.outcomes[first:] if count is None else batch.outcomes[first : first + count]
     outcomes.flags.writeable = False  # a read-only view, so that the kernel is compiled only once
     words = np.empty((len(outcomes), REPLY_WORDS), dtype=np.int64)
