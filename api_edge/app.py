@@ -1,4 +1,4 @@
-"""The ASGI application: the dialects, the pages that describe them, health, and the work that runs beside them."""
+"""Builds the ASGI application: the API dialects, their documentation pages, health checks and background workers."""
 
 from __future__ import annotations
 
@@ -14,24 +14,27 @@ from kibubu.business.v1.common_pb2 import Credential
 from prometheus_client import CollectorRegistry
 
 from api_edge.callers import Callers
-from api_edge.frame import Frame
+from api_edge.dialect_interface import Dialect, Response
 from api_edge.metrics import EdgeMetrics
 from api_edge.pages import add_pages
+from api_edge.pipeline import RequestPipeline
 from api_edge.request import Edge
 from api_edge.routing import add_routes, write
-from api_edge.seam import Dialect, Response
 from api_edge.settings import EdgeSettings
 from kibubu_client import Client
 from kibubu_client.errors import InvalidRequestError, KibubuError, OlderReleaseError
 from kibubu_process.readiness import NO_LEADER, Readiness
 
-Worker = Callable[[Edge], Coroutine[Any, Any, None]]  # it runs until it is cancelled
+Worker = Callable[[Edge], Coroutine[Any, Any, None]]  # a background task that runs until it is cancelled
 _log = logging.getLogger("kibubu.api")
 
 
 class ApiApp:
-    """`asgi` is what a server runs. `make_client` is called once, when the event loop runs. Raises ValueError where
-    two routes have one path."""
+    """The API edge's application.
+
+    An HTTP server runs its `asgi` attribute. `make_client` is called once, after the event loop has started. Raises
+    ValueError if two routes have the same path.
+    """
 
     def __init__(
         self, make_client: Callable[[], Client], dialects: Sequence[Dialect], settings: EdgeSettings,
@@ -40,39 +43,39 @@ class ApiApp:
         self._make_client, self._settings, self._workers = make_client, settings, workers
         self._tasks: list[asyncio.Task[None]] = []
         self._fault = ""
-        self.frame = Frame(EdgeMetrics(registry))
+        self.pipeline = RequestPipeline(EdgeMetrics(registry))
         self.asgi = falcon.asgi.App(middleware=[self], sink_before_static_route=False)
         self.asgi.req_options.strip_url_path_trailing_slash = True
         self.asgi.add_route("/livez", self, suffix="live")
         self.asgi.add_route("/healthz", self, suffix="ready")
         add_pages(self.asgi, dialects, settings.prefixes)
-        add_routes(self.asgi, self.frame, dialects, settings.prefixes)
+        add_routes(self.asgi, self.pipeline, dialects, settings.prefixes)
 
     async def process_startup(self, scope: object = None, event: object = None) -> None:
         client = self._make_client()
         client.skip_older_nodes()
-        self.frame.edge = Edge(client, Callers(client), self._settings, Readiness(partial(_probe, client)))
+        self.pipeline.edge = Edge(client, Callers(client), self._settings, Readiness(partial(_probe, client)))
         self._tasks = [asyncio.create_task(self._work(worker)) for worker in self._workers]
 
     async def process_shutdown(self, scope: object = None, event: object = None) -> None:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self.frame.edge.callers.close()
-        await self.frame.edge.client.close()
+        await self.pipeline.edge.callers.close()
+        await self.pipeline.edge.client.close()
 
     async def on_get_live(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
         write(_health(self._fault), response)
 
     async def on_get_ready(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
-        write(_health(self._fault or await self.frame.edge.readiness.reason()), response)
+        write(_health(self._fault or await self.pipeline.edge.readiness.reason()), response)
 
     async def _work(self, worker: Worker) -> None:
-        """An edge that takes requests and sends no callbacks must not look well."""
+        """Run a background worker. If it fails, the health checks fail too, so that a broken edge is restarted."""
         try:
-            await worker(self.frame.edge)
+            await worker(self.pipeline.edge)
         except Exception as error:
-            self._fault = f"work in the background has failed with {type(error).__name__}: restart this edge"
+            self._fault = f"a background task has failed with {type(error).__name__}: restart this edge"
             _log.error("%s\n%s", self._fault, "".join(traceback.format_tb(error.__traceback__)))
 
 

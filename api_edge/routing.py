@@ -1,4 +1,4 @@
-"""Gives the dialects' routes to Falcon's router, and says whose a path without a route is."""
+"""Registers the dialects' routes with Falcon, and decides which dialect's error format an unknown path gets."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 import falcon
 import falcon.asgi
 
-from api_edge.frame import Frame
-from api_edge.seam import Dialect, Response, Route
+from api_edge.dialect_interface import Dialect, Response, Route
+from api_edge.pipeline import RequestPipeline
 
 
 def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> list[str]:
@@ -18,39 +18,46 @@ def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> li
 
 def write(response: Response, http: falcon.asgi.Response) -> None:
     http.status, http.data, http.content_type = response.status, response.body, response.content_type
-    http.set_header("cache-control", "no-store")  # answers hold tokens, names and balances
+    http.set_header("cache-control", "no-store")  # responses contain tokens, names and balances
     if response.headers:
         http.set_headers(response.headers)
 
 
 class _Path:
-    """A resource of Falcon that takes every method, so that a wrong one is refused in the dialect's shape."""
+    """A Falcon resource that accepts every HTTP method, so that a wrong method is refused in the dialect's format."""
 
-    def __init__(self, frame: Frame, dialect: Dialect) -> None:
-        self._frame, self.dialect = frame, dialect
+    def __init__(self, pipeline: RequestPipeline, dialect: Dialect) -> None:
+        self._pipeline, self.dialect = pipeline, dialect
         self.routes: dict[str, tuple[Route, dict[str, str]]] = {}  # by method, with the names of its parameters
         for method in falcon.COMBINED_METHODS:
             setattr(self, f"on_{method.lower()}", self._respond)
 
     async def _respond(self, request: falcon.asgi.Request, response: falcon.asgi.Response, **values: str) -> None:
         if request.method not in self.routes:
-            write(self._frame.without_route(request, self.dialect, sorted(self.routes)), response)
+            write(self._pipeline.without_route(request, self.dialect, sorted(self.routes)), response)
             return
         route, names = self.routes[request.method]
         params = {names[place]: value for place, value in values.items()}
-        write(await self._frame.answer(request, self.dialect, route, params), response)
+        write(await self._pipeline.answer(request, self.dialect, route, params), response)
 
 
 def add_routes(
-    app: falcon.asgi.App[Any, Any], frame: Frame, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
+    app: falcon.asgi.App[Any, Any],
+    pipeline: RequestPipeline,
+    dialects: Sequence[Dialect],
+    configured: Mapping[str, Sequence[str]],
 ) -> None:
-    """The first dialect answers for paths that are nobody's. Raises ValueError where two routes have one path."""
+    """Register every dialect's routes under each of its prefixes.
+
+    The first dialect handles unknown paths that are under no dialect's prefix. Raises ValueError if two routes have the
+    same path.
+    """
     paths: dict[str, _Path] = {}
-    owners: dict[str, Dialect] = {}  # by the beginning of a path
+    owners: dict[str, Dialect] = {}  # keyed by path prefix
     for dialect in dialects:
         for prefix, route in _mounted(dialect, configured):
             template, names = _by_place(prefix + route.path)
-            path = paths.setdefault(template, _Path(frame, dialect))
+            path = paths.setdefault(template, _Path(pipeline, dialect))
             if path.dialect is not dialect or route.method in path.routes:
                 raise ValueError(f"{prefix}{route.path} of {dialect.name} is a route of {path.dialect.name} already")
             path.routes[route.method] = route, names
@@ -60,7 +67,7 @@ def add_routes(
 
     async def without_route(req: falcon.asgi.Request, resp: Any, **_: object) -> None:
         beginning = max(filter(f"{req.path}/".startswith, owners), key=len, default="")
-        write(frame.without_route(req, owners.get(beginning, dialects[0])), resp)
+        write(pipeline.without_route(req, owners.get(beginning, dialects[0])), resp)
 
     app.add_sink(without_route)
 
@@ -72,7 +79,10 @@ def _mounted(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> Itera
 
 
 def _by_place(path: str) -> tuple[str, dict[str, str]]:
-    """Falcon wants one name for all parameters at the same place of a path; the field's APIs have several."""
+    """Rename a path's parameters after their positions, and return the new template and the original names.
+
+    Falcon requires one name for all parameters at the same position, but the providers' APIs use several.
+    """
     segments, names = path.rstrip("/").split("/"), {}
     for place, segment in enumerate(segments):
         if segment.startswith("{"):

@@ -1,4 +1,7 @@
-"""The fraud sidecar: scores everything that a leader is about to propose, in one call. It keeps no state at all."""
+"""Runs the fraud sidecar, a gRPC server that scores each batch of payments before the leader proposes it.
+
+It stores nothing.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +29,20 @@ from prometheus_client.registry import Collector
 
 from fraud.config import FraudConfig, load_config
 from fraud.model import FIRST, Model, ModelError, Scored, load_model
-from fraud.reading_apart import load_apart
+from fraud.reading_apart import load_checked_in_subprocess
 from fraud.slots import Slots, disagreements
-from fraud.steps import note_scores
+from fraud.tracing import note_scores
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
 from kibubu_process.logs import log_refusal
+from kibubu_process.observability import start_observability
+from kibubu_process.payment_tracing import TRACER
 from kibubu_process.reloading import Reloader, survive_sighup
 from kibubu_process.settings import host_and_port
-from kibubu_process.small_calls import read_calls_where_they_are_taken, rest_collector
+from kibubu_process.small_calls import freeze_startup_objects, poll_in_serving_thread
 from kibubu_process.start import serve_metrics
-from kibubu_process.trail import TRAIL
-from kibubu_process.watching import begin_watching
 from node.ledger import features
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probability
 from node.ledger.statuses import FraudDecision
@@ -57,7 +60,7 @@ _log = logging.getLogger("kibubu.fraud")
 
 
 class BadRequestError(Exception):
-    """The message names the field and the rule."""
+    """A scoring request is invalid. The message names the field and the rule."""
 
 
 class Metrics:
@@ -80,7 +83,7 @@ class Metrics:
         registry.register(ModelCollector(slots))
 
     def note(self, scored: Scored, seconds: float) -> None:
-        """One batch."""
+        """Record the duration, size and decisions of one scored batch."""
         self._seconds.observe(seconds)
         self._rows.observe(len(scored.decisions))
         counts = np.bincount(scored.decisions).tolist()
@@ -90,7 +93,7 @@ class Metrics:
 
 
 class ModelCollector(Collector):
-    """Which models are loaded, and how far the world is from what the champion was trained on; computed when asked."""
+    """Exports the loaded models and the drift from the champion's training data, computed on each Prometheus scrape."""
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
@@ -124,7 +127,10 @@ class ModelCollector(Collector):
 
 
 def rows_of(request: fraud_pb2.ScoreRequest) -> np.ndarray[Any, np.dtype[np.float32]]:
-    """float32 (rows, the schema's features). Raises BadRequestError."""
+    """Validate a request's features and return them as a float32 matrix, one row per payment.
+
+    Raises BadRequestError.
+    """
     count = features.COUNTS_BY_SCHEMA.get(request.feature_schema)
     if count is None:
         raise BadRequestError(f"feature_schema: must be {features.FEATURE_SCHEMA}, is {request.feature_schema}")
@@ -140,7 +146,10 @@ def rows_of(request: fraud_pb2.ScoreRequest) -> np.ndarray[Any, np.dtype[np.floa
 
 
 def costs_of(request: fraud_pb2.ScoreRequest) -> Costs | None:
-    """None = the card's. Raises BadRequestError."""
+    """Return the request's decision costs, or None to use the model card's.
+
+    Raises BadRequestError if they are invalid.
+    """
     if not request.HasField("costs"):
         return None
     try:
@@ -159,7 +168,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         self._distrusts = distrusts
         self._slots = slots
         self._metrics = metrics
-        self._loading = asyncio.Lock()  # one model at a time is read, and put in its place in the order of the calls
+        self._loading = asyncio.Lock()  # models are loaded one at a time, in the order of the calls
 
     async def Score(self, request: fraud_pb2.ScoreRequest, context: Any) -> fraud_pb2.ScoreResponse:
         await self._check_role(context)
@@ -186,8 +195,9 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         scored = self._slots.score(rows, costs)
         if not request.is_trial:
             self._metrics.note(scored, time.perf_counter() - started_at)
-            asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)  # when the answer is on its way
-        if TRAIL.is_on:
+            # runs after the response has been sent
+            asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)
+        if TRACER.is_on:
             asyncio.get_running_loop().call_soon(note_scores, request, scored.decisions.tobytes(), version, started_at)
         return fraud_pb2.ScoreResponse(
             probabilities=scored.probabilities.astype("<f4", copy=False).tobytes(),
@@ -221,14 +231,16 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         await self._check_role(context, OPERATORS)
         async with self._loading:
             try:
-                model = await asyncio.to_thread(load_apart, Path(request.model_dir))
+                model = await asyncio.to_thread(load_checked_in_subprocess, Path(request.model_dir))
             except ModelError as error:
                 self._metrics.refused.labels("model").inc()
-                _log.warning("a model is refused, %s stays: %s", self._slots.champion.sha256[:8], error)
+                _log.warning(
+                    "a new model was refused, and model %s stays in use: %s", self._slots.champion.sha256[:8], error
+                )
                 await context.abort(grpc.StatusCode.FAILED_PRECONDITION, f"model_dir: {error}")
             put = self._slots.challenge if request.as_challenger else self._slots.promote
             put(model)
-        _log.info("model %s is %s", model.sha256[:8], "challenger" if request.as_challenger else "champion")
+        _log.info("model %s is now the %s", model.sha256[:8], "challenger" if request.as_challenger else "champion")
         return fraud_pb2.LoadModelResponse(model_sha256=model.sha256)
 
     async def RollBackModel(
@@ -244,7 +256,9 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
 
     async def _check_role(self, context: Any, roles: frozenset[str] = ROLES) -> None:
         if self._distrusts(context.auth_context()):
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "this certificate's authority was dropped")
+            await context.abort(
+                grpc.StatusCode.PERMISSION_DENIED, "the CA that issued this certificate is no longer trusted"
+            )
         if not may_call(context.auth_context(), roles):
             self._metrics.refused.labels("role").inc()
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"only {' and '.join(sorted(roles))} may call this")
@@ -253,14 +267,15 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
 def build_server(
     config: FraudConfig, model: Model, registry: CollectorRegistry, first: Model | None = None
 ) -> tuple[grpc.aio.Server, health.aio.HealthServicer, int]:
-    """The server, its health and its port. Raises OSError when the address cannot be listened on."""
+    """Create the gRPC server, and return it with its health service and port. Raises OSError if it cannot listen."""
     options = [
         ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
         ("grpc.max_concurrent_streams", STREAMS_MAX),
-        ("grpc.http2.lookahead_bytes", MESSAGE_BYTES_MAX),  # a whole batch in one go, without asking for more
+        ("grpc.http2.lookahead_bytes", MESSAGE_BYTES_MAX),  # receive a whole batch without waiting for flow control
         ("grpc.http2.max_frame_size", 1 << 20),  # 256 payments are 45 KB: one frame instead of three, a fifth less CPU
         ("grpc.so_reuseport", 0),
-        ("grpc.http2.min_ping_interval_without_data_ms", 5_000),  # callers ping as kibubu_client/channels.py says
+        # allows the pings that kibubu_client/channels.py sends
+        ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
     ]
     server, slots = grpc.aio.server(options=options), Slots(model, first)
     servicer = FraudServicer(slots, Metrics(registry, slots), source_of(config).distrusts)
@@ -277,18 +292,21 @@ def build_server(
 
 
 def warm_up(model: Model) -> int:
-    """Compiles and loads all that a call runs, for the first one is on somebody's payment. Returns up to how many rows
-    the compiled trees are the quicker engine."""
+    """Compile and load everything that scoring uses, so that the first real payment does not wait for it.
+
+    Returns the largest batch size for which the compiled trees are faster than CatBoost.
+    """
     rows = model.calibrate()
-    unused = Slots(model)  # its counts are nobody's drift
-    for one in (np.zeros((1, features.FEATURE_COUNT)), model.card["golden"]["rows"][-1:]):  # the riskiest: reasons too
+    unused = Slots(model)  # separate slots keep the warm-up rows out of the drift metrics
+    # the riskiest row also computes reasons
+    for one in (np.zeros((1, features.FEATURE_COUNT)), model.card["golden"]["rows"][-1:]):
         row = np.array(one, dtype=np.float32)
         unused.note(row, unused.score(row))
     return rows
 
 
 async def serve(config: FraudConfig, model: Model) -> None:
-    """Runs until SIGTERM."""
+    """Serve scoring requests until SIGTERM or SIGINT."""
     registry = CollectorRegistry()
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
@@ -298,7 +316,7 @@ async def serve(config: FraudConfig, model: Model) -> None:
     serve_metrics(host_and_port(config.metrics_address), registry)
     rows = warm_up(model)
     _log.info("up to %d rows are scored by the compiled trees, more by CatBoost", rows)
-    rest_collector()
+    freeze_startup_objects()
     await server.start()
     await server_health.set("", health_pb2.HealthCheckResponse.SERVING)
     _log.info("fraud sidecar serves model %s on %s", model.sha256[:8], config.grpc_address)
@@ -314,9 +332,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m fraud.serve", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the sidecar's TOML file")
     arguments = parser.parse_args()
-    read_calls_where_they_are_taken()
+    poll_in_serving_thread()
     try:
-        begin_watching("fraud", arguments.config)
+        start_observability("fraud", arguments.config)
         config = load_config(arguments.config)
         uvloop.run(serve(config, load_model(config.model_dir)))
     except (ConfigError, ModelError, OSError) as error:

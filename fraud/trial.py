@@ -1,8 +1,8 @@
-"""`kibubu fraud trial`: a model decides in a town that it has never seen, and the town reacts. One run says both what
-thieves get away with and whom the check meets among honest people.
+"""Implements `kibubu fraud trial`: a model decides payments in an unseen simulated population that reacts to it.
 
-A month passes unchecked, so that people have histories; the second is measured. Money is counted once an incident,
-against what the same incidents take where nothing is checked.
+One run measures both the fraudsters' takings and the burden on honest customers. The first month runs unchecked to give
+customers a history, and the second is measured. Each incident's loss is counted once, relative to what the same
+incident takes with no fraud check.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from typing import Any
 
 import numpy as np
 
-from fraud import burden
-from fraud.burden import MONTH_DAYS
+from fraud import friction
+from fraud.friction import MONTH_DAYS
 from fraud.model import Model
-from fraud.simulate import DAY_NS, START_NS, Typology, crimes, honest
+from fraud.simulate import DAY_NS, START_NS, Typology, honest, incident_plans
 from fraud.simulate.check import ASSUMED, Answers, FraudCheck
 from fraud.simulate.incident import Incident
+from fraud.simulate.population import LAUNCH_DAYS, TIME, Population, create_population
 from fraud.simulate.proofs import Proofs
-from fraud.simulate.replay import TownRun, joined
-from fraud.simulate.town import LAUNCH_DAYS, TIME, Town, found
+from fraud.simulate.replay import SimulationRun, joined
 from node.ledger.fraud_costs import Costs
 
-INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
+INCIDENTS_PER_CUSTOMER = 0.1  # high, because a few rich victims account for most of the money
 FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
 FRAUD_SHARES = (1e-3, 1 / 1_500, 1e-4, 1e-5)
 OTHER_ANSWERS = {
@@ -33,52 +33,65 @@ OTHER_ANSWERS = {
     "every thief passes": replace(ASSUMED, thief_knows_share=1.0),
 }
 ALL = "all"
-_SPARE_DAYS = 5  # at the end, in which no incident begins
+_SPARE_DAYS = 5  # no incident starts in these last days
 
 Figures = dict[str, Any]
 
 
 class _Stage:
-    """A town whose honest intentions are drawn, to be played under one fraud check after another."""
+    """A population with its honest events already drawn, which can be replayed under different fraud checks."""
 
-    def __init__(self, town: Town, checked_from_day: int, days: int) -> None:
-        honest.live(town)
-        events = town.events()
-        self.town, self._from_ns, self._proofs = town, START_NS + checked_from_day * DAY_NS, Proofs(town, events)
+    def __init__(self, population: Population, checked_from_day: int, days: int) -> None:
+        honest.add_honest_events(population)
+        events = population.events()
+        self.population, self._from_ns, self._proofs = (
+            population,
+            START_NS + checked_from_day * DAY_NS,
+            Proofs(population, events),
+        )
         begin, end = events[:, TIME].searchsorted([self._from_ns, self._from_ns + days * DAY_NS])
-        self._events, self._columns = events[begin:end], TownRun(town, events[:begin], []).finished().columns
+        self._events, self._columns = (
+            events[begin:end],
+            SimulationRun(population, events[:begin], []).finished().columns,
+        )
 
-    def replay(self, plots: Sequence[crimes.Plot], check: FraudCheck | None = None) -> TownRun:
-        return TownRun(self.town, self._events, plots, check, self._columns)
+    def replay(self, plots: Sequence[incident_plans.IncidentPlan], check: FraudCheck | None = None) -> SimulationRun:
+        return SimulationRun(self.population, self._events, plots, check, self._columns)
 
     def play(
-        self, plots: Sequence[crimes.Plot], model: Model, costs: Costs, answers: Answers
-    ) -> tuple[list[Incident], Callable[[int], burden.Burden]]:
-        """The incidents, and the burden of so many last days. Victims and mules are left out of that: a question to
-        them is no false alarm."""
+        self, plots: Sequence[incident_plans.IncidentPlan], model: Model, costs: Costs, answers: Answers
+    ) -> tuple[list[Incident], Callable[[int], friction.FrictionByGroup]]:
+        """Run the plans under a fraud check.
+
+        Returns the incidents, and a function that gives the burden on honest customers in the last N days. Victims and
+        mules are excluded from the burden, because challenging them is not a false alarm.
+        """
         check = FraudCheck(self._proofs, model, costs, answers, self._from_ns)
         replay = self.replay(plots, check)
         history = joined(list(replay.parts()))
         is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
-        return replay.incidents, partial(burden.by_group, history, is_honest, *check.stops(history))
+        return replay.incidents, partial(friction.by_group, history, is_honest, *check.stops(history))
 
 
 class Trial:
-    """A grown town with its crimes, and a new operator's town without any. Raises ValueError if they are too small."""
+    """A trial with two populations: an established one with fraud, and a new operator's without fraud.
+
+    Raises ValueError if there are too few customers.
+    """
 
     def __init__(self, customers: int, seed: int) -> None:
         self._customers, self._seed = customers, seed
-        self._grown = _Stage(found(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
-        self._new = _Stage(found(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
+        self._grown = _Stage(create_population(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
+        self._new = _Stage(create_population(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
         incidents = int(customers * INCIDENTS_PER_CUSTOMER)
-        self._plots = crimes.plots(self._grown.town, incidents, MONTH_DAYS + 1, _SPARE_DAYS)
+        self._plots = incident_plans.plan_incidents(self._grown.population, incidents, MONTH_DAYS + 1, _SPARE_DAYS)
 
     @cached_property
     def _at_stake_minor(self) -> list[int]:
         return [incident.taken_minor for incident in self._grown.replay(self._plots).finished().incidents]
 
     def run(self, model: Model, costs: Costs | None = None, answers: Answers = ASSUMED) -> Figures:
-        """`costs`: instead of the card's."""
+        """Run the trial once and return its figures. `costs` overrides the model card's costs."""
         incidents, grown = self._grown.play(self._plots, model, costs or model.costs, answers)
         _, new = self._new.play([], model, costs or model.costs, answers)
         return {
@@ -89,7 +102,9 @@ class Trial:
         }
 
     def whole(self, model: Model, *, with_curve: bool) -> Figures:
-        """The run with the card's thresholds; with the curve, also runs at other fraud shares and assumptions."""
+        """Run the trial with the card's thresholds and, if `with_curve`, also with other fraud rates and
+        assumptions.
+        """
         figures = {"customers": self._customers, "seed": self._seed, **self.run(model)}
         if with_curve:
             figures["by_fraud_share"] = {
@@ -102,11 +117,14 @@ class Trial:
         return figures
 
     def _losses(self, incidents: Sequence[Incident]) -> Figures:
-        """Deposits are never stopped, so crimes with an agent's float are no part of the sum."""
+        """Return the losses by kind of fraud and in total.
+
+        The total omits theft of float, because deposits are never stopped.
+        """
         strategies = np.array([one.strategy for one in incidents])
         at_stake = np.array(self._at_stake_minor)
         taken, passed, stuck = np.array([(one.taken_minor, one.passed_minor, one.stuck_minor) for one in incidents]).T
-        kinds = {kind.name.lower(): strategies == kind for kind in crimes.CRIMES}
+        kinds = {kind.name.lower(): strategies == kind for kind in incident_plans.FRAUD_KINDS}
         kinds[ALL] = strategies != Typology.FLOAT_DRAIN
         losses = {
             name: _loss(at_stake[rows], taken[rows], stuck[rows])
@@ -136,12 +154,15 @@ TARGETS = {
 
 
 def headline(figures: Figures) -> dict[str, float]:
-    """The figures that have a target; one is missing where a town was too small to have such a case."""
+    """Return the figures that have a target.
+
+    A figure is missing if the population was too small to contain such a case.
+    """
     shares = {name: loss["gone_share"] for name, loss in figures["losses"].items() if name in TARGETS}
     for name, period, group, share in (
-        ("honest_met", "half_month", burden.EVERYBODY, "payers_met_share"),
-        ("first_days_held", "first_days", burden.EVERYBODY, "payments_held_share"),
-        ("after_reset_held", "month", burden.AFTER_RESET, "payments_held_share"),
+        ("honest_met", "half_month", friction.EVERYBODY, "payers_met_share"),
+        ("first_days_held", "first_days", friction.EVERYBODY, "payments_held_share"),
+        ("after_reset_held", "month", friction.AFTER_RESET, "payments_held_share"),
     ):
         if group in figures[period]:
             shares[name] = figures[period][group][share]

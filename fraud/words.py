@@ -1,4 +1,4 @@
-"""A feature or a rule as a reason, and what the payer was asked, in words that an analyst understands."""
+"""Describes fraud features, rules and step-up challenges in words that an analyst understands."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ WORDS = {
     "amount_to_relation_largest": "it is more than this payee ever got from the payer",
     "relation_largest_to_usual": "earlier payments to this payee were unlike the payer's usual ones",
     "back_relation_age_h": "whether the payee has paid the payer, and since when",
-    "to_new_share_7d": "much of the account left for new acquaintances this week",
-    "to_new_to_usual": "new acquaintances got more this week than the payer usually sends",
+    "to_new_share_7d": "much of the balance went to new payees this week",
+    "to_new_to_usual": "new payees got more this week than the payer usually sends",
     "amount_to_usual": "the amount is unlike the payer's habits",
     "payer_out_total": "how many payments the payer has made",
     "old_relations": "how many accounts the payer has been paying for long",
@@ -83,7 +83,7 @@ QUESTIONS = {
     4: "the last three digits of a number that was paid before",
     5: "the last three digits of the payer's ID",
 }
-"""By the number of kibubu.payments.v1.Question."""
+"""The text of each challenge, by its number in kibubu.payments.v1.Question."""
 ANSWERS = {1: "right", 2: "wrong", 3: "yes", 4: "let it be checked"}
 
 

@@ -71,7 +71,7 @@ TO_PEER = Callee(
 )
 
 
-class Shown:
+class TlsIdentity:
     """The certificate, private key and trusted CAs with which one channel or server was created.
 
     If the key file is encrypted, pass the decrypted PEM as `key`.
@@ -120,7 +120,11 @@ def server_name(ca: bytes, role: str) -> str:
         return name_of(role)
     if role not in _warned:
         _warned.add(role)
-        _log.warning("the role of %s servers is not checked: any certificate of this cluster passes for theirs", role)
+        _log.warning(
+            "the identity of %s servers is only partly checked: any server certificate of this cluster is "
+            "accepted, whatever its role",
+            role,
+        )
     return ANY_SERVER
 
 
@@ -129,7 +133,7 @@ def server_credentials(files: Files) -> grpc.ServerCredentials:
 
     Replaced TLS files apply from the next connection. Raise OSError if a file is missing.
     """
-    shown = Shown(files)
+    shown = TlsIdentity(files)
 
     def configuration() -> grpc.ServerCertificateConfiguration:
         return grpc.ssl_server_certificate_configuration([(shown.key, shown.cert)], root_certificates=shown.ca)

@@ -18,8 +18,8 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExportResult
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 
+from kibubu_process.payment_tracing import ERROR, Fields, Step
 from kibubu_process.release import version
-from kibubu_process.trail import ERROR, Fields, Step
 
 QUEUED_SPANS_MAX = 4_096  # further spans are dropped
 SEND_EVERY_MS = 1_000
@@ -59,9 +59,9 @@ class _Exporter(OTLPSpanExporter):
         if result is not self._last_result:
             self._last_result = result
             if result is SpanExportResult.SUCCESS:
-                _log.info("the collector takes traces again")
+                _log.info("the trace collector accepts traces again")
             else:
-                _log.warning("the collector at traces.url takes no traces: they are dropped until it does")
+                _log.warning("the trace collector at traces.url does not accept traces; they are dropped until it does")
         return result
 
 

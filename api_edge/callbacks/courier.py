@@ -1,5 +1,7 @@
-"""Claims parcels from the leader, sends each, and reports what came of it. It keeps nothing: what it has not reported
-when it dies, the leader gives to another edge."""
+"""Claims due callbacks from the leader, sends them, and reports the results.
+
+The courier stores nothing. If it dies, the leader gives its unreported callbacks to another edge.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +16,10 @@ from kibubu_client.callbacks import CallbackCalls
 from kibubu_client.errors import KibubuError
 
 _log = logging.getLogger("kibubu.api")
-IN_FLIGHT_MAX = 4_096  # slow receivers are served only while half of it is free
+IN_FLIGHT_MAX = 4_096  # slow receivers are served only while half of this capacity is free
 REPORT_BYTES_MAX = 512 * 1_024
-GATHER_S = 0.02  # reports of so long share a call and a log entry
-PAUSE_S = 1.0  # after the nodes could not be reached
+GATHER_S = 0.02  # reports within this time share one call and one log entry
+PAUSE_S = 1.0  # the delay after the nodes could not be reached
 STOP_GRACE_S = 1.0
 
 
@@ -43,7 +45,7 @@ class Courier:
         try:
             parcels = await self._client.claim_parcels(room, max(room - self._in_flight_max // 2, 0))
         except KibubuError as error:
-            _log.warning("no callbacks could be claimed: %s", type(error).__name__)
+            _log.warning("could not claim callbacks from the leader, and will try again: %s", type(error).__name__)
             await asyncio.sleep(PAUSE_S)
             return
         self._in_flight += len(parcels)
@@ -65,7 +67,11 @@ class Courier:
         try:
             await self._client.report_attempts(reports)
         except KibubuError as error:
-            _log.warning("%d callbacks may be sent again: %s", len(reports), type(error).__name__)
+            _log.warning(
+                "could not report %d callback attempts to the leader, so they may be sent again: %s",
+                len(reports),
+                type(error).__name__,
+            )
         finally:
             self._in_flight -= len(reports)
 
@@ -75,7 +81,7 @@ class Courier:
         task.add_done_callback(self._tasks.discard)
 
     async def _finish(self) -> None:
-        """What is nearly done need not be sent twice."""
+        """Give the attempts in flight a short time to finish, so that they are not sent twice, and then cancel them."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + STOP_GRACE_S
         while self._tasks and loop.time() < end_s:

@@ -1,4 +1,4 @@
-"""A token by OAuth 2.0's client credentials (RFC 6749, 4.4), and what the caller's key may do."""
+"""Issues access tokens by OAuth 2.0 client credentials (RFC 6749, 4.4), and describes the caller's API key."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from kibubu.business.v1.keys_pb2 import KeyAccount, Repeats, Right
 
 from api_edge.amounts import amount_text
 from api_edge.credentials import secret_credential
-from api_edge.own.described import Endpoint
+from api_edge.dialect_interface import Response, Route, json_response
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request
-from api_edge.seam import Response, Route, json_response
 
 
 async def create_token(request: Request) -> Response:
@@ -46,7 +46,7 @@ ENDPOINTS = (
     Endpoint(
         Route("POST", "/token", "createToken", create_token, is_public=True),
         "Access",
-        "A token for every dialect and every edge",
+        "Get an access token that works in every dialect and on every edge",
         answer={"access_token": "...", "token_type": "Bearer", "expires_in": 3600},
         body={"grant_type": "client_credentials"},
         body_type="application/x-www-form-urlencoded",
@@ -54,7 +54,7 @@ ENDPOINTS = (
     Endpoint(
         Route("GET", "/key", "getKey", get_key),
         "Access",
-        "What this key may do",
+        "Get this key's accounts, rights and limits",
         answer={
             "id": "0b9f6c1e-5a53-4c7e-9d0a-3f1f4b6f8a21",
             "business": "mama-mboga",

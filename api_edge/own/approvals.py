@@ -1,4 +1,4 @@
-"""A business's second person sees what waits, whichever dialect has asked for it, and decides."""
+"""Lets a business list, approve, reject and cancel pending operations from any dialect (maker-checker)."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from kibubu.business.v1 import operations_pb2 as operations
 from kibubu.business.v1.common_pb2 import Party
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import time_text
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.refusals import invalid, reason_name
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 PAGE_DEFAULT, PAGE_MAX, OFFSET_MAX = 50, 100, 2**31 - 1
 _STATES = {number: name.removeprefix("STATE_").lower() for name, number in operations.State.items()}
@@ -53,14 +53,14 @@ def _operation_id(request: Request) -> bytes:
     try:
         return uuid.UUID(request.params["id"]).bytes
     except ValueError:
-        raise invalid("id", "must be the id of an operation, a UUID") from None
+        raise invalid("id", "must be an operation's ID, which is a UUID") from None
 
 
 def _described(operation: operations.Operation) -> dict[str, Any]:
-    """What it does not have is left out."""
+    """Return an operation as a JSON object, omitting empty members."""
     payment, batch = operation.transaction, operation.batch
     money = payment if payment.currency else operation.spending
-    if operation.order.HasField("submit_batch"):  # its spending is only what it has paid in the end
+    if operation.order.HasField("submit_batch"):  # a batch's `spending` holds only what was finally paid
         money = operations.Spending(amount_minor=batch.total_minor, currency=batch.currency)
     described = {
         "id": str(uuid.UUID(bytes=operation.operation_id)),
@@ -94,7 +94,7 @@ def described_party(party: Party) -> dict[str, str]:
     return {"kind": party.kind, "number": party.number, "name": party.name} if party.number else {}
 
 
-_TAG = "Second person"
+_TAG = "Approvals"
 _EXAMPLE = {
     "id": "7d1c0c52-8f0e-41b7-a2c4-6b1e9a0d5f33",
     "idempotency_key": "invoice-2027-0142",
@@ -109,19 +109,28 @@ _EXAMPLE = {
     "create_time": "2027-01-31T09:30:00.000Z",
 }
 _DECISIONS = (
-    ("approve", operations.DECISION_APPROVE, "Let it go ahead; the key must be another person's, with that right"),
-    ("reject", operations.DECISION_REJECT, "Say no, as the second person"),
-    ("cancel", operations.DECISION_CANCEL, "Take back what still waits for a second person or a customer"),
+    (
+        "approve",
+        operations.DECISION_APPROVE,
+        "Approve an operation; the key must belong to another person and have the approve right",
+    ),
+    ("reject", operations.DECISION_REJECT, "Reject an operation as the second approver"),
+    ("cancel", operations.DECISION_CANCEL, "Cancel an operation that still awaits an approver or a customer"),
 )
 ENDPOINTS = (
     Endpoint(
         Route("GET", "/approvals", "listApprovals", list_approvals),
         _TAG,
-        "What waits for a second person, newest first",
+        "List the operations that await approval, newest first",
         answer={"operations": [_EXAMPLE], "total": 1},
-        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it."},
+        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; the default is {PAGE_DEFAULT}."},
     ),
-    Endpoint(Route("GET", "/operations/{id}", "getOperation", get_operation), _TAG, "How it stands", _EXAMPLE),
+    Endpoint(
+        Route("GET", "/operations/{id}", "getOperation", get_operation),
+        _TAG,
+        "Get an operation and its state",
+        _EXAMPLE,
+    ),
     *(
         Endpoint(
             Route("POST", f"/operations/{{id}}/{verb}", f"{verb}Operation", partial(decide, decision)),

@@ -1,15 +1,15 @@
-"""The second person reads whom a batch pays before approving it. The dialects show rows only once they have ended."""
+"""Lets an approver list a batch's unpaid rows before approving it. The dialects show only paid and rejected rows."""
 
 from __future__ import annotations
 
 from kibubu.business.v1.accounts_pb2 import GetPayoutBatchRequest, Window
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import time_text
 from api_edge.own.approvals import OFFSET_MAX, PAGE_DEFAULT, PAGE_MAX, described_party
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 
 async def list_rows(request: Request) -> Response:
@@ -49,8 +49,8 @@ async def list_rows(request: Request) -> Response:
 ENDPOINTS = (
     Endpoint(
         Route("GET", "/operations/{id}/rows", "listBatchRows", list_rows),
-        "Second person",
-        "The rows of a batch that are still to be paid",
+        "Approvals",
+        "List the rows of a batch that are still to be paid",
         answer={
             "rows": [{"payee": "254712000002", "name": "Otieno", "amount": "900.00", "reference": "May"}],
             "total": 1,
@@ -58,6 +58,6 @@ ENDPOINTS = (
             "start_time": "2027-01-31T06:00:00.000Z",
             "repeats": [{"row": 1, "batch_id": "salaries-05", "its_row": 7}],
         },
-        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it."},
+        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; the default is {PAGE_DEFAULT}."},
     ),
 )

@@ -1,4 +1,4 @@
-"""A biller presents a bill. The dialects read bills and pay them, and none says where they come from."""
+"""Lets a biller present bills. The providers' APIs can read and pay bills, but cannot create them."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Order
 
 from api_edge.amounts import amount_text
-from api_edge.own.described import Endpoint
+from api_edge.dialect_interface import Response, Route, json_response
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 
 async def present_bill(request: Request) -> Response:
@@ -30,7 +30,7 @@ async def present_bill(request: Request) -> Response:
         order.minimum_minor = fields.amount_minor("minimum", currency, 0)
     if order.minimum_minor > order.amount_minor:
         raise fields.invalid("minimum", "must not be more than the amount")
-    # The reference makes a repeat harmless, so the caller needs no idempotency key.
+    # Presenting the same reference again is harmless, so the caller needs no idempotency key.
     operation = (await request.submit(Order(present_bill=order), uuid.uuid4().hex)).operation
     raise_refusal(operation)
     bill = operation.bill
@@ -49,7 +49,7 @@ ENDPOINTS = (
     Endpoint(
         Route("POST", "/bills", "presentBill", present_bill),
         "Bills",
-        "Present a bill; the same reference again corrects or withdraws it",
+        "Present a bill; reuse its reference to correct or cancel it",
         answer=_EXAMPLE,
         body=_EXAMPLE | {"minimum": "200.00", "due_date": "2027-01-31", "description": "Water", "withdrawn": False},
     ),

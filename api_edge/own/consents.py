@@ -1,4 +1,4 @@
-"""Routes with which a business lists and cancels its mandates, links and authorisation codes."""
+"""Lets a business list and cancel its mandates, links and authorisation codes."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from kibubu.business.v1.accounts_pb2 import CancelConsentRequest, Consent, ListB
 from kibubu.consents.v1.consents_pb2 import ConsentKind, ConsentState
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import time_text
 from api_edge.own.approvals import described_party
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 
 _KINDS = {name.removeprefix("CONSENT_KIND_").lower(): kind for name, kind in ConsentKind.items() if kind}
 _STATES = {name.removeprefix("CONSENT_STATE_").lower(): state for name, state in ConsentState.items() if state}
@@ -46,7 +46,7 @@ async def cancel_consent(request: Request) -> Response:
 
 
 def _described(consent: Consent) -> dict[str, Any]:
-    """Members that the consent does not have are left out."""
+    """Return a consent as a JSON object, omitting empty members."""
     terms = consent.terms
     allows = {"pull": terms.may_pull, "push": terms.may_push, "read": terms.may_read}
     described = {
@@ -87,7 +87,7 @@ ENDPOINTS = (
     Endpoint(
         Route("GET", "/consents", "listConsents", list_consents),
         _TAG,
-        "List the mandates, links and codes of all customers; there are more while the answer has next_page_token",
+        "List the mandates, links and codes of all customers; next_page_token is set if there are more",
         answer={"consents": [_EXAMPLE], "next_page_token": "1042/1/3"},
         query={
             "kind": f"One of {', '.join(_KINDS)}.",

@@ -1,4 +1,4 @@
-"""A business sees its callbacks, and has them sent again."""
+"""Lets a business inspect its callback deliveries and have them sent again."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Any
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 
+from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import Fields, time_text
-from api_edge.own.described import Endpoint
+from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, Route, json_response
 from kibubu_client.callbacks import STATE_NAMES, STATES
 
 PAGE_DEFAULT, PAGE_MAX, NUMBER_MAX = 50, 100, 2**53
@@ -125,32 +125,32 @@ ENDPOINTS = (
     Endpoint(
         Route("GET", "/deliveries", "listDeliveries", list_deliveries),
         _TAG,
-        "Callbacks, oldest first; there are more while the answer has next_after",
+        "List callback deliveries, oldest first; next_after is set if there are more",
         answer={"deliveries": [_DELIVERY], "next_after": 17},
         query={
-            "since": f"A moment, as {_TIME}.",
-            "after": "Only those with a higher number.",
+            "since": f"List deliveries from this time on, such as {_TIME}.",
+            "after": "List only deliveries with a higher number.",
             "state": f"One of {', '.join(STATES)}.",
-            "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it.",
+            "limit": f"1 to {PAGE_MAX}; the default is {PAGE_DEFAULT}.",
         },
     ),
     Endpoint(
         Route("GET", "/deliveries/{number}", "getDelivery", get_delivery),
         _TAG,
-        "What was sent and what was answered, the newest attempt first",
+        "Get a delivery with the request and response of each attempt, newest first",
         answer=_DELIVERY | {"attempts": [_ATTEMPT]},
     ),
     Endpoint(
         Route("POST", "/deliveries/{number}/resend", "resendDelivery", resend_delivery),
         _TAG,
-        "Send one again, now",
+        "Send one callback again now",
         answer={"queued": 1},
         status=202,
     ),
     Endpoint(
         Route("POST", "/deliveries/resend", "resendDeliveries", resend_deliveries),
         _TAG,
-        "Send all since a moment again; repeat it with after while the answer has next_after",
+        "Send all callbacks since a time again; if next_after is set, repeat the request with it as after",
         answer={"queued": 1000, "next_after": 1000},
         body={"since": _TIME, "state": "failed", "after": 0},
         status=202,

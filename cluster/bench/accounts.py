@@ -59,7 +59,9 @@ class BenchAccounts:
     memory: list[Footprint] = field(default_factory=list)  # With no accounts, a tenth of them, and all.
 
 
-def make_people(layout: Layout, caller: Caller, wanted: list[Workload], size: Size, say: Say) -> BenchAccounts:
+def create_bench_accounts(
+    layout: Layout, caller: Caller, wanted: list[Workload], size: Size, say: Say
+) -> BenchAccounts:
     """Create the accounts that the workloads need for a small ledger. `grow` adds more."""
     memory = [footprint(largest(node_memory(layout)), 0, 0)]
     pays = any(
@@ -79,7 +81,7 @@ def grow(layout: Layout, people: BenchAccounts, accounts: int, say: Say) -> None
         started_s, missing = time.monotonic(), many - len(people.accounts)
         if missing > 0:
             make_accounts(layout, people, many, say)
-            say(f"{missing:,} accounts made and opened in {time.monotonic() - started_s:,.0f} s")
+            say(f"{missing:,} accounts created and funded in {time.monotonic() - started_s:,.0f} s")
         if accounts >= ACCOUNTS_MIN:
             fill_buffers(layout, people, say)
             people.memory.append(footprint(settled_memory(layout), len(people.accounts), people.stored))

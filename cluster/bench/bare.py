@@ -22,7 +22,7 @@ from kibubu_admin.access.certificates import TlsPaths, tls_paths
 from kibubu_admin.layout import NODE_IDS, PROJECT_ROOT, Layout
 from kibubu_client.channels import server_credentials
 from kibubu_client.records import REPLY, TRANSFER
-from kibubu_process.small_calls import read_calls_where_they_are_taken
+from kibubu_process.small_calls import poll_in_serving_thread
 
 _HOST = "127.0.0.1"
 _SERVICE = ledger_pb2.DESCRIPTOR.services_by_name["LedgerService"].full_name
@@ -46,7 +46,7 @@ async def _answer_packed(
 
 
 @asynccontextmanager
-async def only_answering(layout: Layout) -> AsyncIterator[str]:
+async def baseline_server(layout: Layout) -> AsyncIterator[str]:
     """Run the no-op server in its own process, like a node, and yield its address."""
     paths = tls_paths(layout.certificates, "node", NODE_IDS[0])
     process = await asyncio.create_subprocess_exec(
@@ -55,10 +55,10 @@ async def only_answering(layout: Layout) -> AsyncIterator[str]:
     )  # fmt: skip
     try:
         if process.stdout is None:
-            raise RuntimeError("the server that only answers has no pipe")
+            raise RuntimeError("the baseline server has no pipe")
         port = await asyncio.wait_for(process.stdout.readline(), _START_S_MAX)
         if not port:
-            raise RuntimeError("the server that only answers has ended; its reason is above")
+            raise RuntimeError("the baseline server has exited; the reason is printed above")
         yield f"{_HOST}:{int(port)}"
     finally:
         if process.returncode is None:
@@ -85,5 +85,5 @@ async def _serve(paths: TlsPaths) -> None:
 
 
 if __name__ == "__main__":
-    read_calls_where_they_are_taken()
+    poll_in_serving_thread()
     uvloop.run(_serve(TlsPaths(*map(Path, sys.argv[1:4]))))

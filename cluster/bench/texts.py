@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Callable, Iterator
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 
@@ -21,9 +22,8 @@ from cluster.bench.accounts import run_with_client
 from cluster.bench.load import PAID_MINOR, Payers
 from cluster.bench.meters import FOLLOWERS, LEADER, NOISE_CORES, Meter, Reading, cost
 from cluster.bench.run import check_books
-from cluster.bench.sms_check import Owed, judged, most_within, per_second
-from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Gateway, mock_gateway
-from cluster.bench.sms_outboxes import Outboxes, begin_book
+from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Arrival, Gateway, mock_gateway
+from cluster.bench.sms_outboxes import Outboxes, seed_outbox_state
 from cluster.environment import layout_from_environment
 from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
@@ -42,6 +42,8 @@ _PAYMENTS_IN_FLIGHT = 256
 _POLL_S = 0.1
 _OPENING_MINOR = 10_000_000
 _ACCOUNTS_IN_CALL = 500
+Owed = Mapping[tuple[bytes, bytes], int]  # phone and receipt -> position of the payment in the log
+COUNTED_SHARE = 0.9  # The rate uses this share of the messages, because the last ones wait for slow answers.
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,20 +160,28 @@ def measure(layout: Layout, owed: Owed, work: Work, kind: str, answers: str) -> 
 
 
 @click.command()
-@click.option("--gateway", "kinds", type=click.Choice([SMPP, HTTP]), multiple=True, help="Default: both.")
+@click.option(
+    "--gateway",
+    "kinds",
+    type=click.Choice([SMPP, HTTP]),
+    multiple=True,
+    help="The gateway's protocol. The default is both.",
+)
 @click.option(
     "--answers", type=click.Choice([STEADY, SLOW]), multiple=True,
-    help="slow: one answer in a hundred takes 3 s. Default: both.",
+    help="With slow, one answer in a hundred takes 3 s. The default is both.",
 )  # fmt: skip
-@click.option("--payments", type=click.IntRange(10), default=50_000, show_default=True, help="For each row.")
+@click.option("--payments", type=click.IntRange(10), default=50_000, show_default=True, help="Payments in each run.")
 @click.option("--customers", type=click.IntRange(8, 1_000_000), default=20_000, show_default=True)
 @click.option("--outboxes", type=click.IntRange(1, SHARDS_MAX), default=2, show_default=True, help="Processes.")
 @click.option("--shards", type=click.IntRange(1, SHARDS_MAX), help="Default: one for each outbox.")
-@click.option("--senders", type=click.IntRange(1, SENDERS_MAX), default=4_000, show_default=True, help="Of a shard.")
+@click.option(
+    "--senders", type=click.IntRange(1, SENDERS_MAX), default=4_000, show_default=True, help="Senders per shard."
+)
 @click.option("--grammar", type=click.Choice(GRAMMARS), default=SHORT, show_default=True)
 @click.option(
     "--fault", type=click.Choice([KILL, RESHARD]),
-    help="After a third of the texts: kill -9 of one outbox, or of all, which come back with one more shard.",
+    help="After a third of the messages, kill one outbox (kill), or restart all with one more shard (reshard).",
 )  # fmt: skip
 def main(
     *, kinds: tuple[str, ...], answers: tuple[str, ...], payments: int, customers: int, outboxes: int,
@@ -186,11 +196,53 @@ def main(
         payers = Payers(make_customers(caller, customers))
         for kind, how in itertools.product(kinds or (SMPP, HTTP), answers or (STEADY, SLOW)):
             owed = run_with_client(layout, lambda client: pay(client, payers, payments))
-            begin_book(layout, min(owed.values()))
+            seed_outbox_state(layout, min(owed.values()))
             problems += measure(layout, owed, work, kind, how)
         check_books(layout, caller, click.echo)
     if problems:
         raise click.ClickException("; ".join(problems))
+
+
+# Checks the SMS messages that a gateway received: none missing, each phone's in order, and how many duplicated.
+
+
+@dataclass(frozen=True, slots=True)
+class DeliveryCheck:
+    lost: int
+    twice: int
+    out_of_order: int  # First arrived after a later message to the same phone.
+    unknown: int
+
+    def problems(self, twice_max: int) -> list[str]:
+        counts = {"lost": self.lost, "out of order": self.out_of_order, "of no payment": self.unknown}
+        found = [f"{count:,} texts {what}" for what, count in counts.items() if count]
+        return found + ([f"{self.twice:,} texts twice, where {twice_max:,} may"] if self.twice > twice_max else [])
+
+
+def judged(owed: Owed, arrivals: Sequence[Arrival]) -> DeliveryCheck:
+    seen, newest = set[tuple[bytes, bytes]](), dict[bytes, int]()
+    twice = out_of_order = unknown = 0
+    for phone, receipt, _ in arrivals:
+        position = owed.get((phone, receipt))
+        if position is None:
+            unknown += 1
+        elif (phone, receipt) in seen:
+            twice += 1
+        else:
+            seen.add((phone, receipt))
+            out_of_order += position < newest.get(phone, 0)
+            newest[phone] = max(position, newest.get(phone, 0))
+    return DeliveryCheck(len(owed) - len(seen), twice, out_of_order, unknown)
+
+
+def per_second(arrivals: Sequence[Arrival]) -> float:
+    counted = int(COUNTED_SHARE * len(arrivals))
+    return counted / max(arrivals[counted][2] - arrivals[0][2], 1e-9)
+
+
+def most_within(arrivals: Sequence[Arrival], span_s: float) -> int:
+    times_s = [at_s for _, _, at_s in arrivals]
+    return max((bisect_right(times_s, at_s + span_s) - first for first, at_s in enumerate(times_s)), default=0)
 
 
 if __name__ == "__main__":

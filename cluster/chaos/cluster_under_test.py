@@ -52,7 +52,7 @@ class ClusterUnderTest:
         memory: MemoryMonitor,
         say: Say,
         rng: random.Random,
-        ballast: Preload,
+        preload: Preload,
     ) -> None:
         self.layout = testbed.layout
         self.shims, self.volumes = testbed.shims, testbed.volumes
@@ -60,7 +60,7 @@ class ClusterUnderTest:
         self.caller = caller
         self.random = rng
         self.events: list[Event] = []
-        self.ballast = ballast
+        self.preload = preload
         self._stopping = threading.Event()
         self.leaders, self.memory = leaders, memory
         self.say = say
@@ -121,7 +121,7 @@ class ClusterUnderTest:
         try:
             # The call may fail, and the process end, before its last thread is traced.
             if not wait_for(lambda: _is_traced(process.pid, tracer.pid) or not self.runs(name), TRACED_WAIT_S):
-                raise NotRecoveredError(f"strace has not got hold of every thread of {name} in {TRACED_WAIT_S:g} s")
+                raise NotRecoveredError(f"strace has not attached to every thread of {name} in {TRACED_WAIT_S:g} s")
             yield
         finally:
             tracer.terminate()
@@ -159,7 +159,7 @@ class ClusterUnderTest:
     def hold(self, seconds: float) -> None:
         """Wait for this long. Raises RunStoppedError if the run is stopped, so faults must heal in a `finally`."""
         if self._stopping.wait(seconds):
-            raise RunStoppedError("broken off")
+            raise RunStoppedError("the run was stopped")
 
     def stop(self) -> None:
         self._stopping.set()
@@ -213,13 +213,13 @@ def wait_for(probe: Callable[[], T], timeout_s: float) -> T | None:
 
 
 @contextlib.contextmanager
-def open_cluster(testbed: ChaosTestbed, say: Say, seed: int, ballast: Preload) -> Iterator[ClusterUnderTest]:
+def open_cluster(testbed: ChaosTestbed, say: Say, seed: int, preload: Preload) -> Iterator[ClusterUnderTest]:
     leaders, memory = LeaderMonitor(testbed.layout), MemoryMonitor(testbed.layout)
     leaders.start()
     memory.start()
     try:
         with operator_caller(testbed.layout) as caller:
-            cluster = ClusterUnderTest(testbed, caller, leaders, memory, say, random.Random(seed), ballast)
+            cluster = ClusterUnderTest(testbed, caller, leaders, memory, say, random.Random(seed), preload)
             try:
                 yield cluster
             finally:

@@ -9,24 +9,24 @@ import click
 
 from cluster import output
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
-from cluster.commands.table_options import ERRORS, FILE, as_saved, check_lines, hand_back
+from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
 from cluster.confirmation import YES, confirm_at_terminal
 from kibubu_admin.vocabulary import TIER_MAX
 
 if TYPE_CHECKING:
-    from kibubu_tables.table import Saved
+    from kibubu_tables.table import ReadOptions
 
 
 @click.command("import", short_help="Open an account for each row of a table.")
 @FILE
-@click.option("--tier", type=click.IntRange(0, TIER_MAX), help="For lines that name none; 0 = without limits.")
+@click.option("--tier", type=click.IntRange(0, TIER_MAX), help="The KYC tier for lines without one; 0 has no limits.")
 @IN_CURRENCY
 @ERRORS
-@as_saved
+@table_format_options
 @AS
 @YES
 def import_accounts(
-    file: Path, tier: int | None, currency: str, errors: Path | None, saved: Saved, person: str, *, yes: bool
+    file: Path, tier: int | None, currency: str, errors: Path | None, saved: ReadOptions, person: str, *, yes: bool
 ) -> None:
     """Open an account for each line of FILE, a table with the columns phone, name, tier and currency."""
     from cluster.operations import imports
@@ -40,16 +40,16 @@ def import_accounts(
         if new:
             confirm_at_terminal(f"This opens {len(new):,} accounts, the first for {new[0][1].name}.", yes=yes)
         opened = imports.open_accounts(caller, table, new)
-        output.result(f"{opened:,} accounts opened, {there:,} were there already", opened=opened, existing=there)
-        hand_back(table, errors, {})
+        output.result(f"{opened:,} accounts opened, {there:,} already existed", opened=opened, existing=there)
+        report_invalid_lines(table, errors, {})
 
 
 @click.command("import-labels", short_help="Import labels from a table.")
 @FILE
 @ERRORS
-@as_saved
+@table_format_options
 @AS
-def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) -> None:
+def import_labels(file: Path, errors: Path | None, saved: ReadOptions, person: str) -> None:
     """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
     from cluster.operations import imports
     from kibubu_admin.tables.labels import read_labels
@@ -59,7 +59,7 @@ def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) ->
         table, labels = read_labels(file, saved)
         by_payment = imports.labels_by_payment(caller, table, labels)
         check_lines(table, file, errors)
-        hand_back(table, errors, {})
+        report_invalid_lines(table, errors, {})
         output.result(labels=[])
         for payment_id, report in zip(by_payment, imports.put_labels(caller, by_payment, person), strict=True):
             output.item("labels", str(report.text), {"payment_id": payment_id, **report.fields})

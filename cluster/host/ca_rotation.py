@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.host import signing_requests
 from cluster.host.certificate_rules import is_usable_root
-from cluster.host.keys_in_use import KeysInUse, look, require
+from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
 from cluster.host.plan import EXTERNAL, OWN, Plan
 from cluster.host.services import HostError
 from cluster.host.signing_requests import read_certificates
@@ -37,9 +37,9 @@ def is_under_way(plan: Plan) -> bool:
 def begin(plan: Plan, outside: Path | None) -> list[str]:
     """Add a new CA to the folder's trusted CAs, and return its IDs. Raises HostError."""
     if (outside is None) != (plan.file.authority == OWN):
-        raise HostError(f'--authority: must be given exactly where the plan says authority = "{EXTERNAL}"')
+        raise HostError(f'--authority: must be given if and only if the plan says authority = "{EXTERNAL}"')
     folder = plan.certificates
-    with certificate_authority.alone(folder):
+    with certificate_authority.folder_lock(folder):
         trusted = certificate_authority.trusted(folder)
         if not is_under_way(plan):
             made = (
@@ -47,12 +47,12 @@ def begin(plan: Plan, outside: Path | None) -> list[str]:
                 if outside
                 else [certificate_authority.make_successor(folder / _SUCCESSOR_KEY)]
             )
-            certificate_authority.write_whole(
+            certificate_authority.write_atomically(
                 folder / _SUCCESSOR, b"".join(one.public_bytes(Encoding.PEM) for one in made), 0o644
             )
         new = read_certificates(folder / _SUCCESSOR)
         if outside is not None and read_certificates(outside) != new:
-            raise HostError(f"--authority: the change to the one in {folder / _SUCCESSOR} is not finished")
+            raise HostError(f"--authority: the rotation to the CA in {folder / _SUCCESSOR} is not finished")
         both = [*trusted, *(one for one in new if one not in trusted)]
         certificate_authority.write_trusted(folder, both, proved=certificate_authority.roles_are_proved(folder))
     return list(map(authority_id, new))
@@ -63,7 +63,9 @@ def _checked(outside: Path, trusted: list[x509.Certificate]) -> list[x509.Certif
     if not any(map(is_usable_root, new)):
         raise HostError(f"--authority: {outside} must hold a root authority that is valid now")
     if set(map(authority_id, new)) & set(map(authority_id, trusted)):
-        raise HostError(f"--authority: {outside} holds one that is trusted already, whose holders would stay in")
+        raise HostError(
+            f"--authority: {outside} holds a CA that is trusted already, so the old certificates would stay valid"
+        )
     return new
 
 
@@ -102,14 +104,14 @@ class CaRotation:
         if unknown := [name for name in without if "/" not in name and name not in plan.file.hosts]:
             raise HostError(f"--without: must be a host of the plan or ROLE/NAME, is {unknown[0]!r}")
         if not is_under_way(plan):
-            raise HostError("no change of authority is under way: `kibubu host authority begin` comes first")
+            raise HostError("no CA rotation is under way: run `kibubu host ca begin` first")
         self._new = read_certificates(self._folder / _SUCCESSOR)
         self._new_ids = set(map(authority_id, self._new))
         self._planned = [_Holder(*one, tls_paths(self._folder, *one).cert) for one in plan.certified]
         if revived := next(filter(self._is_withdrawn, self._planned), None):
             raise HostError(
-                f"{revived} is withdrawn, and a new certificate would let it in again: take it out of the plan, or say "
-                f"`kibubu certificate withdraw {revived} --replace`"
+                f"{revived} is revoked, and a new certificate would let it in again: take it out of the "
+                f"plan, or run `kibubu certificate revoke {revived} --replace`"
             )
         self._people = [one for one in _people_in(plan.pin_key_file.parent) if not self._is_withdrawn(one)]
 
@@ -125,7 +127,7 @@ class CaRotation:
     def drop(self, confirm: Callable[[], None]) -> None:
         self._require(self._uncertified, self._distrusting, self._processes_behind, self._callers_behind)
         confirm()
-        with certificate_authority.alone(self._folder):
+        with certificate_authority.folder_lock(self._folder):
             certificate_authority.write_trusted(
                 self._folder, self._new, proved=certificate_authority.roles_are_proved(self._folder)
             )
@@ -143,7 +145,7 @@ class CaRotation:
             if self._plan.file.authority != OWN:
                 signing_requests.request(self._plan, one.role, one.name)
             elif one not in self._planned:
-                certificates.sign_anew(self._folder, one.cert, one.role, one.name)
+                certificates.reissue(self._folder, one.cert, one.role, one.name)
             elif one.cert.exists():
                 certificates.renew(tls_paths(self._folder, one.role, one.name), one.role, one.name, one.begins)
         return list(map(str, waiting))
@@ -156,7 +158,7 @@ class CaRotation:
 
     def _require(self, *rules: Callable[[list[KeysInUse]], list[str]]) -> None:
         def obstacles() -> list[str]:
-            found = look(self._plan, self._without)
+            found = read_keys_in_use(self._plan, self._without)
             troubles = [f"{one} {one.trouble}" for one in found if one.trouble]
             return troubles or next(filter(None, (rule(found) for rule in rules)), [])
 

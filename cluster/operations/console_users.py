@@ -36,7 +36,7 @@ def invite_to_business(
     """
     path, former = layout.people_file, console_users.read_people(layout.people_file).get(name)
     if former is not None and former.business != key.business:
-        raise ConsoleUserError(f"NAME: {name} is of {former.business or 'the staff'}; remove them first")
+        raise ConsoleUserError(f"NAME: {name} belongs to {former.business or 'the staff'}; remove them first")
     if former is not None:
         _withdraw_key(caller, former)
     key.key_id, key.holder = CONSOLE_KEY_PREFIX + secrets.token_hex(8), name
@@ -64,8 +64,8 @@ def remove(layout: Layout, caller: Caller, name: str) -> None:
     person = console_users.read_people(layout.people_file).get(name)
     if person is None:
         raise ConsoleUserError(f"NAME: nobody is called {name!r}")
-    since = revoked_certificates.good_from(console_users.own_tls(layout.people_file, layout.certificates, name))
-    revoked_certificates.withdraw(caller, f"{person.role}/{name}", since, OPERATOR)
+    since = revoked_certificates.revocation_cutoff(console_users.own_tls(layout.people_file, layout.certificates, name))
+    revoked_certificates.revoke(caller, f"{person.role}/{name}", since, OPERATOR)
     _withdraw_key(caller, person)
     console_users.remove(layout.people_file, name)
 

@@ -1,5 +1,7 @@
-"""Payments and features of a log as far as it was read, in a folder: Parquet parts and the state behind them. Reading
-goes on where it ended; a kill leaves at most a part that is written again."""
+"""Caches the replayed payments and features of a log in a folder, as Parquet files plus the replay state.
+
+Reading resumes where it stopped. After a crash, at most one Parquet file is written again.
+"""
 
 from __future__ import annotations
 
@@ -12,16 +14,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from fraud.ledger.learning import Verdicts, records_of
+from fraud.ledger.labelling import Verdicts, records_of
 from fraud.ledger.replay import PAID, FactsOf, LogEntry, Replay
 from fraud.paysim.errors import DataError
+from fraud.simulate.population import Typology
 from fraud.simulate.replay import SimulatedHistory
-from fraud.simulate.town import Typology
 from node.ledger import features as f
 from node.ledger.records import Records
 
 PART_ROWS = 200_000
-PAYMENTS_MAX = 4_000_000  # without a label, that a training looks at: of more it takes a sample, with weights
+PAYMENTS_MAX = 4_000_000  # with more unlabelled payments than this, training uses a weighted sample
 STATE, ARRAYS = "state.json", "state-{}.npz"
 DAY_NS = 86_400_000_000_000
 _SCHEMA = pa.schema(
@@ -31,13 +33,16 @@ _SCHEMA = pa.schema(
 
 
 class HistoryFolder:
-    """`cluster` names whose log it is. Raises DataError when the folder holds another's, or other features."""
+    """The cached history of one cluster.
+
+    Raises DataError if the folder belongs to another cluster or feature schema.
+    """
 
     def __init__(self, path: Path, cluster: str, facts_of: FactsOf) -> None:
         self.path, self._cluster = path, cluster
         path.mkdir(parents=True, exist_ok=True)
         self.replay, self.parts = Replay(facts_of), list[str]()
-        self.differing = 0  # of the payments that `follow` took in: their features are not those that were scored
+        self.differing = 0  # how many payments in `follow` had features that differ from the scored ones
         if (path / STATE).exists():
             self._open()
 
@@ -48,15 +53,21 @@ class HistoryFolder:
                 arrays = dict(stored)
             columns, pending, pins = arrays["columns"], arrays["pending"], arrays["born_with_pin"]
         except (OSError, ValueError, KeyError) as error:
-            raise DataError(f"{self.path}: cannot be read ({error}); remove it, and the log is read anew") from error
+            raise DataError(
+                f"{self.path}: cannot be read ({error}); remove the folder so that the log is read again"
+            ) from error
         if state["cluster"] != self._cluster:
-            raise DataError(f"{self.path}: is of the cluster {state['cluster']}, this one is {self._cluster}")
-        if state["feature_schema"] == f.schema_of(f.FIRST_FEATURE_COUNT):  # of release 0.1.0: the log is read anew
+            raise DataError(
+                f"{self.path}: belongs to the cluster {state['cluster']}, but this cluster is {self._cluster}"
+            )
+        if state["feature_schema"] == f.schema_of(f.FIRST_FEATURE_COUNT):  # from release 0.1.0: read the log again
             for file in (self.path / STATE, *self.path.glob("payments-*.parquet")):
                 file.unlink()
             return
         if state["feature_schema"] != f.FEATURE_SCHEMA:
-            raise DataError(f"{self.path}: made with other features; remove it, and the log is read anew")
+            raise DataError(
+                f"{self.path}: was made with other features; remove the folder so that the log is read again"
+            )
         self.parts = state["parts"]
         self.replay.position, self.replay.timestamp_ns = state["position"], state["timestamp_ns"]
         self.replay.columns, self.replay.born_with_pin = columns, set(pins.tolist())
@@ -65,7 +76,7 @@ class HistoryFolder:
         self.replay.recent.restore(arrays)
 
     def follow(self, pages: Iterable[list[LogEntry]]) -> int:
-        """Take the log's pages in, from `replay.position` + 1 on; returns how many payments were new."""
+        """Replay and store the log's pages, starting at `replay.position` + 1. Returns the number of new payments."""
         paid: list[Records] = []
         rows: list[Any] = []
         waiting = new = 0
@@ -84,7 +95,10 @@ class HistoryFolder:
         return new
 
     def _keep(self, paid: Records, rows: Any) -> None:
-        """The part first, then the state that names it; a kill between them leaves what the next start overwrites."""
+        """Write a Parquet file and then the state that lists it.
+
+        After a crash between the two, the file is overwritten.
+        """
         if len(paid):
             name = f"payments-{self.replay.position:012d}.parquet"
             columns = [pa.array(paid[name]) for name in PAID.names or ()]
@@ -110,7 +124,10 @@ class HistoryFolder:
                 old.unlink()
 
     def history(self, labels: Mapping[bytes, bool], maturity_days: float) -> SimulatedHistory:
-        """What can be learned from: payments older than the maturity, as `Verdicts` judges them. Raises DataError."""
+        """Return the training data: the payments older than `maturity_days`, labelled by `Verdicts`.
+
+        Raises DataError if there are no such payments.
+        """
         until_ns = self.replay.timestamp_ns - int(maturity_days * DAY_NS)
         verdicts, total, chance, kept = Verdicts(labels), 0, np.random.default_rng(0), []
         for paid, _ in self.read(()):
@@ -130,13 +147,13 @@ class HistoryFolder:
             typology=np.where(fraud, int(Typology.FOUND), 0).astype(np.int8),
             times_ns=paid["time_ns"], amounts_minor=paid["amount_minor"], payers=paid["payer"], payees=paid["payee"],
             kinds=paid["kind"].astype(np.int8),
-            cases=np.where(fraud, paid["payer"], 0).astype(np.int32),  # an incident is what one payer lost
+            cases=np.where(fraud, paid["payer"], 0).astype(np.int32),  # all losses of one payer form one incident
         )  # fmt: skip
 
     def read(
         self, features: Sequence[str], *, from_ns: int = 0, until_ns: int = (1 << 63) - 1
     ) -> Iterator[tuple[Records, Any]]:
-        """Part by part: PAID records, and these of their features."""
+        """Yield the PAID records and the named features in the time range, one Parquet file at a time."""
         names, span = ["f_" + name for name in features], [("time_ns", ">=", from_ns), ("time_ns", "<=", until_ns)]
         for part in self.parts:
             table = pq.read_table(self.path / part, columns=[*(PAID.names or ()), *names], filters=span)

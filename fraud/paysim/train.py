@@ -1,8 +1,8 @@
-"""`kibubu fraud train --format paysim`: learn from the first 70 % of a file's time, report on the rest.
+"""Implements `kibubu fraud train --format paysim`: trains on the first 70 % of a file's time and evaluates on the rest.
 
-The file is read twice, never held: once to check every line, once to learn and then to judge. Rows beyond a number are
-sampled for learning, honest ones and frauds each, and weigh as much more as were left out, so that probabilities stay
-those of the file; every later row is judged. Nothing that is held grows with the file (memory.py, tally.py).
+The file is streamed twice: once to validate every line, and once to train and evaluate. Large numbers of honest and
+fraudulent training rows are each sampled, and weighted so that probabilities match the file. Every later row is
+evaluated. Memory use does not grow with the file (cache.py, histogram.py).
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from fraud.evaluate import platt
 from fraud.fitting import Budget, Fitted, fit, log_odds
 from fraud.leaks import AUPRC_MAX, leaky_features
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, save, sha256_of
+from fraud.paysim.cache import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, sets_for
 from fraud.paysim.errors import DataError, LeakError
+from fraud.paysim.histogram import ScoreHistogram
 from fraud.paysim.history import FEATURE_NAMES, LABEL_DATES, Floats, History, Labels
-from fraud.paysim.memory import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, sets_for
-from fraud.paysim.pace import Pace
+from fraud.paysim.progress import Progress
 from fraud.paysim.reading import TYPES, Block, Summary, blocks, summarise
-from fraud.paysim.tally import Tally
 from fraud.paysim.unpacking import readable
 
-TRAINED = LABEL_DATES[-1]  # share of the time
+TRAINED = LABEL_DATES[-1]  # the share of the time span used for training
 STEPS_MIN = 10
-HONEST_ROWS_MAX, FRAUD_ROWS_MAX = 250_000, 100_000  # that are learned from
-PART_ROWS = 50_000  # whose features are held at a time
+HONEST_ROWS_MAX, FRAUD_ROWS_MAX = 250_000, 100_000  # the most rows used for training
+PART_ROWS = 50_000  # how many rows' features are in memory at a time
 FALSE_POSITIVE_SHARES = (0.001, 0.01)
 
 Card = dict[str, Any]
@@ -41,7 +41,7 @@ Echo = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Learned:
-    """Rows of the types in which fraud occurs, of the training time."""
+    """The training rows. They include only the transaction types in which fraud occurs."""
 
     rows: Floats
     labels: npt.NDArray[np.int8]
@@ -50,28 +50,30 @@ class Learned:
 
 
 def train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, allow_leaky: bool = False) -> Card:
-    """Writes model.cbm, card.json, metrics.json and CARD.md into `output`. Raises DataError, LeakError; then nothing
-    was written."""
+    """Train a model, write model.cbm, card.json, metrics.json and CARD.md to `output`, and return the card.
+
+    Raises DataError or LeakError, in which case nothing is written.
+    """
     with readable(path) as file:
         return _train(file, output, seed, budget, echo, allow_leaky=allow_leaky)
 
 
 def _train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, allow_leaky: bool) -> Card:
-    summary = summarise(path, Pace(echo, "checked"))
+    summary = summarise(path, Progress(echo, "checked"))
     border = _border(path, summary)
     echo(
         f"{summary.rows:,} rows ({summary.failed_rows:,} failed ones dropped), steps {summary.first_step} to "
         f"{summary.last_step}; fraud in {', '.join(TYPES[number - 1] for number in summary.fraud_types)}"
     )
     sample = _Sample.of(summary, border)
-    stream = _featured(path, summary, border, sample, Pace(echo, "read", summary.rows))
+    stream = _featured(path, summary, border, sample, Progress(echo, "read", summary.rows))
     learned, first_later = _learn(path, stream, sample, border)
     leaks = leaky_features(learned.rows, learned.labels, FEATURE_NAMES, learned.weights)
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(
-            f"{path}: one feature alone passes AUPRC {AUPRC_MAX}: {named}. A model of it learns how it was made, "
-            "not fraud; --allow-leaky trains anyway, and the card will say so"
+            f"{path}: one feature alone passes AUPRC {AUPRC_MAX}: {named}. A model would learn how the "
+            "data was generated instead of fraud; --allow-leaky trains anyway, and the card will say so"
         )
     fitted = fit(
         learned.rows, learned.labels, learned.weights, learned.steps, FEATURE_NAMES, seed,
@@ -92,10 +94,10 @@ def last_line(report: Card) -> str:
 
 
 def _border(path: Path, summary: Summary) -> int:
-    """The first step that is not trained on."""
+    """Return the first step of the evaluation period."""
     span = summary.last_step - summary.first_step + 1
     if span < STEPS_MIN:
-        raise DataError(f"{path}: step: {span} different steps of time at most, at least {STEPS_MIN} are needed")
+        raise DataError(f"{path}: step: the file spans only {span} steps, and at least {STEPS_MIN} are needed")
     if not summary.fraud_types:
         raise DataError(f"{path}: isFraud: no row is fraud: nothing to learn")
     return summary.first_step + int(np.ceil(span * TRAINED))
@@ -103,8 +105,11 @@ def _border(path: Path, summary: Summary) -> int:
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """Shares of the training time's rows that are learned from, drawn by a row's content: by the lower half of
-    Block.draw, for the upper one is the order within a step, and the first of a step have seen nothing of it."""
+    """The sampling rates of honest and fraudulent training rows.
+
+    Rows are sampled by the lower half of Block.draw. The upper half orders the rows within a step, so it would favour
+    rows that have seen nothing of their step.
+    """
 
     honest: float
     fraud: float
@@ -123,7 +128,10 @@ class _Sample:
 def _featured(
     path: Path, summary: Summary, border: int, sample: _Sample, done: Callable[[int], None]
 ) -> Iterator[tuple[Block, Floats]]:
-    """Every row goes into the history; of the types with fraud come out the sample before the border, and all after."""
+    """Add every row to the history, and yield features for the types in which fraud occurs.
+
+    Before `border` only sampled rows are yielded, and from `border` on all of them.
+    """
     frauds, types = sum(summary.frauds_by_type.values()), summary.fraud_types
     history = History(
         Labels.of(summary.first_step, summary.last_step, frauds),
@@ -140,7 +148,10 @@ def _featured(
 def _learn(
     path: Path, stream: Iterator[tuple[Block, Floats]], sample: _Sample, border: int
 ) -> tuple[Learned, tuple[Block, Floats] | None]:
-    """The training rows, and what of the block at the border belongs to the later time."""
+    """Collect the training rows from the stream.
+
+    Also returns the evaluation rows of the block that spans the border.
+    """
     parts: list[tuple[Floats, Any, Any]] = []
     later: tuple[Block, Floats] | None = None
     for block, rows in stream:
@@ -155,8 +166,10 @@ def _learn(
     return Learned(rows, labels, steps, np.where(labels == 1, 1.0 / sample.fraud, 1.0 / sample.honest)), later
 
 
-def _judge(classifier: Any, first: tuple[Block, Floats] | None, stream: Iterator[tuple[Block, Floats]]) -> Tally:
-    tally = Tally()
+def _judge(
+    classifier: Any, first: tuple[Block, Floats] | None, stream: Iterator[tuple[Block, Floats]]
+) -> ScoreHistogram:
+    tally = ScoreHistogram()
     for block, rows in chain([first] if first else [], stream):
         if len(block):
             raw = log_odds(classifier, rows)
@@ -164,7 +177,7 @@ def _judge(classifier: Any, first: tuple[Block, Floats] | None, stream: Iterator
     return tally
 
 
-def _report(tally: Tally, border: int) -> Card:
+def _report(tally: ScoreHistogram, border: int) -> Card:
     return {
         "first_step": border,
         "rows": tally.rows,

@@ -1,5 +1,8 @@
-"""A node's fraud check inside the town, and the people who answer it. Model, costs and the ledger's memory of stops are
-the product's own code; the order of the steps is that of node/service/payments/stages/risk.py."""
+"""Applies a node's fraud check inside the simulation, and models how people answer its challenges.
+
+The model, the costs and the ledger's record of earlier stops use the product's own code. The steps run in the same
+order as in node/service/payments/stages/risk.py.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +12,9 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.model import Model
-from fraud.simulate.books import Sieve
-from fraud.simulate.incident import Hand, Result
-from fraud.simulate.proofs import Proof, Proofs
-from fraud.simulate.replay import SimulatedHistory
-from fraud.simulate.town import (
+from fraud.simulate.incident import Actor, Result
+from fraud.simulate.ledger import PreFilter
+from fraud.simulate.population import (
     AIRTIME,
     AMOUNT,
     BILL,
@@ -29,24 +30,29 @@ from fraud.simulate.town import (
     TIME,
     Ints,
 )
-from node.ledger import doubts, relations
+from fraud.simulate.proofs import Proof, Proofs
+from fraud.simulate.replay import SimulatedHistory
 from node.ledger import features as f
+from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountKind
-from node.ledger.doubts import Standing
 from node.ledger.fraud_costs import Costs
+from node.ledger.fraud_stops import ChallengeState
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
 
 SPARES_H, SPARES_ANYBODY_H = 24, 1
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
-_ROUNDING = 0.99  # the sieve picks a little more than it must, since it adds in another order
+_ROUNDING = 0.99  # the pre-filter sums in another order, so it needs a safety margin
 
 Row = npt.NDArray[np.float32]
 
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """Assumptions. A guess at three digits is right once in 1,000: thieves who pass are family, or took the ID, too."""
+    """Assumed rates at which people pass or fail challenges and analysts miss fraud.
+
+    A guess at three digits succeeds once in 1,000, so the thieves who pass are relatives or have also stolen the ID.
+    """
 
     thief_knows_share: float = 0.1
     owner_fails_share: float = 0.08
@@ -57,10 +63,10 @@ class Answers:
 ASSUMED = Answers()
 
 
-def sieve_of(model: Model, costs: Costs, from_ns: int) -> Sieve:
+def pre_filter_of(model: Model, costs: Costs, from_ns: int) -> PreFilter:
     trees, slope = model.trees, model.card["platt"][0]
     cheapest_minor = min(costs.challenge_friction_minor, costs.wrong_hold_minor, costs.wrong_refusal_minor)
-    return Sieve(
+    return PreFilter(
         from_ns, _ROUNDING * min(costs.alert_from, costs.challenge_from),
         _ROUNDING * cheapest_minor, slope * trees.bias + model.shift(costs), trees.depths.astype(np.uint64),
         trees.split_features.astype(np.uint8), trees.borders, trees.leaf_offsets.astype(np.uint64),
@@ -70,17 +76,17 @@ def sieve_of(model: Model, costs: Costs, from_ns: int) -> Sieve:
 
 class FraudCheck:
     def __init__(self, proofs: Proofs, model: Model, costs: Costs, answers: Answers, from_ns: int) -> None:
-        self.sieve = sieve_of(model, costs, from_ns)
+        self.pre_filter = pre_filter_of(model, costs, from_ns)
         self._proofs, self._model, self._costs, self._answers = proofs, model, costs, answers
-        self._held: list[int] = []  # payments, each known by time + payer
+        self._held: list[int] = []  # each payment is identified by time + payer
         self._challenged: list[int] = []
 
     def stops(self, history: SimulatedHistory) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
-        """Which payments were held or refused, and which were questioned."""
+        """Return two masks over the history: the payments that were held or refused, and those that were challenged."""
         keys = history.times_ns + history.payers
         return np.isin(keys, np.array(self._held, np.int64)), np.isin(keys, np.array(self._challenged, np.int64))
 
-    def meet(self, columns: Ints, payment: Ints, row: Row, hand: Hand, luck: float) -> Result:
+    def meet(self, columns: Ints, payment: Ints, row: Row, actor: Actor, luck: float) -> Result:
         payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
         if payer[f.KIND] == AccountKind.AGENT:
             return Result.PAID
@@ -90,24 +96,24 @@ class FraudCheck:
             return Result.PAID
         key = now_ns + int(payment[PAYER])
         owner_luck, analyst_luck = np.random.default_rng(key).random(2)
-        doubts.note_stop(payer, decision is _CHALLENGE, now_ns)
+        fraud_stops.note_stop(payer, decision is _CHALLENGE, now_ns)
         if decision is _CHALLENGE:
             self._challenged.append(key)
-            if hand is Hand.DECEIVED and luck >= self._answers.deceived_goes_on_share:
+            if actor is Actor.DECEIVED and luck >= self._answers.deceived_goes_on_share:
                 return Result.EXPOSED
-            if hand is Hand.THIEF and proof is Proof.SECRET and luck >= self._answers.thief_knows_share:
+            if actor is Actor.THIEF and proof is Proof.SECRET and luck >= self._answers.thief_knows_share:
                 return Result.STOPPED
-            is_wrong = bool(hand is Hand.OWNER and owner_luck < self._answers.owner_fails_share)
-            doubts.note_answer(payer, True, not is_wrong, now_ns)
+            is_wrong = bool(actor is Actor.OWNER and owner_luck < self._answers.owner_fails_share)
+            fraud_stops.note_answer(payer, True, not is_wrong, now_ns)
             if not is_wrong:
                 return Result.PAID
         self._held.append(key)
         cannot_wait = payment[KIND] in (TILL, AIRTIME) or columns[payment[PAYEE], f.KIND] == AccountKind.AGENT
         if cannot_wait or decision is FraudDecision.REFUSE:
             return Result.STOPPED
-        if hand is not Hand.OWNER and analyst_luck >= self._answers.analyst_misses_share:
+        if actor is not Actor.OWNER and analyst_luck >= self._answers.analyst_misses_share:
             return Result.EXPOSED
-        doubts.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
+        fraud_stops.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
         return Result.PAID
 
     def _decide(self, columns: Ints, payment: Ints, row: Row, proof: Proof) -> FraudDecision:
@@ -119,7 +125,10 @@ class FraudCheck:
 
 
 def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proof, *, would_ask: bool) -> FraudDecision:
-    """What a node with default settings makes of the model's word on a customer's payment. A test compares the two."""
+    """Return the decision that a node with default settings makes from the model's result for a customer's payment.
+
+    A test compares this function with the node.
+    """
     payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
     if would_ask and (decision is _ALLOW or proof is Proof.SECRET):
         largest_minor = relations.largest_minor(relations.find(payer, payment[PAYEE]))
@@ -129,9 +138,9 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
         decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
-    standing, cools_down = doubts.standing(payer, now_ns), _cools_down(columns, payment)
-    is_open = standing == Standing.OPEN or (standing == Standing.OVERDUE and proof is Proof.SECRET)
-    if standing == Standing.FAILED:
+    standing, cools_down = fraud_stops.standing(payer, now_ns), _cools_down(columns, payment)
+    is_open = standing == ChallengeState.OPEN or (standing == ChallengeState.OVERDUE and proof is Proof.SECRET)
+    if standing == ChallengeState.FAILED:
         return _HOLD
     if is_open or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
         return _CHALLENGE
@@ -140,7 +149,9 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
 
 def _is_proven(payer: Ints, now_ns: int, within_h: int) -> bool:
     since_ns = max(now_ns - within_h * HOUR_NS + SECOND_NS, payer[f.PIN_SET])
-    return bool(doubts.standing(payer, now_ns) == Standing.PROVEN and doubts.changed_ns(payer) > since_ns)
+    return bool(
+        fraud_stops.standing(payer, now_ns) == ChallengeState.PROVEN and fraud_stops.changed_ns(payer) > since_ns
+    )
 
 
 def _cools_down(columns: Ints, payment: Ints) -> bool:

@@ -1,7 +1,9 @@
-"""What all criminals share: they see what became of a payment, try again when it was stopped, and have mules.
+"""Implements the behaviour that all simulated fraudsters share: retrying stopped payments, and cashing out through
+mules.
 
-A crime is a generator that pays through the scene and yields the nanoseconds that it waits. So what would follow from a
-stopped payment does not happen. Each incident draws its own numbers, so it begins alike under any fraud check.
+A fraud script is a generator that pays through the `Scene` and yields the nanoseconds to wait. A stopped payment
+therefore also prevents the payments that would have followed it. Each incident has its own random generator, so it
+starts the same way under any fraud check.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from typing import Protocol
 
 import numpy as np
 
-from fraud.simulate.town import (
+from fraud.simulate.population import (
     CURRENCY,
     DAY_NS,
     HOUR_NS,
@@ -21,22 +23,22 @@ from fraud.simulate.town import (
     MINUTE_NS,
     SECOND_NS,
     SEND,
-    Town,
+    Population,
     Typology,
     rounded,
 )
 
 Script = Iterator[int]
-RETRIES_MAX = 3  # of one account in one incident
+RETRIES_MAX = 3  # per account and incident
 PIECES_MAX = 16
 WORTH_IT_MINOR = 5_000
 PAYMENT_MAX_MINOR, FEE_MAX_MINOR = 25_000_000, 10_800
-RECRUITED_SHARE = 0.45  # of mules: customers of any age; the others' accounts are young
+RECRUITED_SHARE = 0.45  # the share of mules with accounts of any age; the others have new accounts
 YOUNG_NS = 30 * DAY_NS
 
 
-class Hand(Enum):
-    """Who holds the phone, which decides how a question is answered."""
+class Actor(Enum):
+    """Who is operating the phone, which determines how a challenge is answered."""
 
     OWNER = auto()
     THIEF = auto()
@@ -46,19 +48,19 @@ class Hand(Enum):
 
 class Result(Enum):
     PAID = auto()
-    IMPOSSIBLE = auto()  # by balance or tariff
-    STOPPED = auto()  # refused, or left at a question: another try is possible
-    EXPOSED = auto()  # an analyst or the victim has understood
+    IMPOSSIBLE = auto()  # the balance or the tariff does not allow it
+    STOPPED = auto()  # refused, or abandoned at a challenge; a retry is possible
+    EXPOSED = auto()  # an analyst or the victim has recognised the fraud
 
 
 class Scene(Protocol):
-    town: Town
+    population: Population
     now_ns: int
     burnt_mules: set[int]
 
     def balance_minor(self, account: int) -> int: ...
 
-    def pay(self, incident: Incident, hand: Hand, payer: int, payee: int, kind: int, amount_minor: int) -> Result: ...
+    def pay(self, incident: Incident, actor: Actor, payer: int, payee: int, kind: int, amount_minor: int) -> Result: ...
 
     def fund(self, account: int, amount_minor: int) -> None: ...
 
@@ -67,15 +69,15 @@ class Scene(Protocol):
     def start(self, script: Script, at_ns: int) -> None: ...
 
 
-def recruit(town: Town, rng: np.random.Generator, at_ns: int) -> int:
-    """A mule. Young or not, the account has an honest life as well."""
-    return resident(town, rng, at_ns - HOUR_NS, 0 if rng.random() < RECRUITED_SHARE else at_ns - YOUNG_NS)
+def recruit(population: Population, rng: np.random.Generator, at_ns: int) -> int:
+    """Choose a customer to act as a mule. The account also makes honest payments."""
+    return resident(population, rng, at_ns - HOUR_NS, 0 if rng.random() < RECRUITED_SHARE else at_ns - YOUNG_NS)
 
 
-def resident(town: Town, rng: np.random.Generator, before_ns: int, after_ns: int = 0) -> int:
-    """A customer who joined between two moments; where few did, one of long standing."""
-    drawn = rng.integers(1, town.customers + 1, 200)
-    joined_ns = town.joined_ns[drawn]
+def resident(population: Population, rng: np.random.Generator, before_ns: int, after_ns: int = 0) -> int:
+    """Choose a random customer who joined between the two times, or a long-standing one if none is found."""
+    drawn = rng.integers(1, population.customers + 1, 200)
+    joined_ns = population.joined_ns[drawn]
     fitting = drawn[(after_ns < joined_ns) & (joined_ns < before_ns)]
     return int(fitting[0] if len(fitting) else drawn[joined_ns.argmin()])
 
@@ -88,18 +90,18 @@ class Incident:
     strategy: Typology
     victim: int
     mule: int
-    luck: float  # 0..1, the same for all questions: a thief knows the answer or does not
+    luck: float  # 0..1, used for every challenge: a thief either knows the answers or does not
     cash_after_minutes: float = 15.0
-    taken_minor: int = 0  # has left the victim
-    passed_minor: int = 0  # of that, what came to mules
-    stuck_minor: int = 0  # of that, what mules could not get out
-    stops: dict[int, int] = field(default_factory=dict)  # by payer
+    taken_minor: int = 0  # taken from the victim
+    passed_minor: int = 0  # the part of taken_minor that reached mules
+    stuck_minor: int = 0  # the part of passed_minor that mules could not withdraw
+    stops: dict[int, int] = field(default_factory=dict)  # the number of stopped payments, by payer
 
     def minutes(self, median: float) -> int:
         return int(self.rng.lognormal(np.log(median), 0.7) * MINUTE_NS) + SECOND_NS
 
     def days(self, count: int) -> int:
-        """Until an hour of a later day at which honest people pay, too."""
+        """Return the nanoseconds until a typical payment hour `count` days from now."""
         now_ns, hour = self.scene.now_ns, self.rng.choice(24, p=HOUR_SHARE) + self.rng.random()
         return CURRENCY.clock.midnight_ns(now_ns) + count * DAY_NS + int(hour * HOUR_NS) - now_ns
 
@@ -107,23 +109,23 @@ class Incident:
         return int(self.scene.balance_minor(self.victim) * self.rng.uniform(least, most))
 
     def of_usual(self, least: float, most: float) -> int:
-        return int(self.scene.town.typical[self.victim] * self.rng.uniform(least, most))
+        return int(self.scene.population.typical[self.victim] * self.rng.uniform(least, most))
 
     def clean_mule(self) -> int:
-        """One that the fraud check has met is not used again."""
+        """Return the incident's mule, first replacing it if the fraud check has stopped it before."""
         if self.mule in self.scene.burnt_mules or self.mule == self.victim:
             self.change_mule()
         return self.mule
 
     def change_mule(self) -> None:
-        self.mule = recruit(self.scene.town, self.rng, self.scene.now_ns)
+        self.mule = recruit(self.scene.population, self.rng, self.scene.now_ns)
 
-    def take(self, amount_minor: int, hand: Hand = Hand.THIEF, payee: int = 0, kind: int = SEND) -> Script:
-        """From the victim to a mule, or to a payee where it is gone at once."""
-        yield from self._move(hand, self.victim, payee, kind, amount_minor)
+    def take(self, amount_minor: int, actor: Actor = Actor.THIEF, payee: int = 0, kind: int = SEND) -> Script:
+        """Move money from the victim to a mule or, if `payee` is given, to a payee from whom it cannot be recovered."""
+        yield from self._move(actor, self.victim, payee, kind, amount_minor)
 
-    def _move(self, hand: Hand, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
-        """After each stop in smaller pieces. Returns what was paid."""
+    def _move(self, actor: Actor, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
+        """Pay `total_minor`, in smaller pieces after each stop, and return the amount that was paid."""
         left_minor = piece_minor = total_minor
         for _ in range(PIECES_MAX):
             wanted_minor = min(
@@ -132,15 +134,15 @@ class Incident:
             if self._has_given_up(payer) or wanted_minor < max(WORTH_IT_MINOR, total_minor // 50):
                 break
             amount_minor, to = int(rounded(self.rng, wanted_minor)), payee or self.clean_mule()
-            result = self.scene.pay(self, hand, payer, to, kind, amount_minor)
+            result = self.scene.pay(self, actor, payer, to, kind, amount_minor)
             if result is Result.IMPOSSIBLE:
                 break
             if result is not Result.PAID:
                 piece_minor = int(amount_minor * self.rng.uniform(0.25, 0.6))
-                yield self._after_stop(hand, payer, result)
+                yield self._after_stop(actor, payer, result)
                 continue
             left_minor -= amount_minor
-            if hand is not Hand.MULE:
+            if actor is not Actor.MULE:
                 self.note_taken(amount_minor, 0 if payee else to)
             yield self.minutes(4)
             if left_minor < FEE_MAX_MINOR:
@@ -150,10 +152,12 @@ class Incident:
     def _has_given_up(self, payer: int) -> bool:
         return self.stops.get(payer, 0) > RETRIES_MAX
 
-    def _after_stop(self, hand: Hand, payer: int, result: Result) -> int:
-        """The wait until the next try: minutes, a day, or until the ledger has forgotten the stop."""
+    def _after_stop(self, actor: Actor, payer: int, result: Result) -> int:
+        """Record a stop and return the wait until the next attempt: minutes, a day, or until the ledger forgets the
+        stop.
+        """
         self.stops[payer] = RETRIES_MAX + 1 if result is Result.EXPOSED else self.stops.get(payer, 0) + 1
-        if hand is Hand.MULE:
+        if actor is Actor.MULE:
             self.scene.burnt_mules.add(payer)
         elif self.rng.random() < 0.5:
             self.change_mule()
@@ -169,19 +173,22 @@ class Incident:
             self.scene.start(self._cash(mule, amount_minor), self.scene.now_ns + wait_ns)
 
     def _cash(self, mule: int, loot_minor: int) -> Script:
-        """At the mule's own agent or at any, whole or in pieces; every fourth time over a second mule."""
-        town, rng = self.scene.town, self.rng
+        """Have a mule withdraw stolen money at an agent, whole or in pieces.
+
+        One time in four, it goes through another mule.
+        """
+        population, rng = self.scene.population, self.rng
         left_minor = loot_minor
-        if mule > town.customers or rng.random() < 0.25:
-            collector = recruit(town, rng, self.scene.now_ns)
-            passed_minor = yield from self._move(Hand.MULE, mule, collector, SEND, loot_minor)
+        if mule > population.customers or rng.random() < 0.25:
+            collector = recruit(population, rng, self.scene.now_ns)
+            passed_minor = yield from self._move(Actor.MULE, mule, collector, SEND, loot_minor)
             left_minor -= passed_minor
             if passed_minor:
                 self.scene.start(self._cash(collector, passed_minor), self.scene.now_ns + self.minutes(15))
         else:
             for pieces in range(int(rng.choice([1, 1, 1, 2, 3])), 0, -1):
-                agent = int(rng.choice(town.home[mule] if rng.random() < 0.5 else town.agents))
-                left_minor -= yield from self._move(Hand.MULE, mule, agent, SEND, left_minor // pieces)
+                agent = int(rng.choice(population.home[mule] if rng.random() < 0.5 else population.agents))
+                left_minor -= yield from self._move(Actor.MULE, mule, agent, SEND, left_minor // pieces)
                 yield self.minutes(15)
-        if self._has_given_up(mule):  # whatever else stays with a mule is as good as gone
+        if self._has_given_up(mule):  # money with a mule who has not given up counts as lost
             self.stuck_minor += min(left_minor, self.scene.balance_minor(mule))

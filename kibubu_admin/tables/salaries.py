@@ -15,7 +15,7 @@ from kibubu_client.amounts import currencies_named
 from kibubu_tables import values
 from kibubu_tables.header import Column
 from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.table import AS_FOUND, Line, Saved, Table, read_table, says_total
+from kibubu_tables.table import AS_FOUND, Line, ReadOptions, Table, read_table, says_total
 
 ROWS_MAX = BATCH_ROWS_MAX
 REFERENCE_CHARACTERS_MAX = 140
@@ -50,7 +50,7 @@ class Salaries:
         return found
 
 
-def read_salaries(path: Path, currency: str, saved: Saved = AS_FOUND, *, allow_duplicates: bool) -> Salaries:
+def read_salaries(path: Path, currency: str, saved: ReadOptions = AS_FOUND, *, allow_duplicates: bool) -> Salaries:
     """Read a table of payments.
 
     Raises TableError if the whole file is unusable; line errors go into `table.problems`.
@@ -100,7 +100,12 @@ def _is_total(table: Table, line: Line, *, fits: bool) -> bool:
         if any(cell.lower().rstrip(" :") in _SURELY_TOTAL for cell in line.cells):
             return True
         if fits and any(map(says_total, line.cells)):  # "Sum" is also a family name.
-            table.refuse(line, AMOUNT, "is the sum of the lines above: take a total's number out, or move a payment up")
+            table.refuse(
+                line,
+                AMOUNT,
+                "is the sum of the lines above: if it is a total, remove its phone number; if it is a "
+                "payment, move it up",
+            )
         return False
     is_bare = sum(map(bool, line.cells)) == 1
     return (is_bare and fits) or any(map(says_total, line.cells))

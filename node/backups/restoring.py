@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.backups.catalog import Catalog, Copy, Restore, tag_of
-from node.backups.storing import Site
+from node.backups.storing import BackupSite
 from node.ledger.generation import Generation
 from node.storage.backup import is_running, restore
 from node.storage.data_folder import RESTORING
@@ -34,7 +34,7 @@ class RestorePlan:
     loss: str
 
 
-def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
+def plan_restore(site: BackupSite, copy_id: str, *, joins: bool) -> RestorePlan:
     """Choose the copy to restore and describe what will be lost, without changing anything.
 
     With `joins`, use the copy and generation of the restore that another node has begun.
@@ -50,7 +50,10 @@ def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
         others[f"The ledger of {site.config.node_id}"] = own
     loss = loss_of(copy.end, others, time.time())
     if generation := catalog.given_up_by(copy):
-        loss += f"\nIt brings back payments that the restore of {generation.time} gave up, and loses all made since."
+        loss += (
+            f"\nIt brings back payments that the restore of {generation.time} discarded, and loses all "
+            "payments made since that restore."
+        )
     beginnings = [LedgerEnd(one.position, one.restored_at_s * 10**9) for one in catalog.generations if one != begun]
     return RestorePlan(copy, begun, (*others.values(), *beginnings), loss)
 
@@ -62,13 +65,14 @@ def _open_restore(catalog: Catalog, node: str) -> tuple[str, Generation]:
         raise BackupError("there is no restore to join: name a copy at the first node")
     if node in {one.node for one in restores} or str(newest) in {one.generation for one in catalog.copies}:
         raise BackupError(
-            f"the restore of {newest.time} is over for {node}, and beginning there again could give receipts twice. "
-            "Name a copy at the first node to restore anew; a cluster that runs is joined with an empty data folder"
+            f"the restore of {newest.time} is over for {node}, and joining it again could issue receipt "
+            "codes twice. To restore again, name a copy at the first node. To join a running cluster, "
+            "start this node with an empty data folder"
         )
     return restores[0].copy_id, newest
 
 
-def restore_copy(site: Site, plan: RestorePlan) -> tuple[Generation, Path]:
+def restore_copy(site: BackupSite, plan: RestorePlan) -> tuple[Generation, Path]:
     """Restore the planned copy, and return the new generation and the folder that holds the previous data.
 
     The previous data is not touched until the new data is ready.
@@ -86,9 +90,9 @@ def restore_copy(site: Site, plan: RestorePlan) -> tuple[Generation, Path]:
             shutil.rmtree(prepared, ignore_errors=True)
 
 
-def _refuse_running(site: Site) -> None:
+def _refuse_running(site: BackupSite) -> None:
     if is_running(site.data_folder):
-        raise BackupError(f"{site.config.node_id} still runs: stop the nodes of all hosts first")
+        raise BackupError(f"{site.config.node_id} is still running: stop the nodes on all hosts first")
 
 
 def _take_place(prepared: Path, folder: Path) -> Path:
@@ -125,5 +129,5 @@ def loss_of(backup: LedgerEnd, others: Mapping[str, LedgerEnd], now_s: float) ->
         if end.timestamp_ns > backup.timestamp_ns:
             more = end.transfers_total - backup.transfers_total
             counted = f", with at least {more:,} more transfer{'s' * (more > 1)}" if more > 0 else ""
-            lines.append(f"{name} goes on to {end.time}{counted}.")
+            lines.append(f"{name} continues until {end.time}{counted}.")
     return "\n".join(lines)

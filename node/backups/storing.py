@@ -23,7 +23,7 @@ from node.storage.manifest import BackupError, Manifest
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class BackupSite:
     """The places that a backup uses: the node's data folder, a work folder and the restic repository."""
 
     config: StoreConfig
@@ -47,10 +47,10 @@ class Site:
             release()
 
 
-def store_copy(site: Site) -> Copy:
+def store_copy(site: BackupSite) -> Copy:
     # A stopped node's journal may hold uncommitted entries, and copying it would prevent the node from starting.
     if not is_running(site.data_folder):
-        raise BackupError(f"{site.config.node_id} does not run, so its ledger is not today's: no copy is stored")
+        raise BackupError(f"{site.config.node_id} is not running, so its ledger may be out of date: no copy is stored")
     with site.scratch() as scratch:
         origins = {one.origin for one in site.catalog().copies}
         taken = take(site.data_folder, scratch / "taken", site.config, is_passed_on=True)
@@ -61,8 +61,8 @@ def store_copy(site: Site) -> Copy:
         copy = _check(site, copy_id, taken, scratch)
         if origins - {copy.origin}:
             raise BackupError(
-                f"the store holds copies of another cluster that is also named {copy.cluster!r}: give this one a "
-                "repository of its own"
+                f"the store holds copies of another cluster that is also named {copy.cluster!r}: give "
+                "this cluster a repository of its own"
             )
         site.store.note(tag_of(copy))
         for name in (LAST_BACKUP, LAST_CHECKED_BACKUP):
@@ -70,7 +70,7 @@ def store_copy(site: Site) -> Copy:
     return copy
 
 
-def remove_outdated(site: Site, retention: Retention) -> bool:
+def remove_outdated(site: BackupSite, retention: Retention) -> bool:
     """Delete the copies that the retention policy does not keep. Return False if another host has locked the store."""
     with site.scratch():
         try:
@@ -81,17 +81,19 @@ def remove_outdated(site: Site, retention: Retention) -> bool:
     return True
 
 
-def _check(site: Site, copy_id: str, taken: Manifest, scratch: Path) -> Copy:
+def _check(site: BackupSite, copy_id: str, taken: Manifest, scratch: Path) -> Copy:
     """Download an upload, restore and open it as a node would, verify its ledger, and return its record."""
     site.store.download(copy_id, scratch / "fetched")
     trial = restore(scratch / "fetched", scratch / "restored", site.config)
     shutil.rmtree(scratch / "fetched")
     if trial.behind != taken.position:
-        raise BackupError(f"copy {copy_id} ends at position {trial.behind}, and {taken.position} was uploaded")
+        raise BackupError(
+            f"copy {copy_id} ends at position {trial.behind}, but the uploaded ledger ended at {taken.position}"
+        )
     data = open_data_folder(scratch / "restored", site.config, alone=True)
     with closing(data.log), closing(data.store) as ledger:
         if problems := ledger.verify().problems:
-            raise BackupError(f"the books of copy {copy_id} are not right: {problems[0]}")
+            raise BackupError(f"the ledger in copy {copy_id} failed verification: {problems[0]}")
         origin = ledger.chain_hash_at(ledger.position_at(1)) or b""
         own = _generation_before(trial, ledger)
         return Copy(

@@ -22,7 +22,6 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
-from node.consensus.comparing import KeptHash
 from node.consensus.contract import (
     STUCK,
     Clock,
@@ -36,21 +35,22 @@ from node.consensus.contract import (
 from node.consensus.core import SafeRaft
 from node.consensus.data_age import DataAge
 from node.consensus.frames import MalformedFrameError, decode, encode
-from node.consensus.messages import Message
-from node.consensus.proposals import Proposal
-from node.consensus.seams import (
+from node.consensus.interfaces import (
     MEBIBYTE,
     ConsensusConfig,
     InstallSnapshotNow,
     PeerTransport,
     RaftLog,
-    Room,
     Snapshots,
+    SpaceLevel,
     room_enough,
 )
+from node.consensus.messages import Message
+from node.consensus.proposals import Proposal
+from node.consensus.state_comparison import KeptHash
 from node.ledger import ruleset
 from node.ledger.entry import ENTRY_BYTES_MAX
-from node.storage.journal.member import Member, Seen
+from node.storage.journal.member import Member, PeerRun
 
 INBOX_BYTES_MAX = 128 * MEBIBYTE
 ROUND_BYTES_MAX = 16 * MEBIBYTE  # the most proposal bytes appended in one step
@@ -59,7 +59,7 @@ INLINE_SYNC_US_MAX = 2_000  # on a slower disk, frames must be able to queue up 
 IDLE_S = 0.1
 TIMER_SLACK_S = 0.001
 EXIT_FATAL = 70
-_ROOM_NAMES = {room: room.name.lower() for room in Room}
+_ROOM_NAMES = {room: room.name.lower() for room in SpaceLevel}
 _log = logging.getLogger("kibubu.consensus")
 _Event = tuple[str, bytes] | Callable[[], None]  # a peer's frame, or a function to run within a step
 
@@ -107,9 +107,11 @@ class RaftEngine:
         randomness: random.Random | None = None,
         on_fatal: Callable[[str], None] = exit_at_once,
         on_fatal_error: Callable[[BaseException], None] | None = None,
-        on_install: Callable[[], None] = lambda: exit_at_once("a snapshot waits to be installed"),
+        on_install: Callable[[], None] = lambda: exit_at_once(
+            "a received snapshot must be installed: restart the node"
+        ),
         snapshots: Snapshots | None = None,
-        room: Callable[[], Room] = room_enough,
+        room: Callable[[], SpaceLevel] = room_enough,
         rules: Callable[[], int] = lambda: ruleset.FIRST,
         data_age: Callable[[], DataAge] = DataAge,
         state_hash: KeptHash = lambda position: (0, b""),
@@ -219,14 +221,15 @@ class RaftEngine:
     def restored_since(self) -> None:
         self._deliver(lambda: self._log.set_member(replace(self._log.member, peers={})))
 
-    def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
+    def introduced(self, peer_id: str, seen: PeerRun, *, voter: bool) -> str:
         if not voter:
             self._deliver(lambda: self.core.joining.non_voter_connected(peer_id))
             return ""  # a non-voter relies on no earlier votes or acknowledgements, so it cannot be outdated
         if self._log.member.is_outdated(peer_id, seen):
             return (
-                f"{peer_id} comes with a data folder older than one that it had before, so it may have forgotten votes "
-                "and acknowledgements; move the folder away, and it joins anew"
+                f"the data folder of {peer_id} is older than one that it had before, so it may have "
+                "forgotten votes and acknowledgements; move the folder away, and it rejoins as an empty "
+                "node"
             )
         self._deliver(lambda: self.core.sync_counts.record_life(peer_id, seen))
         return ""
@@ -235,14 +238,14 @@ class RaftEngine:
         in_force = self._rules_in_force()
         if newest < in_force:
             return (
-                f"the program of {peer_id} knows the ledger's rules up to version {newest}, but version {in_force} is "
-                "in force: install the release that the other nodes run"
+                f"the release on {peer_id} supports the ledger's rules up to version {newest}, but "
+                f"version {in_force} is in force: install the release that the other nodes run"
             )
         self._rules_known[peer_id] = newest
         return ""
 
     def outdated(self, reason: str) -> None:
-        """Stop at once, without sending anything more."""
+        """Stop at once, without sending anything more, because a peer found this node's data folder outdated."""
         with self._lock:
             self._stopped = True
         self._on_fatal(reason)
@@ -275,7 +278,7 @@ class RaftEngine:
 
     def start(self) -> None:
         if self._thread is not None:
-            raise RuntimeError("the engine was started before")
+            raise RuntimeError("the engine has already been started")
         self._transport.start(self)
         self._thread = threading.Thread(target=self._run, name="raft", daemon=True)
         self._thread.start()

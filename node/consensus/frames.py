@@ -58,7 +58,9 @@ _PROMOTE_FORM = struct.Struct("<BQQ")
 _WALL_CLOCK_FORM = struct.Struct("<BQq")
 _STATE_HASH_FORM = struct.Struct("<BQQ32s")
 _SYNCS_FORM = struct.Struct("<BQB")
-_COUNT_FORM = struct.Struct("<BQQQ")  # length of the node ID, which follows; `Life.since`, `Life.starts`; syncs
+_COUNT_FORM = struct.Struct(
+    "<BQQQ"
+)  # length of the node ID, which follows; `ProcessRun.since`, `ProcessRun.starts`; syncs
 _SNAPSHOT_OFFER_FORM = struct.Struct("<BQQQQ32s")
 _SNAPSHOT_REQUEST_FORM = struct.Struct("<BQ32sQ")
 _SNAPSHOT_CHUNK_FORM = struct.Struct("<BQ32sQI")  # the last field is the CRC-32 of the data that follows
@@ -123,7 +125,7 @@ def decode(frame: bytes) -> Message:
     if kind == _APPEND_REPLY:
         _, term, read_round, prev_index, flags, match_index, sync_us = _unpack_whole(_APPEND_REPLY_FORM, frame)
         if flags >> 2 > 2:
-            raise MalformedFrameError(f"flags {flags:#x} are unknown")
+            raise MalformedFrameError(f"flags {flags:#x} are unknown in an append reply")
         return AppendReply(
             term, read_round, prev_index, bool(flags & 1), match_index, not flags & 2, flags >> 2, sync_us
         )
@@ -131,7 +133,7 @@ def decode(frame: bytes) -> Message:
         _, term, digest, offset, crc = _unpack(_SNAPSHOT_CHUNK_FORM, frame)
         data = frame[_SNAPSHOT_CHUNK_FORM.size :]
         if crc32(data) != crc:
-            raise MalformedFrameError("snapshot chunk does not fit its checksum")
+            raise MalformedFrameError("snapshot chunk does not match its checksum")
         return SnapshotChunk(term, digest, offset, data)
     if kind == _SYNCS:
         return _decode_syncs(frame)
@@ -201,7 +203,7 @@ def _decode_syncs(frame: bytes) -> Syncs:
         at += _COUNT_FORM.size + length
         counts.append((_name(frame[at - length : at]), since, starts, syncs))
     if at != len(frame):
-        raise MalformedFrameError("syncs do not fit their frame")
+        raise MalformedFrameError("sync counts do not match the length of their frame")
     return Syncs(term, tuple(counts))
 
 

@@ -15,9 +15,9 @@ from typing import Any
 
 from node.consensus.adapters import CoreTransport, conf_of
 from node.consensus.contract import Clock
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog
 from node.consensus.messages import RequestVote, Vote
 from node.consensus.pinned import RAFT_STATE, Node, SyncObj, bind
-from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
 ROLES = {RAFT_STATE.FOLLOWER: "follower", RAFT_STATE.CANDIDATE: "candidate", RAFT_STATE.LEADER: "leader"}
 _LEADER: int = RAFT_STATE.LEADER
@@ -215,7 +215,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         return self._log.last_term
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: N803
-        raise FatalRaftError("dump files are never used")
+        raise FatalRaftError("internal error: pysyncobj tried to load a dump file, which Kibubu never uses")
 
     def _checkCommandsToApply(self) -> None:
         """Do nothing. `Leader.admit` appends proposals before the sync, so the library's own queue stays empty."""

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from api_edge.amounts import amount_number, amount_text
+from api_edge.dialect_interface import json_bytes
 from api_edge.fields import Fields, objects_in, time_text
 from api_edge.json_body import read_json
 from api_edge.limits import AMOUNT_MINOR_MAX, LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
 from api_edge.refusals import RefusedError
-from api_edge.seam import json_bytes
 
 KES, UGX = ("amount_minor", "KES"), ("amount_minor", "UGX")
 
@@ -42,7 +42,7 @@ def test_what_is_read(value: str, reader: tuple[Any, ...], expected: object) -> 
         ("0", KES, "more than 0"), ("0.30000000000000004", KES, "at most 2 decimals"), ("1.5", UGX, "no decimals"),
         ("92233720368547758.08", KES, "must be at most"), ("null", KES, "is required"),
         ('"12"', ("phone", "KES"), "mobile number"), ("8", ("integer", 1, 7), "from 1 to 7"),
-        ("true", ("integer", 1, 7), "whole number"), ("1", ("boolean",), "true or false"), ("5", ("text",), "a text"),
+        ("true", ("integer", 1, 7), "whole number"), ("1", ("boolean",), "true or false"), ("5", ("text",), "a string"),
         ('"GBP"', ("currency",), "one of KES"), ('"soon"', ("time_ns",), "a time such as"),
         ('"9999-01-01"', ("time_ns",), "in the years"), ("[]", ("object",), "a JSON object"),
     ],

@@ -10,7 +10,7 @@ from node.backups.catalog import Retention
 from node.backups.storing import remove_outdated, store_copy
 from node.service.rpc.metrics import StorageCollector
 from node.storage.books.verify import VerifyReport
-from node.storage.disk.room import Free, Room
+from node.storage.disk.free_space import FreeBytes, SpaceLevel
 from node.storage.manifest import BackupError
 from tests.backups.sites import START_S, empty_site, go_on, site_with_people, stored
 from tests.service.one_node import OneNode
@@ -18,7 +18,7 @@ from tests.service.one_node import OneNode
 
 def reported_hours(site):
     registry = CollectorRegistry()
-    registry.register(StorageCollector(SimpleNamespace(free=Free(7, 8, 9), room=Room.LOW), site.data_folder))
+    registry.register(StorageCollector(SimpleNamespace(free=FreeBytes(7, 8, 9), room=SpaceLevel.LOW), site.data_folder))
     names = ("kibubu_backup_timestamp_seconds", "kibubu_backup_checked_timestamp_seconds")
     return {(registry.get_sample_value(name) - START_S) // 3_600 for name in names}
 
@@ -31,7 +31,7 @@ def test_the_fresh_upload_of_a_node_that_is_cut_off_is_old(site, tmp_path):
     assert (reported_hours(site), reported_hours(cut_off)) == ({4}, {0})
 
 
-@pytest.mark.parametrize("reason", ["no route", "is damaged", "was uploaded", "are not right"])
+@pytest.mark.parametrize("reason", ["no route", "is damaged", "the uploaded ledger", "failed verification"])
 def test_a_copy_that_fails_does_not_count(site, monkeypatch, reason):
     first = stored(site)
     go_on(site, hour=4)
@@ -48,8 +48,8 @@ def test_a_copy_that_fails_does_not_count(site, monkeypatch, reason):
     faults = {
         "no route": (site.store, "upload", no_route),
         "is damaged": (site.store, "download", damaged),
-        "was uploaded": (site.store, "download", lambda _, folder: download(first.id, folder)),
-        "are not right": ("node.backups.storing.LedgerStore.verify", lambda _: VerifyReport(problems=["a sum"])),
+        "the uploaded ledger": (site.store, "download", lambda _, folder: download(first.id, folder)),
+        "failed verification": ("node.backups.storing.LedgerStore.verify", lambda _: VerifyReport(problems=["a sum"])),
     }
     monkeypatch.setattr(*faults[reason])
     with pytest.raises(BackupError, match=reason):
@@ -61,7 +61,7 @@ def test_a_copy_that_fails_does_not_count(site, monkeypatch, reason):
 
 
 def test_a_stopped_or_empty_node_stores_nothing(site, tmp_path):
-    with pytest.raises(BackupError, match="n1 does not run"):
+    with pytest.raises(BackupError, match="n1 is not running"):
         store_copy(site)
     joining = empty_site(tmp_path / "new", site.store)
     OneNode(joining.data_folder / "ledger").store.close()

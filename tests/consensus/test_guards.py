@@ -15,9 +15,9 @@ from node.consensus.contract import LogEntry, ProposalOutcome, ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.frames import decode, encode
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError
 from node.consensus.messages import Append, AppendReply, Message, PreVoteGrant, RequestVote, Vote
 from node.consensus.proposals import Proposal, Proposals
-from node.consensus.seams import ConsensusConfig, FatalRaftError
 from tests.consensus.canaries import (
     AppliesFromTheStart,
     CommitsOldTerms,
@@ -218,7 +218,7 @@ def test_conflict_is_truncated_and_replaced() -> None:
 def test_contradiction_of_a_committed_entry_is_fatal() -> None:
     node = Alone()
     node.tell("b", Append(1, 0, 0, 0, 3, 0, entries(1, b"1", b"2", b"3")))
-    with pytest.raises(FatalRaftError, match="contradicts committed entry 2"):
+    with pytest.raises(FatalRaftError, match="conflicts with committed entry 2"):
         node.tell("c", Append(2, 0, 1, 1, 0, 0, entries(2, b"two")))
 
 
@@ -326,7 +326,7 @@ def test_nothing_is_applied_before_it_is_durable() -> None:
     core._receive("b", Append(1, 0, 0, 0, 2, 0, entries(1, b"1", b"2")))
     core.applier.apply_committed()
     assert (core.raft.commit_index(), node.state.applied_position) == (2, 0)
-    core.promises.flush(core.raft.term())
+    core.acks.flush(core.raft.term())
     core.applier.apply_committed()
     assert node.state.data() == [b"1", b"2"]
 
@@ -359,7 +359,7 @@ def test_state_behind_the_start_of_the_log_is_refused() -> None:
     node.tell("b", Append(1, 0, 0, 0, 3, 0, entries(1, b"1", b"2", b"3")))
     node.log.compact(2)
     node.log.sync()
-    with pytest.raises(FatalRaftError, match="cannot be continued"):
+    with pytest.raises(FatalRaftError, match="cannot be brought up to date"):
         Alone(disk=node.disk)
 
 

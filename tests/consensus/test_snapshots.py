@@ -9,8 +9,8 @@ import pytest
 
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import SafeRaft
+from node.consensus.interfaces import ConsensusConfig, InstallSnapshotNow, SnapshotInfo
 from node.consensus.messages import Append, SnapshotChunk, SnapshotOffer, SnapshotRequest
-from node.consensus.seams import ConsensusConfig, InstallSnapshotNow, SnapshotInfo
 from tests.consensus.canaries import CompactsBeyondDurable
 from tests.consensus.harness import Cluster, SimDisk, SimLog
 from tests.consensus.test_guards import Alone, entries
@@ -235,7 +235,7 @@ def test_what_only_the_log_holds_is_not_compacted(core_class: type[SafeRaft], lo
     for node in cluster.ids:
         cluster.crash(node)
     if lost:
-        with pytest.raises(Exception, match="cannot be continued"):
+        with pytest.raises(Exception, match="cannot be brought up to date"):
             cluster.restart("a")
         return
     cluster.finish()

@@ -26,11 +26,11 @@ def test_the_shipped_model_is_the_cards() -> None:
 
 def test_the_shipped_model_finds_a_drain_and_lets_a_shopper_pass() -> None:
     """In a town with another seed than the one it was trained in."""
-    model, town = load_model(SHIPPED), simulate(10_000, 30, 99)
-    scored = model.score(town.features)
-    late = town.times_ns > np.quantile(town.times_ns, 0.3)  # the windows have filled
+    model, population = load_model(SHIPPED), simulate(10_000, 30, 99)
+    scored = model.score(population.features)
+    late = population.times_ns > np.quantile(population.times_ns, 0.3)  # the windows have filled
     held = (scored.decisions != FraudDecision.ALLOW) & late
-    honest, drained = late & (town.typology == 0), late & (town.typology == Typology.TAKE_OVER)
+    honest, drained = late & (population.typology == 0), late & (population.typology == Typology.TAKE_OVER)
     assert held[drained].mean() > 0.4
     assert held[honest].mean() < 0.01
     assert scored.challenges[honest].mean() < 0.01
@@ -59,7 +59,7 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
     [
         ({"model_sha256": "0" * 64}, "another model"),
         ({"feature_schema": 1}, "trained on other features"),
-        ({"format": "paysim"}, "a node does not compute its features"),
+        ({"format": "paysim"}, "whose features a node does not compute"),
         ({"platt": None}, "platt: missing"),
         ({"platt": [1]}, "platt: must be two numbers"),
         ({"platt": [float("nan"), 0]}, "platt: must be two numbers"),
@@ -67,7 +67,7 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
         ({"costs": {"loss_share": 9}}, "loss_share: must be at most 1"),
         ({"golden": {"rows": [[1, 2]], "raw": [1]}}, r"golden\.rows: must be rows of"),
         ({"golden": {"rows": [ROW], "raw": []}}, r"golden\.raw: must be one number a row"),
-        ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees says otherwise"),
+        ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees scored the test rows differently"),
         ({"drift": {}}, "drift: must have every feature"),
         ({"drift": 3}, "drift: must have every feature"),
         (

@@ -20,7 +20,7 @@ from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from fraud import reading_apart
 from fraud.model import SHIPPED, ModelError, load_model, sha256_of
-from fraud.reading_apart import load_apart
+from fraud.reading_apart import load_checked_in_subprocess
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger import features
 
@@ -112,7 +112,7 @@ def test_what_is_no_model_is_refused_and_the_old_one_goes_on(sidecar: Sidecar, t
     assert isinstance(error, grpc.RpcError)
     assert error.code() is grpc.StatusCode.FAILED_PRECONDITION  # type: ignore[attr-defined]
     assert "model_dir: " in error.details()  # type: ignore[attr-defined]
-    assert {"foreign": "has 5 features, must have", "other card": "the card is of another model"}.get(
+    assert {"foreign": "has 5 features, must have", "other card": "the card belongs to another model"}.get(
         how, "model.cbm: "
     ) in error.details()  # type: ignore[attr-defined]
     assert scored_meanwhile > 5, "payments waited for a model to be read"
@@ -128,7 +128,7 @@ def test_the_file_under_a_running_sidecar_is_overwritten(sidecar: Sidecar) -> No
     (sidecar.models / "model.cbm").write_bytes(b"CBM1" + bytes(1_000))
     assert sidecar.score() == before
     error = sidecar.load(sidecar.models).exception()
-    assert "the card is of another model than model.cbm" in error.details()  # type: ignore[union-attr]
+    assert "the card belongs to another model than model.cbm" in error.details()  # type: ignore[union-attr]
     shutil.copyfile(SHIPPED / "model.cbm", sidecar.models / "model.cbm")
     assert sidecar.load(sidecar.models).result().model_sha256 == sha256_of(SHIPPED / "model.cbm")
     assert sidecar.score() == before
@@ -140,17 +140,19 @@ def test_a_file_that_brings_the_reader_down_is_named_damaged(tmp_path: Path, mon
     (tmp_path / "python").chmod(0o755)
     with monkeypatch.context() as patched:
         patched.setattr(reading_apart.sys, "executable", str(tmp_path / "python"))
-        with pytest.raises(ModelError, match=r"model\.cbm: is damaged: reading it ended the reader \(status -11\)"):
-            load_apart(SHIPPED)
+        with pytest.raises(
+            ModelError, match=r"model\.cbm: is damaged: the process that read it crashed \(status -11\)"
+        ):
+            load_checked_in_subprocess(SHIPPED)
     shutil.copytree(SHIPPED, tmp_path / "big")
     with monkeypatch.context() as patched:
         patched.setattr(reading_apart, "FILE_BYTES_MAX", (SHIPPED / "card.json").stat().st_size - 1)
         with pytest.raises(ModelError, match=r"card\.json: must be at most"):
-            load_apart(tmp_path / "big")
+            load_checked_in_subprocess(tmp_path / "big")
 
 
 def test_read_apart_is_the_same_model() -> None:
-    ours, apart = load_model(SHIPPED), load_apart(SHIPPED)
+    ours, apart = load_model(SHIPPED), load_checked_in_subprocess(SHIPPED)
     rows = np.tile(ROWS, (20, 1))
     assert np.array_equal(ours.trees.raw(rows), apart.trees.raw(rows))
     assert np.array_equal(ours.trees.contributions(rows), apart.trees.contributions(rows))

@@ -17,7 +17,7 @@ from fraud.serve import build_server
 from kibubu_admin.access import certificates
 from kibubu_admin.access.certificates import ensure_certificates, write_secret
 from kibubu_client import Client
-from kibubu_client.channels import TO_SIDECAR, Shown
+from kibubu_client.channels import TO_SIDECAR, TlsIdentity
 from kibubu_client.tls_source import TlsFiles, source_of
 from node.service.fraud.client import FraudClient
 from node.service.rpc.metrics import NodeMetrics
@@ -66,15 +66,15 @@ def test_bad_files_leave_the_former_ones_in_use_and_are_logged_once(
         return (folder / f"{name}.crt").read_bytes(), (folder / f"{name}.key").read_bytes()
 
     for problem, contents in {
-        "tls.cert: holds no whole": (good.ca, good.cert[:300], good.key),
-        "tls.key: holds no whole": (good.ca, good.cert, b""),
+        "tls.cert: contains no complete": (good.ca, good.cert[:300], good.key),
+        "tls.key: must contain a complete": (good.ca, good.cert, b""),
         "tls.ca: ": (good.ca + other_ca[:300], good.cert, good.key),
         "does not belong": (good.ca, good.cert, pair("old/node-b")[1]),
-        "ended on 2022": (good.ca, *pair("2020/node-a")),
-        "begins only at 2090": (good.ca, *pair("2090/node-a")),
-        "is that of edge/a": (good.ca, *pair("old/edge-a")),
-        "is that of node/b": (good.ca, *pair("old/node-b")),
-        "no authority in tls.ca": (other_ca, good.cert, good.key),
+        "expired on 2022": (good.ca, *pair("2020/node-a")),
+        "not valid until 2090": (good.ca, *pair("2090/node-a")),
+        "was issued to edge/a": (good.ca, *pair("old/edge-a")),
+        "was issued to node/b": (good.ca, *pair("old/node-b")),
+        "not signed by any CA in tls.ca": (other_ca, good.cert, good.key),
     }.items():
         caplog.clear()
         for path, content in zip((files.ca, files.cert, files.key), contents, strict=True):
@@ -91,7 +91,7 @@ async def test_no_score_is_lost_and_a_stream_of_the_dropped_authority_ends(folde
     config = FraudConfig("127.0.0.1:0", "127.0.0.1:0", own.ca, own.cert, own.key, SHIPPED)
     server, _, port = build_server(config, load_model(SHIPPED), CollectorRegistry())
     await server.start()
-    address, stale = f"127.0.0.1:{port}", Shown(mounted(folder, "node-b"))
+    address, stale = f"127.0.0.1:{port}", TlsIdentity(mounted(folder, "node-b"))
     client = FraudClient(address, mine.ca, mine.cert, mine.key, 60_000, NodeMetrics(CollectorRegistry()))
     connecting = asyncio.create_task(client.keep_connected())
     async with grpc.aio.secure_channel(address, stale.channel_credentials(), stale.options(TO_SIDECAR)) as channel:
@@ -106,7 +106,7 @@ async def test_no_score_is_lost_and_a_stream_of_the_dropped_authority_ends(folde
                 assert await client.score(ROWS) is not None
             assert await client.score(ROWS) is not None
         await stream.write(request(ROWS))
-        with pytest.raises(grpc.aio.AioRpcError, match="authority was dropped"):
+        with pytest.raises(grpc.aio.AioRpcError, match="is no longer trusted"):
             await stream.read()
     connecting.cancel()
     await client.close()

@@ -1,4 +1,4 @@
-"""C2B: a business validates what customers are about to pay it, and hears of what they have paid."""
+"""Implements Daraja's C2B API, in which a business validates incoming payments and receives their confirmations."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from api_edge.amounts import amount_text
 from api_edge.callback_addresses import URL_CHARACTERS_MAX
+from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
 from api_edge.dialects.daraja.context import choice, own_account, timestamp
 from api_edge.dialects.daraja.stk import ACCOUNT_KINDS
 from api_edge.fields import Fields
@@ -16,7 +17,6 @@ from api_edge.json_body import read_json
 from api_edge.limits import JSON_VALUES_MAX
 from api_edge.refusals import RefusedError
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Rendered, Response, json_bytes, json_response
 
 
 async def register(request: Request) -> Response:
@@ -55,12 +55,12 @@ async def simulate(request: Request) -> Response:
 
 
 def _accepted(description: str) -> Response:
-    """The missing letter is Daraja's."""
+    """Return a success response. The misspelling `OriginatorCoversationID` is Daraja's own."""
     answer = {"OriginatorCoversationID": str(uuid.uuid4()), "ResponseCode": "0", "ResponseDescription": description}
     return json_response(200, answer)
 
 
-def callback(event: Event) -> Rendered:
+def callback(event: Event) -> RenderedCallback:
     is_paid = event.HasField("confirmation")
     payment = event.confirmation if is_paid else event.validation
     first_name, *other_names = payment.payer_name.split() or [""]
@@ -79,7 +79,7 @@ def callback(event: Event) -> Rendered:
         "MiddleName": " ".join(other_names[:-1]),
         "LastName": "".join(other_names[-1:]),
     }
-    return Rendered(json_bytes(body))
+    return RenderedCallback(json_bytes(body))
 
 
 def read_validation(body: bytes) -> Verdict | None:

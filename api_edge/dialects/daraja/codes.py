@@ -1,4 +1,4 @@
-"""Refusals in Daraja's two vocabularies: the error of a request, and the result of what was accepted."""
+"""Translates refusals into Daraja's error codes, for refused requests, and result codes, for accepted ones."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Refusal
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_PENDING, Operation
 
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.daraja.context import Kind
-from api_edge.refusals import renamed, status_of
+from api_edge.refusals import refusal_message, status_of
 from api_edge.request import Request
-from api_edge.seam import Response, json_response
 
 STILL_PENDING, OTHER_FAILURE = 4999, 9999
 _ERRORS = {
@@ -64,7 +64,7 @@ _FIELDS_OF_KINDS = {
 
 
 def refuse(refusal: Refusal, request: Request) -> Response:
-    """The HTTP status is the usual one, also where Daraja's code begins with 500."""
+    """Return a Daraja error response. The HTTP status is the standard one even if Daraja's code begins with 500."""
     kind = next((kind for kind in _FIELDS_OF_KINDS if f"/mpesa/{kind}" in request.path), "")
     sentence = _sentence(refusal, kind)
     code, title = _ERRORS.get(refusal.reason, ("400.002.02", ""))
@@ -76,7 +76,7 @@ def refuse(refusal: Refusal, request: Request) -> Response:
 
 
 def result_of(operation: Operation, kind: Kind) -> tuple[int | str, str]:
-    """ResultCode and ResultDesc."""
+    """Return an operation's ResultCode and ResultDesc."""
     if operation.state == STATE_COMPLETED:
         return 0, "The service request is processed successfully."
     if operation.state == STATE_PENDING:
@@ -90,4 +90,4 @@ def result_of(operation: Operation, kind: Kind) -> tuple[int | str, str]:
 
 
 def _sentence(refusal: Refusal, kind: str) -> str:
-    return renamed(refusal, _FIELDS | _FIELDS_OF_KINDS.get(kind, {}))
+    return refusal_message(refusal, _FIELDS | _FIELDS_OF_KINDS.get(kind, {}))

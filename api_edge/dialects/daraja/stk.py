@@ -1,4 +1,4 @@
-"""STK push: a request to pay, which the customer answers with the PIN."""
+"""Implements STK push: a request to pay, which the customer approves with the PIN."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_CO
 
 from api_edge.amounts import amount_number
 from api_edge.callback_addresses import URL_CHARACTERS_MAX
+from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
 from api_edge.dialects.daraja.codes import result_of
 from api_edge.dialects.daraja.context import (
     DarajaContext,
@@ -23,9 +24,8 @@ from api_edge.dialects.daraja.context import (
 from api_edge.dialects.daraja.repeats import given_key, is_retry_of_push, submit_once
 from api_edge.fields import Fields
 from api_edge.request import Request
-from api_edge.seam import Rendered, Response, json_bytes, json_response
 
-_ORDER_EXPIRE_S = 60  # retries are compared by the order, so the edge's setting is passed beside it
+_ORDER_EXPIRE_S = 60  # fixed, because retries are compared by their order; the configured expiry is passed separately
 ACCOUNT_KINDS = {"CustomerPayBillOnline": "paybill", "CustomerBuyGoodsOnline": "till"}
 _SUCCESS = "Success. Request accepted for processing"
 ACCEPTED = {"ResponseCode": "0", "ResponseDescription": _SUCCESS, "CustomerMessage": _SUCCESS}
@@ -75,12 +75,12 @@ async def query(request: Request) -> Response:
     operation_id = operation_id_in(fields.text("CheckoutRequestID"))
     operation = await request.operation(operation_id=operation_id) if operation_id else Operation()
     if (operation.dialect, operation.context) != (request.dialect, _CONTEXT):
-        raise fields.invalid("CheckoutRequestID", "must be one that a push was answered with")
+        raise fields.invalid("CheckoutRequestID", "must be the ID that an STK push returned")
     code, description = result_of(operation, "stk")
     return json_response(200, FOUND | _ids(operation) | {"ResultCode": str(code), "ResultDesc": description})
 
 
-def callback(operation: Operation) -> Rendered:
+def callback(operation: Operation) -> RenderedCallback:
     code, description = result_of(operation, "stk")
     result: dict[str, Any] = {**_ids(operation), "ResultCode": code, "ResultDesc": description}
     result["AccountReference"] = operation.order.pay.reference
@@ -94,7 +94,7 @@ def callback(operation: Operation) -> Rendered:
             {"Name": "PhoneNumber", "Value": int(operation.order.pay.payer.number)},
         ]
         result["CallbackMetadata"] = {"Item": items}
-    return Rendered(json_bytes({"Body": {"stkCallback": result}}))
+    return RenderedCallback(json_bytes({"Body": {"stkCallback": result}}))
 
 
 def _ids(operation: Operation) -> dict[str, str]:

@@ -18,11 +18,11 @@ from typing import NamedTuple
 from node.ledger import ruleset
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START, chain_hash
-from node.storage.archive import files, secrecy
+from node.storage.archive import encryption, files
 from node.storage.archive.catalog import Segment
 from node.storage.batch_codec import chain_hash_of, decode_batch, timestamp_of
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.host import free_bytes
 
 SEGMENT_BYTES = 32 << 20  # a segment ends with the stored batch that reaches this size
@@ -131,7 +131,9 @@ class Mover:
         Under later rules, nodes refuse peers of release 0.1.0, so no such peer can be sent a ledger with an archive.
         """
         if self._db.document(ruleset.KIND, ruleset.KEY) is None:
-            raise NotMovedError("a node may still run release 0.1.0, which cannot read an archive: upgrade all first")
+            raise NotMovedError(
+                "a node may still run release 0.1.0, which cannot read an archive: upgrade all nodes first"
+            )
 
     def _write(self, draft: _Draft) -> Segment:
         self._check_rules()
@@ -153,7 +155,7 @@ class Mover:
         from node.storage.archive.tables import TablesWriter
 
         values = [value for group in draft.groups for value in group]
-        key = secrecy.key_of(values)
+        key = encryption.key_of(values)
         entries, tables = EntriesWriter(draft.first, draft.previous_hash, key), TablesWriter(self._store.first_seen)
         for group in draft.groups:
             entries.add_group(group)
@@ -181,14 +183,20 @@ class Mover:
         """Raise NotMovedError unless twice the reserve would stay free, so that the node keeps taking payments."""
         free, needed = free_bytes(self._folder.parent), size + 2 * self._reserve_bytes
         if free < needed:
-            raise NotMovedError(f"{self._folder} has no room: {needed >> 20:,} MiB must be free, {free >> 20:,} are")
+            raise NotMovedError(
+                f"{self._folder} has too little free space: {needed >> 20:,} MiB are needed, and "
+                f"{free >> 20:,} MiB are free"
+            )
 
     def _read_back(self, segment: Segment, draft: _Draft) -> None:
         self._check_files(segment)
         for number, values in enumerate(draft.groups):
             group = self._db.archive.group(segment, number)
             if [group.batch(position) for position in group.positions] != values:
-                raise NotMovedError(f"{segment.files[0].name} does not give back the entries that were written")
+                raise NotMovedError(
+                    f"the entries read back from {segment.files[0].name} differ from those that were written; "
+                    "nothing was deleted"
+                )
             self._pause()
 
     def _check_files(self, segment: Segment) -> None:

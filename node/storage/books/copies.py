@@ -11,7 +11,7 @@ from typing import Any
 import lmdb
 
 from node.storage.books.scrub import Database, Scrubber
-from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.checksums import DamagedDataError
 
 Formats = tuple[tuple[bytes, ...], ...]  # the database names of each ledger format, newest format first
 CHECK_BYTES_PER_S = 256 << 20  # throttled for payments' sake; each entry counts one extra KiB
@@ -26,7 +26,9 @@ class Copy:
             found = set(cursor.iternext(values=False))
         names = next((names for names in formats if found >= set(names)), None)
         if names is None:
-            raise DamagedDataError(f"a copy of the ledger lacks databases; it has {len(found)}")
+            raise DamagedDataError(
+                f"a copy of the ledger lacks databases that its format requires; it has only {len(found)}"
+            )
         self._databases = {name.decode(): env.open_db(name, create=False) for name in names}
 
     @contextmanager

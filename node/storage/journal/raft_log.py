@@ -23,7 +23,7 @@ from pathlib import Path
 
 from node.storage.disk.host import SYSTEM_HOST, FolderInUseError, Host
 from node.storage.journal.errors import RaftLogCorruptError, RaftLogError, RaftLogIdentityError
-from node.storage.journal.groups import Group, Place, State
+from node.storage.journal.groups import Group, GroupLocation, State
 from node.storage.journal.identity import key_of
 from node.storage.journal.index import LogIndex
 from node.storage.journal.member import Member, MemberRecordError, decode_member, encode_member
@@ -129,7 +129,7 @@ class RaftLog:
 
     def read(self, first: int, count_max: int, bytes_max: int) -> list[tuple[int, bytes]]:
         if first <= self.base_index:
-            raise RaftLogError(f"entry {first} was compacted away; the journal starts behind {self.base_index}")
+            raise RaftLogError(f"entry {first} was compacted away; the journal starts after {self.base_index}")
         last = min(self.last_index, first + count_max - 1)
         entries = self._read_disk(first, min(last, self._memory_first - 1), bytes_max)
         bytes_max -= sum([len(data) for _, data in entries])
@@ -306,7 +306,7 @@ class RaftLog:
             self._member_encoded = encode_member(self.member)
         return self._member_encoded
 
-    def _index_group(self, first: int, last: int, place: Place) -> None:
+    def _index_group(self, first: int, last: int, place: GroupLocation) -> None:
         self._index.cut(first)
         if last >= first:
             self._index.add(first, last, place)
@@ -343,7 +343,7 @@ class RaftLog:
             if group.number != number + 1:
                 self._forget_all()
             elif group.first > max(self.last_index, group.state.base_index) + 1:
-                raise RaftLogCorruptError(f"entry {group.first} follows entry {self.last_index}")
+                raise RaftLogCorruptError(f"the journal has a gap: entry {group.first} follows entry {self.last_index}")
             self._load_group(group)
             number, member = group.number, group.state.member
         if member:
@@ -372,7 +372,8 @@ class RaftLog:
             raise RaftLogCorruptError(f"entries {self.base_index + 1} to {first - 1} are missing")
         if self.commit_index > self.last_index or self.term < self.last_term:
             raise RaftLogCorruptError(
-                f"commit {self.commit_index}, term {self.term} do not fit last entry {self.last_index}/{self.last_term}"
+                f"commit {self.commit_index} and term {self.term} are inconsistent with the last entry, "
+                f"{self.last_index} of term {self.last_term}"
             )
 
     def _adopt(self, old: OldJournal) -> None:

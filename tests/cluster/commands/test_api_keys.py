@@ -68,7 +68,7 @@ async def test_the_life_of_a_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
     await run(f"key withdraw {key_id}")
     assert "error" in await at_edge(rotated)
     assert [key_id in await run(line) for line in ("key list", "key list --withdrawn")] == [False, True]
-    assert "withdrawn for ever" in await run(f"key rotate {key_id}", fails=True)
+    assert "is revoked and cannot be used again" in await run(f"key rotate {key_id}", fails=True)
 
 
 async def test_mistakes_and_a_second_operator(api: Api) -> None:
@@ -92,7 +92,7 @@ async def test_an_operator_is_the_second_person(api: Api) -> None:
     await run(f"approval approve {line.split()[0]} --as amina", fails=True)
     assert "approved by baraka" in await run(f"approval approve {line.split()[0]} --as baraka")
     await api.until(lambda: api.town.balance(api.customer.account) == 1_500_000)
-    assert await run("approval list duka") == "nothing waits\n"
+    assert await run("approval list duka") == "No approvals are pending.\n"
 
 
 async def test_a_node_without_the_service_is_named_as_older(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,7 +124,7 @@ async def test_a_new_key_and_its_account_get_the_safe_settings_which_can_be_chan
 
 async def test_an_operator_lists_and_cancels_a_mandate(api: Api) -> None:
     submission = Submission(credential=api.credential, idempotency_key="1", order=asking(api.customer))
-    await api.app.frame.edge.client.submit_operation(submission)
+    await api.app.pipeline.edge.client.submit_operation(submission)
     consent_id, kind, state, *_ = (await run("consent list duka")).split()
     assert (kind, state) == ("mandate", "waiting")
     assert "no such mandate" in await run(f"consent cancel soko {consent_id}", fails=True)
@@ -135,7 +135,7 @@ async def test_an_operator_lists_and_cancels_a_mandate(api: Api) -> None:
 
 async def test_a_batch_that_awaits_approval_is_listed_with_its_payer_and_start(api: Api) -> None:
     order = batch(row(api.customer), start_time_ns=api.town.now_ns + 86_400 * 10**9)
-    await api.app.frame.edge.client.submit_operation(
+    await api.app.pipeline.edge.client.submit_operation(
         Submission(credential=api.credential, idempotency_key="1", order=order)
     )
     assert f"(till:{api.shop.number}) in a batch of 1 rows, paid from 20" in await run("approval list")

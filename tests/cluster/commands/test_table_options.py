@@ -92,7 +92,7 @@ async def test_the_same_file_saved_another_way_pays_nobody_twice(books: Books, t
     books.now_ns += 2 * DAY_NS
     await submit(saved(tmp_path, HEAD + "254712000002,600.00,NO?L", "utf-16"), "b")
     said = await kibubu("bulk", "approve", "b", "--as", "baraka", "--refuse-repeats", fails=True)
-    monkeypatch.setattr("cluster.operations.document_preview.somebody_is_there", lambda: True)
+    monkeypatch.setattr("cluster.operations.document_preview.is_interactive", lambda: True)
     assert "paid twice" in await kibubu("bulk", "approve", "b", "--as", "baraka", "--yes", fails=True)
     assert "row 1, KES 600.00 to 254712000002: batch a pays this person already, in row 2" in said
     assert got(books) == [500, 600, 0]
@@ -148,12 +148,12 @@ async def test_what_the_approver_sees(books: Books, tmp_path: Path, monkeypatch:
     said = await kibubu("bulk", "review", "nov", "--csv", tmp_path / "all.csv")
     for text in (
         "nov: 3 rows", "to pay: KES 6,140.00 and fees of KES 20.00; the account has KES 98,835.00",
-        "Otieno 6,000.00 November salary Otieno", "[/b]", "2 rows are for somebody who has several",
+        "Otieno 6,000.00 November salary Otieno", "[/b]", "2 rows are for payees who appear more than once",
         "against KES 1,100.00 paid by oct: 1 another amount, 2 new, 1 no longer paid", "Otieno 600.00 6,000.00",
     ):  # fmt: skip
         assert text in said
     assert "Wanjiku,500.00,0.00,no longer paid" in (tmp_path / "all.csv").read_text("utf-8")
-    monkeypatch.setattr("cluster.operations.document_preview.somebody_is_there", lambda: True)
+    monkeypatch.setattr("cluster.operations.document_preview.is_interactive", lambda: True)
     assert "approve KES 6,140.00 [y/N]" in await kibubu("bulk", "approve", "nov", "--as", "baraka", fails=True)
     assert got(books) == [550, 600, 0]
 
@@ -167,8 +167,8 @@ async def test_tiers_and_accounts(books: Books, tmp_path: Path) -> None:
     said = await kibubu("account", "import", file, fails=True)
     for problem in ("3, phone: is the number of 'Wanjiku'", "4, tier: there is no tier 2 in KES", "5, tier: missing"):
         assert problem in said
-    assert "1 accounts opened, 0 were" in await kibubu("account", "import", file, "--errors", copy)
-    assert "1 accounts opened, 1 were" in await kibubu("account", "import", file, "--errors", copy, "--tier", 1)
+    assert "1 accounts opened, 0 already" in await kibubu("account", "import", file, "--errors", copy)
+    assert "1 accounts opened, 1 already" in await kibubu("account", "import", file, "--errors", copy, "--tier", 1)
     assert "Nakato" in await kibubu("account", "freeze", "0772 000 001")
     assert books.node.store.account_by_handle(800, "msisdn", "256772000001")
 

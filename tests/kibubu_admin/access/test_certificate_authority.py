@@ -14,12 +14,12 @@ from cryptography import x509
 from cluster.cli import main
 from cluster.operations import lifecycle
 from cluster.setup.config_files import CERTIFIED
-from kibubu_admin.access.certificate_authority import CertificateError, signing, trusted
+from kibubu_admin.access.certificate_authority import CertificateError, signing_authority, trusted
 from kibubu_admin.access.certificates import ensure_certificates, renew_authority, tls_paths
 from kibubu_admin.layout import Layout
 from kibubu_admin.nodes.services import ClusterError
 from kibubu_client import TlsFiles
-from kibubu_client.channels import TO_NODE, Shown, server_credentials
+from kibubu_client.channels import TO_NODE, TlsIdentity, server_credentials
 from tests.kibubu_admin.access.test_certificates import files
 from tests.kibubu_client import released_certificates
 from tests.kibubu_client.test_channels import is_taken, served
@@ -45,26 +45,26 @@ def test_old_and_new_certificates_pass_for_each_others_processes(tmp_path: Path,
     ensure_certificates(new, [BARAKA])  # as each command does
     assert {name: files(new)[name] for name in before} == before
     with served(server_credentials(of(old, NODE))) as running, served(server_credentials(of(new, NODE))) as reading:
-        assert is_taken(running, Shown(of(new, BARAKA)), TO_NODE)
+        assert is_taken(running, TlsIdentity(of(new, BARAKA)), TO_NODE)
         renew_authority(new)
         assert {"node/n1", "operator/console"} <= set(ensure_certificates(new, [NODE, CONSOLE, BARAKA]))
         for node in (running, reading):
             for folder, who in ((old, CONSOLE), (new, CONSOLE), (new, BARAKA)):
-                assert is_taken(node, Shown(of(folder, who)), TO_NODE), (folder, who)
+                assert is_taken(node, TlsIdentity(of(folder, who)), TO_NODE), (folder, who)
 
 
 def test_one_that_has_ended_is_renewed_while_its_processes_run(tmp_path: Path) -> None:
     old, new = made_ago(tmp_path, 830), tmp_path / "now"
-    with pytest.raises(CertificateError, match=r"ended on .*`kibubu certificates renew`"):
+    with pytest.raises(CertificateError, match=r"expired on .*`kibubu certificate renew`"):
         ensure_certificates(new, [BARAKA])
     with served(server_credentials(of(new, NODE))) as running:
-        caller = Shown(of(new, CONSOLE))
+        caller = TlsIdentity(of(new, CONSOLE))
         assert not is_taken(running, caller, TO_NODE)
         renew_authority(new)
         ensure_certificates(new, [NODE, CONSOLE])
         assert caller.renew()
         assert is_taken(running, caller, TO_NODE)
-        assert not is_taken(running, Shown(of(old, CONSOLE)), TO_NODE)
+        assert not is_taken(running, TlsIdentity(of(old, CONSOLE)), TO_NODE)
 
 
 def test_commands_at_once_make_one_authority_and_each_certificate_has_its_own_key(tmp_path: Path) -> None:
@@ -96,7 +96,7 @@ def test_what_an_operator_trusts_besides_stays_and_an_authority_of_their_own_is_
     renew_authority(tmp_path / "a")
     assert trusted(tmp_path / "a")[1] == x509.load_pem_x509_certificate(other)
     assert (
-        signing(tmp_path / "a", trusted(tmp_path / "a")[0].not_valid_before_utc).certificate
+        signing_authority(tmp_path / "a", trusted(tmp_path / "a")[0].not_valid_before_utc).certificate
         == trusted(tmp_path / "a")[0]
     )
 
@@ -107,7 +107,7 @@ def test_the_command_renews_and_so_does_up_where_nothing_runs(tmp_path: Path, mo
     environment = {"KIBUBU_HOME": str(tmp_path), "KIBUBU_PORT_BASE": "23000"}
     for name, made in (("certificates", "node/n1, node/n2, node/n3, fraud/fraud, "), ("certificate", "nothing")):
         told = CliRunner().invoke(main, [name, "renew"], env=environment)
-        assert (told.exit_code, f"made anew: {made}" in told.output) == (0, True), told.output
+        assert (told.exit_code, f"renewed: {made}" in told.output) == (0, True), told.output
 
     def nothing_more(*_: object) -> None:
         raise ClusterError("that is enough")

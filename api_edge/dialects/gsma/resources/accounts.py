@@ -1,4 +1,4 @@
-"""Accounts: registering a customer, names, status, balances, and the check of an identity."""
+"""Implements GSMA accounts: customer registration, names, status, balances and identity verification."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from kibubu.business.v1.operations_pb2 import Operation, Order
 from kibubu.customers.v1.customers_pb2 import Identity
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
@@ -15,8 +16,7 @@ from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
 from api_edge.dialects.gsma.states import has_failed
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import identifiers_of, operation_id_of, present, value_of
-from api_edge.seam import Response, json_response
+from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of, value_of
 
 IDENTITY_ID = "1"  # an account has one holder
 _ID_KINDS = {
@@ -53,7 +53,7 @@ async def create_account(call: Call) -> Response:
 
 
 async def get_account(call: Call) -> Response:
-    """An account, as far as the key may see it"""
+    """Get an account, with the details that the key may see"""
     if operation_id := operation_id_of(value_of(call.identifiers, "msisdn")):
         operation = await call.find(operation_id=operation_id)
         if operation is None or not has_failed(operation) or "identity" not in context_of(operation).echo:
@@ -77,17 +77,17 @@ async def update_identity(call: Call) -> Response:
 
 
 async def get_status(call: Call) -> Response:
-    """Whether an account can pay and be paid"""
+    """Get whether an account can pay and be paid"""
     return json_response(200, _status(await call.account(), "subStatus"))
 
 
 async def get_name(call: Call) -> Response:
-    """The name of an account's holder"""
+    """Get the name of an account's holder"""
     return json_response(200, {"name": _name(await call.account())})
 
 
 async def get_balance(call: Call) -> Response:
-    """The balance of one of the key's accounts, or of a customer who has allowed it"""
+    """Get the balance of one of the key's accounts, or of a customer who has allowed it"""
     account = await call.account(needs_balance=True)
     return json_response(200, {"accountStatus": _STATUSES[account.status][0], **_balances(account)})
 
@@ -97,7 +97,7 @@ def _registration(body: Json, msisdn: str) -> Order:
         raise malformed("identity", "must have one item: an account has one holder", "lengthError")
     holder = body["identity"][0]
     if holder.get("kycVerificationStatus", "verified") != "verified":
-        rule = "must be verified: an agent registers those whose ID it has seen"
+        rule = "must be verified: an agent may register only customers whose ID it has checked"
         raise refused(common.REASON_WRONG_STATE, "identity[0].kycVerificationStatus", rule)
     kyc = holder["identityKyc"]
     if not kyc.get("idDocument"):
@@ -133,7 +133,7 @@ def registered_account(operation: Operation) -> Json:
 
 
 def _account_object(account: pb.Account, echo: Json) -> Json:
-    """`echo` is its registration, where this business has made it."""
+    """Build the GSMA account object. `echo` is the registration request, if this business registered the account."""
     identifiers = None if account.party.number else echo.get("accountIdentifiers")
     return {
         **echo,
@@ -141,7 +141,7 @@ def _account_object(account: pb.Account, echo: Json) -> Json:
         "identity": [_identity(account, echo.get("identity", [{}])[0])],
         **_status(account, "accountSubStatus"),
         **_balances(account),
-        **present(creationDate=account.create_time_ns and time_text(account.create_time_ns)),
+        **non_empty(creationDate=account.create_time_ns and time_text(account.create_time_ns)),
     }
 
 
@@ -153,7 +153,7 @@ def _identity(account: pb.Account, echo: Json) -> Json:
         "accountRelationship": "accountholder",
         "identityKyc": echo.get("identityKyc") or {"subjectName": _name(account)},
         **({"kycLevel": holder.tier} if account.HasField("holder") else {}),
-        **present(
+        **non_empty(
             identityStatus=holder.note,
             kycVerificationStatus=_ID_CHECK_NAMES.get(holder.id_check),
             kycVerificationEntity=holder.checked_by or echo.get("kycVerificationEntity"),
@@ -165,18 +165,18 @@ def _identity(account: pb.Account, echo: Json) -> Json:
 def _name(account: pb.Account) -> Json:
     names = account.name.split()
     if account.party.kind != "msisdn" or len(names) < 2:
-        return present(fullName=account.name)
-    return present(fullName=account.name, firstName=names[0], middleName=" ".join(names[1:-1]), lastName=names[-1])
+        return non_empty(fullName=account.name)
+    return non_empty(fullName=account.name, firstName=names[0], middleName=" ".join(names[1:-1]), lastName=names[-1])
 
 
 def _status(account: pb.Account, note_field: str) -> Json:
     status, note = _STATUSES[account.status]
-    return present(accountStatus=status, **{note_field: account.status_note or note})
+    return non_empty(accountStatus=status, **{note_field: account.status_note or note})
 
 
 def _balances(account: pb.Account) -> Json:
     if not account.HasField("balance"):
-        return present(currency=account.currency)
+        return non_empty(currency=account.currency)
     return {
         "currentBalance": amount_text(account.balance.current_minor, account.currency),
         "availableBalance": amount_text(account.balance.available_minor, account.currency),

@@ -1,4 +1,4 @@
-"""What a payment would cost, and what would arrive abroad."""
+"""Implements GSMA quotations: the fee of a payment and, for an international one, the amount that arrives."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation, Order, Pay
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, refused
@@ -17,20 +18,19 @@ from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.transactions import PURPOSES, currency_abroad, fees_of
 from api_edge.dialects.gsma.states import STATUSES, dates_of, has_failed
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import minor_of, party_of, present, reference_of, value_of
-from api_edge.seam import Response, json_response
+from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, reference_of, value_of
 from kibubu_client.phones import country_of, normalised, region_of
 
 _DELIVERY = "directtoaccount"
 
 
 async def create_quotation(call: Call) -> Response:
-    """Ask for the fee of a payment, and for the rate of one that goes abroad"""
+    """Request a payment's fee and, if it is international, its exchange rate"""
     return await call.accept(GsmaContext(resource="quotation", echo=echo_of(call.body)), lambda: _order(call.body))
 
 
 async def get_quotation(call: Call) -> Response:
-    """A quotation"""
+    """Get a quotation"""
     return json_response(200, quotation_object(await call.operation("quotationReference", "quotation")))
 
 
@@ -70,7 +70,7 @@ def quotation_object(operation: Operation) -> Json:
 def _quote(operation: Operation) -> Json:
     payment = operation.transaction
     payee_currency = payment.payee_currency or payment.currency
-    return present(
+    return non_empty(
         quoteId=reference_of(operation.operation_id),
         sendingAmount=amount_text(payment.amount_minor, payment.currency),
         sendingCurrency=payment.currency,
@@ -84,6 +84,9 @@ def _quote(operation: Operation) -> Json:
 
 
 def _rate(rate: str) -> str:
-    """Empty for a rate such as 29, which the specification cannot write: it wants four characters and no last zero."""
+    """Format an exchange rate, or return "" if the specification cannot represent it.
+
+    The schema requires at least four characters and no trailing zero, which excludes a rate such as 29.
+    """
     text, schema = f"{Decimal(rate).normalize():f}", SCHEMAS["fxRate"]
     return text if len(text) >= schema["minLength"] and re.fullmatch(schema["pattern"], text) else ""

@@ -1,4 +1,4 @@
-"""What has been paid: single transactions, and an account's statement as transactions or as entries."""
+"""Implements reading GSMA transactions and statement entries, singly or as an account's statement."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.ledger.v1 import ledger_pb2 as ledger
 
 from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call, Counted, list_response
 from api_edge.dialects.gsma.errors import unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
@@ -23,9 +24,8 @@ from api_edge.dialects.gsma.resources.transactions import (
     type_of,
 )
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import identifiers_of, operation_id_of, present
+from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of
 from api_edge.request import raise_refusal
-from api_edge.seam import Response, json_response
 
 _STATES = {
     "completed": ledger.LINE_STATE_PAID,
@@ -38,22 +38,22 @@ _OF_AN_ENTRY = SCHEMAS["responseStatementEntries"]["properties"]
 
 
 async def get_transaction(call: Call) -> Response:
-    """A transaction, by its reference or its receipt"""
+    """Get a transaction by its reference or receipt"""
     return json_response(200, await _transaction(call))
 
 
 async def get_entry(call: Call) -> Response:
-    """An entry of a statement, by its reference or its receipt"""
+    """Get a statement entry by its reference or receipt"""
     return json_response(200, _as_entry(await _transaction(call)))
 
 
 async def list_transactions(call: Call) -> Response:
-    """The transactions in an account's statement, newest first"""
+    """List an account's transactions, newest first"""
     return list_response(*await _statement(call, "transactionType"))
 
 
 async def list_entries(call: Call) -> Response:
-    """An account's statement, newest first"""
+    """List an account's statement entries, newest first"""
     transactions, page = await _statement(call, "displayType")
     return list_response([_as_entry(transaction) for transaction in transactions], page)
 
@@ -81,7 +81,10 @@ async def _statement(call: Call, type_field: str) -> tuple[list[Json], Counted]:
 
 
 async def operations_of(call: Call, entries: Sequence[Entry]) -> list[Operation | None]:
-    """For each entry, the operation that has the caller's own references. The client joins the look-ups."""
+    """Return each entry's operation, which holds the caller's own references, or None.
+
+    The client batches the lookups.
+    """
 
     async def of_entry(entry: Entry) -> Operation | None:
         operation = await call.find(operation_id=entry.operation_id) if entry.operation_id else None
@@ -91,12 +94,15 @@ async def operations_of(call: Call, entries: Sequence[Entry]) -> list[Operation 
 
 
 def _line(entry: Entry, operation: Operation | None) -> Json:
-    """Type, status and time are the statement's, since lists are filtered by them."""
+    """Build a GSMA transaction from a statement entry and its operation, if it has one.
+
+    Type, status and time always come from the entry, because lists are filtered by them.
+    """
     shown = {
         "transactionReference": entry.entry_id,
         "debitParty": identifiers_of(entry.payer),
         "creditParty": identifiers_of(entry.payee),
-        **present(
+        **non_empty(
             descriptionText=(entry.reference or entry.description)[: SCHEMAS["descriptionText"]["maxLength"]],
             transactionReceipt=entry.receipt,
             fees=fees_of(entry.currency, account=entry.fee_minor),

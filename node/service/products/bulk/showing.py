@@ -1,4 +1,4 @@
-"""What became of rows, and what would become of them if they were paid now."""
+"""Reports the outcomes of a batch's rows, and previews what would happen if they were paid now."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from functools import partial
 from kibubu.bulk.v1 import bulk_pb2
 
 from node.ledger.statuses import PaymentStatus
-from node.payments.by_column import FEE, PAYEE
+from node.payments.fast_path import FEE, PAYEE
 from node.service.limits import BULK_SLICE_ROWS_MAX
 from node.service.payments.stages.outcome import STATUS_NAMES
 from node.service.payments.view import LedgerView
@@ -30,7 +30,7 @@ class Showing:
             tries = self._bulk.untried(stored, some)
             if len(tries) == len(some):
                 shown = [bulk_pb2.RowOutcome(row=self._bulk.message(stored, number)) for number in some]
-            else:  # their payments may have to be read from an archive
+            else:  # Their payments may have to be read from the archive.
                 tries, shown = await asyncio.to_thread(self._tried, stored, some)
             rows.update(zip(some, shown, strict=True))
             if with_prospects:

@@ -1,0 +1,210 @@
+"""Implements the simulation's ledger as compiled kernels: balances, fees and limits.
+
+The nodes' own code extracts the features before each payment and updates them after it.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from fraud.compiled import njit
+from fraud.simulate.population import (
+    AIRTIME,
+    AMOUNT,
+    COOL_DOWN_FROM_MINOR,
+    COOL_DOWN_NS,
+    CURRENCY,
+    EXACT,
+    FUNDING,
+    MODE,
+    OF_LAST_IN,
+    PAYER,
+    PIN_RESET,
+    SHARE,
+    TIME,
+    Ints,
+    Population,
+)
+from fraud.simulate.population import KIND as EVENT_KIND
+from node.ledger import features as f
+from node.ledger import fraud_stops
+from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
+from node.ledger.statuses import TransferCode
+
+BALANCE_MAX_MINOR = 50_000_000  # for a customer account
+ROUND_UNITS_MINOR = (100, 100, 1_000, 1_000, 5_000, 5_000, 10_000, 10_000, 10_000)
+TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
+_KINDS = ("send_money", "pay_till", "pay_bill", "buy_airtime")
+PRINCIPAL, AIRTIME_CODE, ISSUE = int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME), int(TransferCode.ISSUE)
+CUSTOMER, AGENT, OPEN = int(AccountKind.CUSTOMER), int(AccountKind.AGENT), int(fraud_stops.ChallengeState.OPEN)
+D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
+
+
+class PreFilter(NamedTuple):
+    """A pre-filter that selects the few honest payments that a fraud check might stop.
+
+    The other payments never leave compiled code. It holds a model's calibrated trees and makes no decisions. By default
+    it selects nothing.
+    """
+
+    from_ns: int = 1 << 62
+    odds_min: float = 0.0
+    stake_min_minor: float = 0.0  # the minimum of odds times amount
+    bias: float = 0.0
+    depths: npt.NDArray[np.uint64] = np.zeros(0, np.uint64)
+    split_features: npt.NDArray[np.uint8] = np.zeros((0, 0), np.uint8)
+    borders: npt.NDArray[np.float32] = np.zeros((0, 0), np.float32)
+    leaf_offsets: npt.NDArray[np.uint64] = np.zeros(0, np.uint64)
+    leaves: npt.NDArray[np.float64] = np.zeros(0)
+
+
+def accounts_of(population: Population) -> Ints:
+    columns = np.zeros((population.issuer + 1, COLUMN_COUNT), dtype=np.int64)
+    columns[:, f.LEDGER] = CURRENCY.number
+    columns[:, CREATED] = population.joined_ns
+    columns[1 : population.customers + 1, KIND] = CUSTOMER
+    columns[1 : population.customers + 1, PIN_SET] = population.joined_ns[1 : population.customers + 1]
+    for accounts, kind in (
+        (population.agents, AccountKind.AGENT),
+        (population.merchants, AccountKind.TILL),
+        (population.billers, AccountKind.PAYBILL),
+        (population.airtime, AccountKind.AIRTIME),
+        (population.issuer, AccountKind.ISSUANCE),
+    ):
+        columns[accounts, KIND] = kind
+    columns[1 : population.airtime, FLAGS] = AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
+    return columns
+
+
+def tariff_bands() -> Ints:
+    """Return the tariff file's bands as (kinds, bands, 3): from, to and fee in minor units, padded with zeros."""
+    table = tomllib.loads(TARIFF.read_text(encoding="utf-8"))
+    bands = [np.array([band[:3] for band in table[kind]["bands"]], dtype=np.int64) * 100 for kind in _KINDS]
+    out = np.zeros((len(bands), max(map(len, bands)), 3), dtype=np.int64)
+    for number, rows in enumerate(bands):
+        out[number, : len(rows)] = rows
+    return out
+
+
+@njit
+def _fee(bands: Any, kind: int, amount: int) -> int:
+    """Return the fee for an amount, or -1 if no band covers it."""
+    for k in range(bands.shape[1]):
+        # A band ends where the next begins: cents between two whole shillings belong to the lower one.
+        if bands[kind - 1, k, 1] and bands[kind - 1, k, 0] <= amount < bands[kind - 1, k, 1] + 100:
+            return bands[kind - 1, k, 2]
+    return -1
+
+
+@njit
+def _charge(columns: Any, bands: Any, payer: int, payee: int, kind: int, amount: int) -> int:
+    """Return the fee, or -1 if no band covers the amount.
+
+    The simulation charges only for payments between customers.
+    """
+    fee = _fee(bands, kind, amount)
+    return fee if columns[payer, KIND] == CUSTOMER and columns[payee, KIND] == CUSTOMER else min(fee, 0)
+
+
+@njit
+def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> bool:
+    """Return whether the ledger would accept the event.
+
+    If so, fill `payment` with its final amount and `row` with its features.
+    """
+    now_ns, payer, payee, kind, mode, amount, _, _ = event
+    available = columns[payer, C_POSTED] - columns[payer, D_POSTED]
+    if mode == SHARE:
+        amount = available * amount // 1_000_000
+        amount = min(amount, available - max(0, _charge(columns, bands, payer, payee, kind, amount)))
+    elif mode == OF_LAST_IN:
+        amount = columns[payer, f.LAST_IN_AMOUNT] * amount // 1_000_000
+    # Honest customers round these amounts too, so that round amounts do not identify thieves.
+    unit = ROUND_UNITS_MINOR[amount // 7 % len(ROUND_UNITS_MINOR)] if mode != EXACT and amount > 10_000 else 100
+    amount = amount // unit * unit
+    fee = _charge(columns, bands, payer, payee, kind, amount)
+    if fee < 0 or amount < 100 or amount + fee > available or payer == payee:
+        return False
+    room = BALANCE_MAX_MINOR - (columns[payee, C_POSTED] - columns[payee, D_POSTED])
+    if columns[payee, KIND] == CUSTOMER and amount > room:
+        return False
+    for field in range(len(event)):
+        payment[field] = event[field]
+    payment[AMOUNT] = amount
+    f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, row)
+    return True
+
+
+@njit
+def post(columns: Any, bands: Any, payment: Any) -> None:
+    now_ns, payer, payee, kind, _, amount, _, _ = payment
+    fee = 0 if kind == FUNDING else _charge(columns, bands, payer, payee, kind, amount)
+    columns[payer, D_POSTED] += amount + fee
+    columns[payee, C_POSTED] += amount
+    code = AIRTIME_CODE if kind == AIRTIME else PRINCIPAL
+    f.update(columns, payer, payee, amount, ISSUE if kind == FUNDING else code, now_ns)
+
+
+@njit
+def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, leaves: Any, row: Any) -> float:
+    """Sum the trees' leaves for a single row; fraud/trees.py would score eight.
+
+    Unsigned indexes avoid a wraparound check.
+    """
+    total = 0.0
+    for tree in range(np.uint64(len(depths))):
+        leaf = leaf_offsets[tree]
+        for level in range(depths[tree]):
+            leaf += np.uint64(row[features[tree, level]] > borders[tree, level]) << level
+        total += leaves[leaf]
+    return total
+
+
+@njit
+def _needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> bool:
+    payer, now_ns = payment[PAYER], payment[TIME]
+    if now_ns < pre_filter.from_ns or columns[payer, KIND] == AGENT:
+        return False
+    if fraud_stops.stops(columns[payer], now_ns) or fraud_stops.standing(columns[payer], now_ns) >= OPEN:
+        return True
+    if now_ns < columns[payer, PIN_SET] + COOL_DOWN_NS and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR:
+        return True
+    odds = np.exp(
+        pre_filter.bias
+        + _sum_of_leaves(
+            pre_filter.depths,
+            pre_filter.split_features,
+            pre_filter.borders,
+            pre_filter.leaf_offsets,
+            pre_filter.leaves,
+            row,
+        )
+    )
+    return bool(odds >= pre_filter.odds_min and odds * payment[AMOUNT] >= pre_filter.stake_min_minor)
+
+
+@njit
+def advance(columns: Any, bands: Any, events: Any, pre_filter: Any, payments: Any, rows: Any) -> tuple[int, int, bool]:
+    """Apply honest events until one needs a fraud decision.
+
+    Returns the number of events processed, the number of payments written, and whether the last payment is still
+    unposted because it needs a decision.
+    """
+    made = 0
+    for i in range(len(events)):
+        event = events[i]
+        if event[MODE] == PIN_RESET:
+            columns[event[PAYER], PIN_SET] = event[TIME]
+        elif event[EVENT_KIND] == FUNDING:
+            post(columns, bands, event)
+        elif prepare(columns, bands, event, payments[made], rows[made]):
+            if _needs_a_decision(pre_filter, columns, payments[made], rows[made]):
+                return i + 1, made + 1, True
+            post(columns, bands, payments[made])
+            made += 1
+    return len(events), made, False

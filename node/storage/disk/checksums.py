@@ -1,0 +1,30 @@
+"""Adds and verifies the checksum that every stored value carries, over its key and its content.
+
+LMDB has no checksums. A flipped bit must be detected when the value is read, or earlier by the scrubber (see scrub.py).
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from zlib_ng.zlib_ng import crc32
+
+from node.ledger.history import BrokenHistoryError
+
+CHECKSUM_BYTES = 4
+
+
+class DamagedDataError(BrokenHistoryError):
+    """Stored bytes differ from what was written. The node must stop and be rebuilt from its peers."""
+
+
+def add_checksum(key: bytes, value: bytes) -> bytes:
+    return value + crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "little")
+
+
+def verified_value(db: str, key: Any, stored: Any) -> Any:
+    """Verify a stored value's checksum and return the value without it. Raise DamagedDataError if it is wrong."""
+    value = stored[:-CHECKSUM_BYTES]
+    if len(stored) < CHECKSUM_BYTES or crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "little") != stored[-4:]:
+        raise DamagedDataError(f"{db} {bytes(key).hex()} does not match its checksum")
+    return value
