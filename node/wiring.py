@@ -317,6 +317,7 @@ class Node:
         business.add_to(services)
         self._runners += business.runners()
         for product in PRODUCTS.values():
+            view.order_makers.update(product.order_makers(business.parts, self._config))
             self._runners += product.jobs(business.parts, self._engine, self._config)
             for collector in product.collectors(business.parts):
                 self._registry.register(collector)

@@ -31,7 +31,7 @@ class Business:
     ) -> None:
         self.keys = Keys(view.store, view.key_ring.source, view.time_ns)
         self.operations = Operations(view, self.keys, pipeline.claims, admission, barrier, guard)
-        self.parts = parts = NodeParts(view, pipeline, admission, barrier, guard, self.keys, self.operations)
+        self.parts = parts = NodeParts(view, pipeline, admission, barrier, guard, self.keys, self.operations, {})
         for product in PRODUCTS.values():
             self.operations.kinds.update(product.api_orders(parts))
         self.servicers = {

@@ -16,7 +16,7 @@ from node.service.fraud.rules import LISTED_MAX, NO_LISTS
 from node.service.rpc.edge_limits import EdgeLimits
 from node.storage.disk.free_space import MAP_GIB_DEFAULT
 
-AIRTIME_PROVIDERS = ("instant", "simulated")
+AIRTIME_PROVIDERS = ("instant", "simulated", "connectors")
 
 
 def _up_to(high: int) -> Meta:
@@ -103,7 +103,10 @@ class Tariff(_Lenient, frozen=True):
 
 class Airtime(_Lenient, frozen=True):
     provider: Annotated[
-        str, one_of(AIRTIME_PROVIDERS), "Who delivers airtime. With `instant`, the operator sells it directly."
+        str,
+        one_of(AIRTIME_PROVIDERS),
+        "Who delivers airtime. `instant` only moves the money and delivers nothing, `simulated` is for development, "
+        "and `connectors` sends each purchase to a partner.",
     ] = "instant"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar, cast
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -31,6 +31,7 @@ from node.service.settings.kinds import Rule
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 Job = Coroutine[Any, Any, None]
+T = TypeVar("T")
 
 
 class NodeParts(NamedTuple):
@@ -43,6 +44,13 @@ class NodeParts(NamedTuple):
     guard: Guard
     keys: Keys
     operations: Operations
+    built: dict[object, object]  # what `shared` has built
+
+    def shared(self, build: Callable[[NodeParts], T]) -> T:
+        """Return this node's one instance of something that a product's services, jobs and metrics all use."""
+        if build not in self.built:
+            self.built[build] = build(self)
+        return cast("T", self.built[build])
 
 
 class PaymentType(NamedTuple):
@@ -88,6 +96,7 @@ class Product:
     """Everything that a product adds to the node. docs/internals/adding-a-product.md explains the fields."""
 
     payment_types: Sequence[PaymentType] = ()
+    order_makers: Callable[[NodeParts, NodeConfig], Mapping[int, OrderMaker]] = lambda parts, config: {}  # by kind
     payment_rules: Sequence[PaymentRule] = ()
     settings: Sequence[Setting] = ()
     notifications: Sequence[Notification] = ()

@@ -72,7 +72,7 @@ class Posting(Struct, frozen=True, gc=False):
     more_legs: Sequence[Leg] = ()  # These follow the default legs.
     first_id: int = 0  # The ID of the first leg, if it is not the payment's ID.
     waits_s: int = 0  # Reserve the money for this long instead of posting it.
-    waits_as: PaymentStatus = OK  # The payment's status while the money is reserved.
+    waits_as: PaymentStatus = OK  # The payment's status while the money is reserved. Alone, it sets no time-out.
     is_covered: bool = False  # The money is already reserved, so the funds check is skipped.
     command: raft_pb2.Command | None = None  # It is logged if the payment has legs.
 

@@ -6,11 +6,13 @@ import time
 from collections.abc import Callable
 
 from kibubu_client.currencies import CURRENCIES
+from node.ledger.statuses import PaymentStatus
 from node.payments.tariffs import Tariffs
 from node.service.accounts.customer_settings import KIND, NOTHING_OFFERED, settings_from
 from node.service.payments.cap_probes import CapProbes
 from node.service.payments.history import PaymentHistory
 from node.service.payments.name_lookups import NameLookups
+from node.service.payments.order import Order, Request
 from node.service.payments.parties import PaymentParties
 from node.service.payments.repeats import Repeats
 from node.service.records.in_force import InForce
@@ -31,6 +33,8 @@ class LedgerView:
         self.key_ring = KeyRing(store, pin_key)
         self.time_ns = time_ns
         self.airtime_waits = airtime_waits
+        # These replace the entries of extensions.ORDER_MAKERS, where the node's configuration asks for it.
+        self.order_makers: dict[int, Callable[[LedgerView, Request], Order | PaymentStatus]] = {}
         self.voucher_needs_number = voucher_needs_number  # An agent must enter the recipient's phone number.
         self.parties = PaymentParties(store, tariffs)
         self.past = PaymentHistory(store)

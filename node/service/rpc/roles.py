@@ -9,6 +9,7 @@ from collections.abc import Mapping, Set
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = "care", "analyst", "finance", "operations", "business"
 CONSOLE = "review"  # the console's own process, which only reads
+CONNECTOR = "connector"  # the process that calls outside partners
 STAFF = frozenset({CARE, ANALYST, FINANCE, OPERATIONS})
 APPROVERS = frozenset({FINANCE, OPERATIONS})
 ALL_METHODS = "*"
@@ -74,6 +75,6 @@ grant({
         "GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn": {BUSINESS},
     },
     "kibubu.business.v1.CourierService": {ALL_METHODS: {"api"}},
-    "grpc.health.v1.Health": {ALL_METHODS: {"operator", "edge", "api", "node", "prometheus"}},
+    "grpc.health.v1.Health": {ALL_METHODS: {"operator", "edge", "api", "node", "prometheus", CONNECTOR}},
     "grpc.reflection.v1alpha.ServerReflection": {ALL_METHODS: {"operator"}},
 })  # fmt: skip

@@ -21,14 +21,17 @@ OF_ALL_STAFF = (
     "ListApprovals GetApproval"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
+OF_OUTGOING = "ListOutgoingPayments GetOutgoingPayment"
 OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
-    "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches"
+    "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
+    f"{OF_OUTGOING} ProposeResolution GetPartnerReport"
 )
 # Written out a second time, by role, so that a new right cannot come in unseen.
 RIGHTS = {
     "review": "LookupAccounts Follow ListHeldPayments GetHeldPayment ListLabels",
-    "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain",
+    "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain "
+    + OF_OUTGOING,
     "analyst": f"{OF_ALL_STAFF} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment",
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest",
     "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys",
@@ -75,7 +78,7 @@ async def test_operators_keep_every_method_that_they_share(methods: list[str]) -
     assert not set(roles.ROLES_BY_METHOD) - set(await passed("operator", methods))
 
 
-@pytest.mark.parametrize("role", ["edge", "api", "auditor", "outbox", "node", "prometheus"])
+@pytest.mark.parametrize("role", ["edge", "api", "auditor", "outbox", "node", "prometheus", "connector"])
 async def test_no_other_process_calls_what_is_for_staff(role: str, methods: list[str]) -> None:
     assert not await passed(role, [one for one in methods if "StaffService" in one or "KeysService" in one])
 

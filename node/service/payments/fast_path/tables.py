@@ -65,7 +65,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
     def __missing__(self, key: tuple[int, str, str]) -> KindTable | None:
         kind, currency, bearer = key
         # A product that makes a kind's orders may add checks. `add` does the same as `buy_airtime`.
-        is_plain = kind in EVERYDAY and ORDER_MAKERS.get(kind) in (None, buy_airtime)
+        make_order = self._view.order_makers.get(kind) or ORDER_MAKERS.get(kind)
+        is_plain = kind in EVERYDAY and make_order in (None, buy_airtime)
         table = self[key] = self.add(KINDS[kind], currency, bearer) if is_plain else None
         return table
 

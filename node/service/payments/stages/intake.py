@@ -71,7 +71,8 @@ def _by_kind(
         return PaymentStatus.KIND_UNKNOWN
     if terms.only_in_batch:
         return PaymentStatus.PAYMENT_ONLY_IN_A_BATCH
-    return ORDER_MAKERS.get(terms.kind, plain_orders.pay)(view, Request(payment_id, terms, payment, secret, is_quote))
+    make_order = view.order_makers.get(terms.kind) or ORDER_MAKERS.get(terms.kind, plain_orders.pay)
+    return make_order(view, Request(payment_id, terms, payment, secret, is_quote))
 
 
 def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, answer: str) -> Order | PaymentStatus:

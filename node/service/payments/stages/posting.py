@@ -43,8 +43,8 @@ def build_legs(parties: PaymentParties, payment: StagedPayment) -> None:
     if status is _HELD:  # An analyst ends the hold, so it gets no stop window.
         transfers = _transfers(parties, order, payment.fee, HOLD_TIMEOUT_S, waits=False)
     elif status is OK and order.terms.moves_money:
-        transfers = _transfers(parties, order, payment.fee, order.posting.waits_s, waits=payment.stop_s > 0)
         status = _STOPPABLE if payment.stop_s else order.posting.waits_as
+        transfers = _transfers(parties, order, payment.fee, order.posting.waits_s, waits=status is not OK)
     payment.status, payment.transfers = status, transfers
 
 

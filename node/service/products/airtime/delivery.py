@@ -63,6 +63,7 @@ class AirtimeRunner:
             store,
             (TransferCode.AIRTIME,),
             lambda payments: payments["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
+            timed=True,  # A purchase without a time-out belongs to the connectors.
         )
         self._waiting: list[_Waiting] = []  # a heap
 

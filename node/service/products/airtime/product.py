@@ -12,7 +12,7 @@ from node.service.products.airtime.providers import PROVIDERS
 
 
 def _jobs(parts: NodeParts, consensus: Consensus, config: NodeConfig) -> Iterator[Job]:
-    if (provider := PROVIDERS[config.airtime_provider]) is not None:
+    if (provider := PROVIDERS.get(config.airtime_provider)) is not None:
         yield AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, provider()).run()
 
 

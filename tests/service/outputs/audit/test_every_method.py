@@ -17,6 +17,7 @@ from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
 from node.service.outputs.callbacks import records
 from node.service.payments.pipeline import FAST_PATH_FROM
+from node.service.products.rails.engine import Engine
 from node.service.rpc import auth
 from node.service.rpc.codec import pack_transfers
 from tests.service.leader import tariffs_with_stop
@@ -189,9 +190,23 @@ async def callbacks(bank: Watched) -> None:
         await asyncio.wait([running])
 
 
+async def outgoing_payments(bank: Watched) -> None:
+    engine = bank.business.parts.shared(Engine)
+    bank.leader.view.order_makers[PaymentKind.BUY_AIRTIME] = engine.routes.buy_airtime
+    bank.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
+    plan = b'currency = "KES"\neffective = 2020-01-01T00:00:00Z\npartners.alpha = {}\nairtime.254 = "alpha"'
+    bank.town.document("rails", "KES/2020-01-01T00:00:00Z", plan)
+    payment_id = await bank.id_of((await bank.pay(kind=PaymentKind.BUY_AIRTIME)).receipt)
+    bank.wait(1_000)
+    await engine.look()
+    await bank.write(
+        "ProposeResolution", "finance/juma", payment_id=payment_id, resolution="RESOLUTION_REFUND", reason="x"
+    )
+
+
 async def test_every_writing_method_records_person_method_and_reason(tmp_path: Path) -> None:
     covered: set[str] = set()
-    for scenario in (ledger_and_staff, payments, stops, customers, batches, businesses, callbacks):
+    for scenario in (ledger_and_staff, payments, stops, customers, batches, businesses, callbacks, outgoing_payments):
         (folder := tmp_path / scenario.__name__).mkdir()
         bank = Watched(folder)
         bank.covered = covered

@@ -1,0 +1,1 @@
+"""Pays outside partners through the connectors, while the payer's money stays reserved."""

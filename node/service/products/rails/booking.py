@@ -1,0 +1,92 @@
+"""Builds the transfers that follow from an outgoing payment's records: the end of the reservation, or a refund.
+
+Their IDs are derived from the payment's ID, so the ledger applies each of them once, whichever leader submits them.
+"""
+
+from __future__ import annotations
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.records import TransferFlag
+from node.ledger.statuses import TransferCode
+from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
+from node.service.payments.history import payment_id_of
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
+from node.service.products.rails.states import FOLLOW_UP, Outgoing, Standing, State, find
+from node.storage.books.ledger_store import StoredPayment, StoredTransfer
+
+_ENDS = {State.SETTLED: (b"provider:done", TransferFlag.POST), State.FAILED: (b"provider:refused", TransferFlag.VOID)}
+_RETURNED_AS = {
+    TransferCode.AIRTIME: TransferCode.REVERSAL,
+    TransferCode.FEE: TransferCode.FEE_RETURNED,
+    TransferCode.EXCISE_DUTY: TransferCode.EXCISE_RETURNED,
+}
+
+
+def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
+    stored = view.past.payment(payment.stored_id)
+    if stored is None:
+        raise LookupError(f"the outgoing payment {payment.payment_id:032x} is not in the ledger")
+    return stored
+
+
+def pack_booking(view: LedgerView, standing: Standing) -> bytes:
+    """Return the linked transfers of a payment that needs booking, or nothing if its refund is already booked."""
+    payment = standing.payment
+    stored = stored_of(view, payment)
+    if standing.is_reserved:
+        return view.past.pack_end(stored, *_ENDS[standing.progress.state], TransferCode.PROVIDER_END)
+    attempt, refund = find_refund(view, payment)
+    if refund is not None:
+        return b""
+    legs = [
+        Leg(
+            int(leg["credit_account"]), payment.payer_account, int(leg["amount_minor"]), code, int(leg["ledger"]),
+            transfer_id=_refund_id(payment, attempt, number), narrative=b"%032x" % payment.stored_id,
+            reference=view.past.counted_day(stored) if code is TransferCode.REVERSAL else 0,
+        )
+        for number, leg in enumerate(stored.transfers)
+        if (code := _RETURNED_AS.get(TransferCode(int(leg["code"])))) is not None
+    ]  # fmt: skip
+    return pack_chain(payment.stored_id, legs)
+
+
+def find_refund(view: LedgerView, payment: Outgoing) -> tuple[int, StoredTransfer | None]:
+    """Return the number and the first leg of the attempt that booked the refund, or the next number and None."""
+    attempt = 0
+    while (leg := view.store.lookup_transfer(_refund_id(payment, attempt, 0))) is not None:
+        is_refund = int(leg.record["code"]) == TransferCode.REVERSAL and payment_id_of(leg) == payment.stored_id
+        if is_refund and not int(leg.outcome["status"]):
+            break
+        attempt += 1
+    return attempt, leg
+
+
+def _refund_id(payment: Outgoing, attempt: int, leg: int) -> int:
+    return derived_id(payment.stored_id, "partner-reversal", LEGS_MAX * attempt + leg)
+
+
+def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
+    """Report a refunded reversal as a cancelled payment, so that the payer gets the same SMS as for a failure."""
+    follow_up = FOLLOW_UP.decode(put.body)
+    payment = find(view, int(follow_up.payment_id, 16)) if follow_up.is_refunded else None
+    if payment is None:
+        return None
+    stored = stored_of(view, payment)
+    attempt, _ = find_refund(view, payment)
+    legs = (view.store.lookup_transfer(_refund_id(payment, attempt, leg)) for leg in range(len(stored.legs)))
+    *_, last = filter(None, legs)
+    found = StoredPayments(view).described(stored)
+    event = feed_pb2.PaymentEvent(
+        payment=found.payment,
+        outcome=found.outcome,
+        state=feed_pb2.PAYMENT_STATE_CANCELLED,
+        payer_account=payment.payer_account,
+        payee_account=payment.partner_account,
+        payer_name=view.parties.name_of(payment.payer_account),
+        payer_language=view.parties.language_of(payment.payer_account),
+        payer_available_minor=int(last.outcome["credit_available_minor"]),
+    )
+    return feed_pb2.Event(payment=event)

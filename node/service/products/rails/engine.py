@@ -1,0 +1,268 @@
+"""Moves outgoing payments through their states on the leader: claims, reports, reviews and bookings.
+
+A new leader finds the pending payments from the ledger's open reservations and the follow-up records. No lock orders
+the writes, because each one replaces the version that it read (states.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+
+from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec.structs import replace
+
+from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
+from node.service.approvals.proposals import PROPOSAL
+from node.service.background import repeat
+from node.service.payments.log_follower import LogFollower
+from node.service.product import NodeParts
+from node.service.products.rails import booking, states
+from node.service.products.rails.routes import Routes
+from node.service.products.rails.schedule import Schedule
+from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, Standing, State
+from node.service.records.transaction import Transaction
+from node.service.rpc.errors import ServiceError, UnknownOutcomeError
+
+_log = logging.getLogger("kibubu.service")
+BATCH_MAX = 200  # payments in one call or log entry
+POLL_S = 0.2
+OVERDUE_CHECK_NS = 5 * 10**9
+BOOKING_PAUSE_NS = 600 * 10**9  # after the ledger has refused a refund
+CONFLICTS_MAX = 5
+_CONNECTOR, _NODE = "connector", "kibubu"  # the authors of records
+_PROPOSAL_MARK = PROPOSAL.wire_name
+
+
+class Engine:
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
+        self.routes = Routes(self._store)
+        self.schedule = Schedule()
+        self._follower = LogFollower(
+            self._store, (TransferCode.AIRTIME,), lambda new: new["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
+            timed=False, on_commands=self._note_commands,
+        )  # fmt: skip
+        self._following = asyncio.Lock()
+        self._term = 0  # the term for which the schedule was built
+        self._has_read_follow_ups = self._has_new_decisions = False
+        self._overdue_check_ns = 0
+
+    # --- following the log --------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        await repeat(self.look, POLL_S)
+
+    async def look(self) -> None:
+        """Do the leader's periodic work: send overdue payments to review, and book what is outstanding."""
+        await self.catch_up()
+        if not self._term:
+            return
+        try:
+            await self._review_overdue()
+            await self._book()
+        except ServiceError as error:
+            _log.warning("outgoing payments could not be updated, and will be retried: %s", type(error).__name__)
+
+    async def catch_up(self) -> None:
+        """Bring the schedule up to date with the applied log, even if the caller gives up."""
+        await asyncio.shield(self._follow())
+
+    async def _follow(self) -> None:
+        async with self._following:
+            if self._term != (term := self._admission.ready_term):
+                self._term, self.schedule, self._overdue_check_ns = term, Schedule(), 0
+                self._follower.forget()
+                self._has_read_follow_ups = False
+            if not term:
+                return
+            ids = [one.payment_id for one in await self._follower.look()]
+            if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
+                self._has_read_follow_ups = True
+                ids += await asyncio.to_thread(self._open_follow_ups)
+            self._refresh(filter(None, (states.find(self._view, one) for one in ids)))
+            if self._has_new_decisions:
+                self._has_new_decisions = False
+                self._refresh([entry.standing.payment for entry in self.schedule.in_review.values()])
+
+    def _note_commands(self, commands: bytes) -> None:
+        self._has_new_decisions |= _PROPOSAL_MARK in commands
+
+    def _open_follow_ups(self) -> list[int]:
+        follow_ups = (one.value for page in FOLLOW_UP.pages(self._store) for one in page)
+        return [int(one.payment_id, 16) for one in follow_ups if one.is_open]
+
+    def _refresh(self, payments: Iterable[Outgoing]) -> None:
+        now_ns = self._view.time_ns()
+        for payment in payments:
+            self.schedule.update(states.standing_of(self._store, payment), now_ns)
+
+    def _read(self, transaction: Transaction, payments: Iterable[Outgoing]) -> Iterator[Standing]:
+        """Read payments in order to change them.
+
+        Entries are applied in another thread, so the version to replace must be fixed before the state is read.
+        """
+        for payment in payments:
+            transaction.version(PROGRESS, payment.key)
+            yield states.standing_of(self._store, payment)
+
+    async def _write(
+        self, author: str, payments: Sequence[Outgoing], change: Callable[[Transaction], None]
+    ) -> tuple[set[str], bool]:
+        """Log a change to these payments' records. Return the keys that were written, and whether all were.
+
+        The call waits for Raft's outcome even if the caller gives up, so that the schedule never misses a write.
+        """
+        transaction = Transaction(self._store, self._view.time_ns(), author)
+        change(transaction)
+        commands, term = transaction.commands(), self._term
+
+        async def submit() -> list[bool]:
+            try:
+                applied = await self._admission.submit(commands=commands, wait_s=None, term=term)
+                return [outcome.status == CommandStatus.OK for outcome in applied.commands]
+            finally:
+                self._refresh(payments)
+
+        if not commands:
+            self._refresh(payments)
+            return set(), True
+        are_written = await asyncio.shield(submit())
+        keys = {command.put_document.key for command, is_ok in zip(commands, are_written, strict=True) if is_ok}
+        return keys, all(are_written)
+
+    # --- the connectors' calls ----------------------------------------------------------------------------------------
+
+    async def claim(self, capacities: Sequence[pb.Capacity]) -> tuple[list[Outgoing], list[Standing]]:
+        """Return the payments to send and those to query. Raises a ServiceError.
+
+        A payment is returned for sending only if this very call wrote its intent to send.
+        """
+        await self.catch_up()
+        taken = [one for each in capacities for one in self.schedule.take_sends(each.partner, each.sends_max)]
+
+        def intend(transaction: Transaction) -> None:
+            for standing in self._read(transaction, taken):
+                if standing.may_be_sent:
+                    sending = replace(standing.progress, state=State.SENDING, send_time_ns=transaction.now_ns)
+                    transaction.put(PROGRESS, standing.payment.key, sending)
+
+        written, _ = await self._write(_CONNECTOR, taken, intend)
+        now_ns = self._view.time_ns()
+        queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
+        return [payment for payment in taken if payment.key in written], queries
+
+    async def report(self, reports: Sequence[pb.Report]) -> list[Standing | None]:
+        """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""
+        await self.catch_up()
+        found = [self._sent_payment(report.partner, report.payment_id) for report in reports]
+        payments = {one.payment_id: one for one in found if one is not None}
+
+        def record(transaction: Transaction) -> None:
+            for payment, report in zip(found, reports, strict=True):
+                if payment is not None:
+                    self._record(transaction, payment, report)
+
+        # A follow-up is written only after the final state, so several reports on one payment need another pass.
+        has_repeats = len(payments) < len(found) - found.count(None)
+        for _ in range(CONFLICTS_MAX):
+            written, is_complete = await self._write(_CONNECTOR, [*payments.values()], record)
+            if is_complete and not (written and has_repeats):
+                break
+        else:
+            raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
+        for payment_id in payments:
+            self.schedule.end_lease(payment_id, self._view.time_ns())
+        await self._book()
+        standings = {number: states.standing_of(self._store, payment) for number, payment in payments.items()}
+        for standing in standings.values():
+            self.schedule.update(standing, self._view.time_ns())
+        return [standings[one.payment_id] if one is not None else None for one in found]
+
+    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report) -> None:
+        unwritten = states.Progress(payment_id=f"{payment.payment_id:032x}")
+        progress = transaction.read(PROGRESS, payment.key) or unwritten
+        if not progress.is_final:
+            transaction.put_if_changed(PROGRESS, payment.key, states.after_report(progress, report))
+        elif PROGRESS.read(self._store, payment.key) == progress:
+            before = transaction.read_or_empty(FOLLOW_UP, payment.key)
+            if (after := states.after_late_report(progress, before, report)) != before:
+                transaction.put(FOLLOW_UP, payment.key, after)
+
+    async def request_queries(self, requests: Sequence[pb.QueryRequest]) -> int:
+        """Make the payments due for a query, and return how many were found."""
+        await self.catch_up()
+        count = 0
+        for one in requests:
+            reference = states.provider_reference_of(one.provider_reference)
+            payment = self.schedule.with_reference(one.partner, reference)
+            if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
+                self.schedule.request_query(states.standing_of(self._store, payment), self._view.time_ns())
+                count += 1
+        return count
+
+    def _sent_payment(self, partner: str, raw_id: bytes) -> Outgoing | None:
+        """Return the payment if this partner may have received it."""
+        payment_id = int.from_bytes(raw_id, "big") if len(raw_id) == 16 else 0
+        entry = self.schedule.entries.get(payment_id)
+        if entry is not None and entry.standing.may_have_left:
+            return entry.standing.payment if entry.standing.payment.partner == partner else None
+        payment = states.find(self._view, payment_id)
+        if payment is None or payment.partner != partner:
+            return None
+        return payment if states.standing_of(self._store, payment).may_have_left else None
+
+    # --- the leader's own work ----------------------------------------------------------------------------------------
+
+    async def _review_overdue(self) -> None:
+        now_ns = self._view.time_ns()
+        if now_ns < self._overdue_check_ns:
+            return
+        standings = (entry.standing for entry in self.schedule.entries.values())
+        overdue = [*islice((one.payment for one in standings if self._is_overdue(one, now_ns)), BATCH_MAX)]
+        self._overdue_check_ns = now_ns + OVERDUE_CHECK_NS if len(overdue) < BATCH_MAX else 0
+
+        def flag(transaction: Transaction) -> None:
+            for standing in self._read(transaction, overdue):
+                if self._is_overdue(standing, now_ns):
+                    flagged = replace(standing.progress, state=State.NEEDS_REVIEW)
+                    transaction.put(PROGRESS, standing.payment.key, flagged)
+
+        await self._write(_NODE, overdue, flag)
+
+    def _is_overdue(self, standing: Standing, now_ns: int) -> bool:
+        payment, progress = standing.payment, standing.progress
+        if progress.is_final or progress.state is State.NEEDS_REVIEW:
+            return False
+        review_after_s = self.routes.partner(payment.currency, payment.partner, now_ns).review_after_s
+        return now_ns >= (progress.send_time_ns or payment.create_time_ns) + review_after_s * 10**9
+
+    async def _book(self) -> None:
+        """End the reservations of payments in a final state, and refund those that a partner has reversed."""
+        now_ns = self._view.time_ns()
+        due = [*islice((one for one in self.schedule.to_book.values() if one.book_time_ns <= now_ns), BATCH_MAX)]
+        standings = [states.standing_of(self._store, entry.standing.payment) for entry in due]
+        refunds = [one.payment for one in standings if one.needs_booking and not one.is_reserved]
+        transfers = b"".join(booking.pack_booking(self._view, one) for one in standings if one.needs_booking)
+        for entry in due:  # Concurrent calls skip these.
+            entry.book_time_ns = now_ns + BOOKING_PAUSE_NS
+        refused = set[Outgoing]()
+
+        def close(transaction: Transaction) -> None:
+            for payment in refunds:
+                follow_up = transaction.read_or_empty(FOLLOW_UP, payment.key)
+                if booking.find_refund(self._view, payment)[1] is None:
+                    refused.add(payment)
+                elif follow_up.is_open:
+                    transaction.put(FOLLOW_UP, payment.key, replace(follow_up, is_open=False, is_refunded=True))
+
+        try:
+            if transfers:
+                await self._admission.submit(transfers=transfers)
+            await self._write(_NODE, [one.payment for one in standings], close)
+        finally:
+            for entry in due:
+                if entry.standing.payment not in refused:
+                    entry.book_time_ns = 0

@@ -1,0 +1,65 @@
+"""Reports each partner's queue and prepaid balance to Prometheus. Only the leader reports them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from kibubu_client.currencies import CURRENCIES
+from node.service.product import NodeParts
+from node.service.products.rails import routes
+from node.service.products.rails.engine import Engine
+from node.service.products.rails.states import State
+
+_PENDING = (State.RESERVED, State.SENDING, State.ACCEPTED, State.NEEDS_REVIEW)
+
+
+class RailsMetrics(Collector):
+    def __init__(self, parts: NodeParts) -> None:
+        self._engine, self._view, self._guard = parts.shared(Engine), parts.view, parts.guard
+
+    def collect(self) -> Iterator[Metric]:
+        pending = GaugeMetricFamily(
+            "kibubu_outgoing_payments", "Outgoing payments that are pending, by state", labels=["partner", "state"]
+        )
+        oldest = GaugeMetricFamily(
+            "kibubu_outgoing_oldest_seconds", "Age of the oldest pending outgoing payment", labels=["partner"]
+        )
+        prepaid = GaugeMetricFamily(
+            "kibubu_partner_prepaid_minor", "Prepaid balance with a partner, less what is reserved",
+            labels=["partner", "currency"],
+        )  # fmt: skip
+        low = GaugeMetricFamily(
+            "kibubu_partner_prepaid_low_minor", "Prepaid balance below which a partner needs a top-up",
+            labels=["partner", "currency"],
+        )  # fmt: skip
+        if self._guard.is_ready():
+            now_ns = self._view.time_ns()
+            self._add_queues(pending, oldest, self._add_balances(prepaid, low, now_ns), now_ns)
+        yield from (pending, oldest, prepaid, low)
+
+    def _add_balances(self, prepaid: GaugeMetricFamily, low: GaugeMetricFamily, now_ns: int) -> set[str]:
+        """Add the balances of the configured partners, and return their names."""
+        store, names = self._view.store, set[str]()
+        for plan in filter(None, (self._engine.routes.in_force(currency, now_ns) for currency in CURRENCIES)):
+            names.update(plan.partners)
+            for name, partner in plan.partners.items():
+                if account := routes.partner_account(store, plan.currency, name):
+                    prepaid.add_metric([name, plan.currency], routes.prepaid_minor(store, account))
+                    low.add_metric([name, plan.currency], partner.balance_low_minor)
+        return names
+
+    def _add_queues(self, pending: GaugeMetricFamily, oldest: GaugeMetricFamily, names: set[str], now_ns: int) -> None:
+        counts, since_ns = Counter[tuple[str, State]](), dict.fromkeys(names, now_ns)
+        for entry in [*self._engine.schedule.entries.values()]:  # a copy, because this runs in another thread
+            standing, partner = entry.standing, entry.standing.payment.partner
+            if standing.is_pending:
+                counts[partner, State.NEEDS_REVIEW if standing.needs_review else standing.progress.state] += 1
+                since_ns[partner] = min(since_ns.get(partner, now_ns), standing.payment.create_time_ns)
+        for partner, time_ns in since_ns.items():
+            oldest.add_metric([partner], (now_ns - time_ns) / 1e9)
+            for state in _PENDING:
+                pending.add_metric([partner, state], counts[partner, state])

@@ -1,0 +1,108 @@
+"""The leader's in-memory index of pending outgoing payments: which to send, to query and to book, and when.
+
+Each partner has its own queues, so a partner that hangs delays no other. The index decides only when work is offered.
+The records decide what may happen, so losing the index at a leader change is harmless.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import OrderedDict, defaultdict
+from dataclasses import dataclass
+
+from node.service.products.rails.states import Outgoing, Standing
+
+LEASE_NS = 60 * 10**9
+QUERY_PAUSE_NS_MIN, QUERY_PAUSE_NS_MAX = 2 * 10**9, 600 * 10**9
+
+
+@dataclass(slots=True)
+class Entry:
+    standing: Standing
+    query_time_ns: int = 0  # when the next query is due, or the lease ends; 0 if no query is planned
+    query_pause_ns: int = QUERY_PAUSE_NS_MIN
+    is_leased: bool = False
+    is_query_requested: bool = False  # keeps a payment that has ended in the index until a connector has asked
+    book_time_ns: int = 0  # the earliest time for the next attempt to book
+
+    @property
+    def needs_query(self) -> bool:
+        return self.is_query_requested or (self.standing.may_have_left and not self.standing.progress.is_final)
+
+
+class Schedule:
+    def __init__(self) -> None:
+        self.entries: dict[int, Entry] = {}  # by payment ID, like the following tables
+        self.in_review: dict[int, Entry] = {}
+        self.to_book: dict[int, Entry] = {}
+        self._sends: defaultdict[str, OrderedDict[int, Entry]] = defaultdict(OrderedDict)
+        self._queries: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)  # heaps of time and payment ID
+        self._by_reference: dict[tuple[str, str], Entry] = {}
+
+    def update(self, standing: Standing, now_ns: int) -> None:
+        """File a payment under its current state, or remove it if nothing is left to do."""
+        payment, progress = standing.payment, standing.progress
+        number = payment.payment_id
+        entry = self.entries.setdefault(number, Entry(standing))
+        entry.standing = standing
+        is_kept = standing.is_pending or entry.is_query_requested
+        for table, belongs in (
+            (self.entries, is_kept),
+            (self.in_review, standing.needs_review),
+            (self.to_book, standing.needs_booking),
+            (self._sends[payment.partner], standing.may_be_sent),
+        ):
+            if belongs:
+                table[number] = entry
+            else:
+                table.pop(number, None)
+        if is_kept and progress.provider_reference:
+            self._by_reference[payment.partner, progress.provider_reference] = entry
+        else:
+            self._by_reference.pop((payment.partner, progress.provider_reference), None)
+        if entry.needs_query and not entry.query_time_ns:  # The send's lease also holds across a leader change.
+            lease_end_ns = progress.send_time_ns + LEASE_NS
+            self._plan_query(entry, max(now_ns, lease_end_ns), is_leased=now_ns < lease_end_ns)
+
+    def take_sends(self, partner: str, count: int) -> list[Outgoing]:
+        """Remove the oldest unsent payments from the queue. `update` returns those that stay unsent."""
+        queue = self._sends.get(partner, OrderedDict())
+        return [queue.popitem(last=False)[1].standing.payment for _ in range(min(count, len(queue)))]
+
+    def lease_queries(self, partner: str, count: int, now_ns: int) -> list[Standing]:
+        heap, leased = self._queries.get(partner, []), list[Standing]()
+        while heap and heap[0][0] <= now_ns and len(leased) < count:
+            time_ns, number = heapq.heappop(heap)
+            entry = self.entries.get(number)
+            if entry is not None and entry.query_time_ns == time_ns:  # Otherwise the item is outdated.
+                entry.query_time_ns = 0
+                if entry.needs_query:
+                    self._plan_query(entry, now_ns + LEASE_NS, is_leased=True)
+                    leased.append(entry.standing)
+        return leased
+
+    def end_lease(self, payment_id: int, now_ns: int) -> None:
+        """Plan the next query after a report, with exponential backoff."""
+        if (entry := self.entries.get(payment_id)) is None:
+            return
+        entry.is_query_requested &= not entry.query_pause_ns  # A callback arrived during the lease.
+        self._plan_query(entry, now_ns + entry.query_pause_ns, is_leased=False)
+        entry.query_pause_ns = min(max(2 * entry.query_pause_ns, QUERY_PAUSE_NS_MIN), QUERY_PAUSE_NS_MAX)
+
+    def request_query(self, standing: Standing, now_ns: int) -> None:
+        """Make a payment due now, or at the end of its current lease."""
+        entry = self.entries.setdefault(standing.payment.payment_id, Entry(standing))
+        entry.is_query_requested = True
+        if entry.is_leased:
+            entry.query_pause_ns = 0
+        elif not 0 < entry.query_time_ns <= now_ns:
+            self._plan_query(entry, now_ns, is_leased=False)
+
+    def with_reference(self, partner: str, provider_reference: str) -> Outgoing | None:
+        entry = self._by_reference.get((partner, provider_reference))
+        return entry.standing.payment if entry is not None else None
+
+    def _plan_query(self, entry: Entry, time_ns: int, *, is_leased: bool) -> None:
+        payment = entry.standing.payment
+        entry.query_time_ns, entry.is_leased = time_ns, is_leased
+        heapq.heappush(self._queries[payment.partner], (time_ns, payment.payment_id))

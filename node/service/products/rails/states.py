@@ -1,0 +1,221 @@
+"""The replicated state of an outgoing payment, and how a partner's report changes it.
+
+A payment without a `Progress` record is only reserved. The record is the decision, and the ledger follows it in a later
+entry: a reservation is posted or voided only after a final state has been applied. Every write replaces the version
+that was read, so of two competing claims, reports or staff resolutions, only the first in the log has an effect.
+
+A final state never changes. What a partner reports afterwards goes into a `FollowUp` record. These are rare, so a new
+leader can read all of them.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from enum import StrEnum
+
+from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec import Struct
+from msgspec.structs import replace
+
+from kibubu_client.currencies import BY_NUMBER
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.records import answered_id, asked_id, reference_of
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.service.payments.history import id_of, reference_text
+from node.service.payments.view import LedgerView
+from node.service.products.rails.routes import ACCOUNT_PREFIX
+from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+PROVIDER_REFERENCE_LENGTH_MAX, DETAIL_LENGTH_MAX = 100, 200
+
+
+class State(StrEnum):
+    RESERVED = "reserved"
+    SENDING = "sending"
+    ACCEPTED = "accepted"
+    NEEDS_REVIEW = "needs_review"
+    SETTLED = "settled"
+    FAILED = "failed"
+
+
+class Progress(JsonRecord, frozen=True, kw_only=True):
+    payment_id: str = ""  # in hexadecimal
+    state: State = State.RESERVED
+    send_time_ns: int = 0  # when the intent to send was written; 0 before that
+    provider_reference: str = ""
+    detail: str = ""
+
+    @property
+    def is_final(self) -> bool:
+        return self.state in (State.SETTLED, State.FAILED)
+
+
+class FollowUp(JsonRecord, frozen=True, kw_only=True):
+    payment_id: str = ""
+    is_open: bool = False  # a refund or a review is outstanding
+    is_reversed: bool = False
+    is_refunded: bool = False  # the node has booked the reversal
+    is_contradicted: bool = False  # the partner reported the opposite of the final state
+    detail: str = ""
+
+
+# Both are keyed by `Outgoing.key`.
+PROGRESS = RecordType("outgoing-payment", TEXT_KEY, versioned_json(Progress))
+FOLLOW_UP = RecordType("outgoing-follow-up", TEXT_KEY, versioned_json(FollowUp))
+
+
+class Outgoing(Struct, frozen=True, gc=False):
+    """The facts of an outgoing payment that never change."""
+
+    payment_id: int  # as the payer knows it
+    stored_id: int  # differs from `payment_id` after a step-up challenge
+    key: str  # account/day/reference, so that a partner's payments of one day lie together
+    position: int
+    reference: int  # of the first leg
+    partner: str
+    payer_account: int
+    partner_account: int
+    recipient: str
+    amount_minor: int
+    currency: str
+    create_time_ns: int
+
+
+def day_prefix(partner_account: int, day: datetime) -> str:
+    return f"{partner_account}/{day:%Y%m%d}/"
+
+
+def find(view: LedgerView, payment_id: int) -> Outgoing | None:
+    """Return the outgoing payment with this ID, or None if the ID belongs to no such payment."""
+    stored = view.past.payment(payment_id)
+    if stored is not None and int(stored.record["status"]) == PaymentStatus.PAYMENT_CHALLENGED:
+        stored = view.past.payment(answered_id(payment_id))
+    if stored is None or not _is_outgoing(stored):
+        return None
+    record = stored.record
+    account, reference = int(record["payee_account"]), reference_of(stored.position, int(record["first_transfer"]))
+    day = datetime.fromtimestamp(stored.timestamp_ns // 10**9, UTC)
+    return Outgoing(
+        payment_id=asked_id(record),
+        stored_id=id_of(stored),
+        key=f"{day_prefix(account, day)}{reference:016x}",
+        position=stored.position,
+        reference=reference,
+        partner=view.parties.handle_of(account, "system").partition(f"/{ACCOUNT_PREFIX}")[2],
+        payer_account=int(record["payer_account"]),
+        partner_account=account,
+        recipient=reference_text(stored),
+        amount_minor=int(record["amount_minor"]),
+        currency=BY_NUMBER[int(record["ledger"])].letters,
+        create_time_ns=stored.timestamp_ns,
+    )
+
+
+def _is_outgoing(stored: StoredPayment) -> bool:
+    """The simulated provider's purchases have the same status, but their reservations have a time-out."""
+    record = stored.record
+    if (int(record["kind"]), int(record["status"])) != (
+        PaymentKind.BUY_AIRTIME,
+        PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
+    ):
+        return False
+    return len(stored.legs) > 0 and not int(stored.legs["status"][0]) and not int(stored.transfers["timeout_s"][0])
+
+
+class Standing(Struct, frozen=True, gc=False):
+    """The applied state of an outgoing payment at one moment."""
+
+    payment: Outgoing
+    progress: Progress
+    follow_up: FollowUp
+    is_reserved: bool  # the ledger still holds the reservation
+    may_have_left: bool  # the partner may have received the request
+    is_refund_automatic: bool  # the partner has reversed it, and the node is to book the refund
+
+    @property
+    def may_be_sent(self) -> bool:
+        return self.is_reserved and not self.may_have_left and not self.progress.is_final
+
+    @property
+    def is_pending(self) -> bool:
+        return self.is_reserved or self.follow_up.is_open
+
+    @property
+    def needs_review(self) -> bool:
+        return self.progress.state is State.NEEDS_REVIEW or self.follow_up.is_open
+
+    @property
+    def needs_booking(self) -> bool:
+        return self.progress.is_final if self.is_reserved else self.is_refund_automatic
+
+    @property
+    def public_state(self) -> pb.State.ValueType:
+        return pb.STATE_REVERSED if self.follow_up.is_reversed else public_state(self.progress.state)
+
+
+def public_state(state: State) -> pb.State.ValueType:
+    return pb.State.Value(f"STATE_{state.name}")
+
+
+def standing_of(store: LedgerStore, payment: Outgoing) -> Standing:
+    progress = PROGRESS.read(store, payment.key) or Progress(payment_id=f"{payment.payment_id:032x}")
+    follow_up = FOLLOW_UP.read_or_empty(store, payment.key) if progress.is_final else FollowUp()
+    # After a contradiction, staff may already have refunded the payer by hand.
+    is_automatic = follow_up.is_open and not follow_up.is_contradicted
+    accounts = payment.payer_account, payment.partner_account
+    return Standing(
+        payment=payment,
+        progress=progress,
+        follow_up=follow_up,
+        is_reserved=not store.pending_end(payment.reference),
+        # A restored backup lacks whatever was sent after the backup was taken.
+        may_have_left=progress.send_time_ns > 0 or payment.position < store.generation.position,
+        is_refund_automatic=is_automatic
+        and not any(store.columns[one, Column.FLAGS] & AccountFlag.CLOSED for one in accounts),
+    )
+
+
+def after_report(progress: Progress, report: pb.Report) -> Progress:
+    """Return the progress of a payment that has not ended, after a report. A repeated report changes nothing."""
+    state = progress.state
+    if report.outcome == pb.OUTCOME_SETTLED:
+        state = State.SETTLED
+    elif report.outcome in (pb.OUTCOME_FAILED, pb.OUTCOME_REVERSED):
+        state = State.FAILED
+    elif report.outcome == pb.OUTCOME_ACCEPTED and state is not State.NEEDS_REVIEW:
+        state = State.ACCEPTED
+    # Later messages in one state are not stored, because each new version outdates a proposed resolution.
+    takes_detail = state is not progress.state or (not progress.detail and state is not State.NEEDS_REVIEW)
+    return replace(
+        progress,
+        state=state,
+        provider_reference=progress.provider_reference or provider_reference_of(report.provider_reference),
+        detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail else progress.detail,
+    )
+
+
+def after_late_report(progress: Progress, follow_up: FollowUp, report: pb.Report) -> FollowUp:
+    """Return the follow-up of a payment that has ended, after a report. Only a reversal leads to a refund."""
+    is_settled = progress.state is State.SETTLED
+    is_reversal = is_settled and report.outcome == pb.OUTCOME_REVERSED
+    is_opposite = report.outcome == (pb.OUTCOME_FAILED if is_settled else pb.OUTCOME_SETTLED)
+    if follow_up.is_reversed or not (is_reversal or (is_opposite and not follow_up.is_contradicted)):
+        return follow_up
+    return FollowUp(
+        payment_id=progress.payment_id,
+        is_open=True,
+        is_reversed=is_reversal,
+        is_contradicted=follow_up.is_contradicted or is_opposite,
+        detail=printable(report.detail, DETAIL_LENGTH_MAX),
+    )
+
+
+def provider_reference_of(text: str) -> str:
+    return printable(text, PROVIDER_REFERENCE_LENGTH_MAX)
+
+
+def printable(text: str, length_max: int) -> str:
+    """Shorten a partner's text and remove control characters. Refusing the report would lose its outcome."""
+    return "".join(filter(str.isprintable, text[:length_max]))

@@ -1,0 +1,117 @@
+"""A leader that sells airtime through two partners, with its services called directly."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from kibubu.config.v1 import config_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from node.ledger.columns import AccountKind
+from node.service.business_wiring import Business
+from node.service.fraud.rules import FraudRules
+from node.service.installed import APPROVAL_POLICIES
+from node.service.products.rails import routes
+from node.service.products.rails.engine import Engine
+from node.service.products.rails.product import PRODUCT
+from node.service.products.rails.servicer import ConnectorServicer, RailsServicer
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.config import ConfigServicer
+from node.service.settings.tariffs import TariffsInForce
+from tests.service.leader import Leader, available_minor
+from tests.service.one_node import START_NS, OneNode, raw
+from tests.service.street import Context
+
+ALPHA, BETA = "0712000007", "0733000007"  # a number of each partner
+PRICE_MINOR, FUNDS_MINOR = 5_000, 1_000_000
+PLAN = """currency = "KES"
+effective = 2020-01-01T00:00:00+03:00
+[partners.alpha]
+balance_low_minor = 700
+[partners.beta]
+[airtime]
+2547 = "alpha"
+25473 = "beta"
+"""
+
+
+class Exchange:
+    def __init__(self, node: OneNode, **settings: Any) -> None:
+        self.node, self._settings = node, settings
+        self.accounts = node.people()
+        node.put_rules()
+        for name in ("alpha", "beta"):
+            self.accounts[name] = node.account("system", f"KES/partner-{name}", kind=AccountKind.AIRTIME, flags=0)
+        node.command(
+            put_document=routes.RAILS.put(routes.check_document("", PLAN.encode()), PLAN.encode()).put_document
+        )
+        self.start(START_NS)
+
+    def new_leader(self) -> None:
+        """Replaces everything that a leader keeps in memory."""
+        self.node.term += 1
+        self.start(self.leader.now_ns)
+
+    def start(self, now_ns: int) -> None:
+        self.leader = leader = Leader(self.node, **self._settings)
+        leader.now_ns = now_ns
+        view, store = leader.view, self.node.store
+        around = leader.admission, ReadBarrier(self.node, str), Guard(self.node, leader.metrics, str)
+        self.parts = Business(view, leader.pipeline, *around).parts
+        config: Any = SimpleNamespace(airtime_provider="connectors")
+        view.order_makers.update(PRODUCT.order_makers(self.parts, config))
+        self.engine = self.parts.shared(Engine)
+        tariffs = TariffsInForce(store, view.tariffs)
+        self._servicers = [
+            (pb, ConnectorServicer(self.parts)),
+            (pb, RailsServicer(self.parts)),
+            (config_pb2, ConfigServicer(store, *around, tariffs, view.time_ns, FraudRules(), APPROVAL_POLICIES)),
+        ]
+
+    async def call(self, method: str, who: str = "finance/amina", **fields: Any) -> Any:
+        messages, servicer = next(one for one in self._servicers if hasattr(one[1], method))
+        return await getattr(servicer, method)(getattr(messages, f"{method}Request")(**fields), Context(who))
+
+    async def wait(self, seconds: float) -> None:
+        self.leader.now_ns += int(seconds * 10**9)
+        await self.engine.look()
+
+    async def buy(self, number: int, msisdn: str = ALPHA, **changes: Any) -> payments_pb2.Outcome:
+        usual = {"kind": payments_pb2.PAYMENT_KIND_BUY_AIRTIME, "payee": msisdn, "amount_minor": PRICE_MINOR}
+        return await self.leader.pay(number, **usual | changes)
+
+    async def claim(self, partner: str = "alpha", count: int = 10) -> list[tuple[int, int]]:
+        """Returns the number and the action of each claimed payment."""
+        capacity = pb.Capacity(partner=partner, sends_max=count, queries_max=count)
+        response = await self.call("ClaimPayments", "connector/a", capacities=[capacity])
+        return [(int.from_bytes(one.payment_id, "big"), one.action) for one in response.claims]
+
+    async def report(self, number: int, *outcomes: int, partner: str = "alpha", **fields: Any) -> int:
+        reports = [{"payment_id": raw(number), "partner": partner, "outcome": one, **fields} for one in outcomes]
+        return int((await self.call("ReportOutcomes", "connector/a", reports=reports)).states[-1])
+
+    async def shown(self, number: int) -> pb.OutgoingPayment:
+        return (await self.call("GetOutgoingPayment", payment_id=raw(number))).payment
+
+    async def in_review(self) -> list[int]:
+        listed = await self.call("ListOutgoingPayments", only_review=True)
+        return [int.from_bytes(one.payment_id, "big") for one in listed.payments]
+
+    async def propose(self, number: int, resolution: int, reason: str = "Statement, line 7") -> str:
+        response = await self.call("ProposeResolution", payment_id=raw(number), resolution=resolution, reason=reason)
+        return str(response.proposal_id)
+
+    async def approve(self, proposal_id: str, who: str = "operations/baraka") -> config_pb2.Proposal:
+        digest = (await self.call("GetProposal", proposal_id=proposal_id)).proposal.digest
+        decided = await self.call("DecideProposal", who, proposal_id=proposal_id, digest=digest, approve=True)
+        await self.engine.look()
+        return decided.proposal
+
+    def money(self) -> tuple[int, int]:
+        """Returns what the payer cannot spend any more, and what the partners were paid."""
+        self.node.assert_balanced()
+        paid_minor = sum(available_minor(self.node, self.accounts[name]) for name in ("alpha", "beta"))
+        return FUNDS_MINOR - available_minor(self.node, self.accounts["wanjiku"]), paid_minor

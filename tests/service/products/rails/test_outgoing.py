@@ -1,0 +1,344 @@
+"""Airtime through the connectors: routing, claims, reports, review and reconciliation."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from node.consensus.contract import LogEntry
+from node.ledger import ruleset
+from node.ledger.columns import AccountFlag
+from node.ledger.entry import encode_entry
+from node.ledger.generation import Generation, entry_of
+from node.ledger.statuses import FraudDecision
+from node.payments.tariffs import DatedTariffs, tariff_of
+from node.service.fraud.rules import FraudRules
+from node.service.outputs.feed.events import FeedReader
+from node.service.payments.fast_path.tables import FeeBands, KindTables
+from node.service.products.airtime.delivery import AirtimeRunner
+from node.service.products.airtime.providers import SimulatedProvider
+from node.service.products.rails import routes, servicer
+from node.service.products.rails.engine import BATCH_MAX
+from node.service.products.rails.metrics import RailsMetrics
+from node.service.settings.changes import DocumentChanges
+from node.storage.tariff_files import SAMPLE_FOLDER
+from tests.service.leader import Check, Leader, available_minor
+from tests.service.one_node import START_NS, OneNode, raw
+from tests.service.products.rails.exchange import ALPHA, BETA, FUNDS_MINOR, PLAN, PRICE_MINOR, Exchange
+from tests.service.street import AbortedError
+
+SEND, QUERY = pb.ACTION_SEND, pb.ACTION_QUERY
+RESERVED, CHARGED, REFUNDED = (PRICE_MINOR, 0), (PRICE_MINOR, PRICE_MINOR), (0, 0)
+AIRTIME = payments_pb2.PAYMENT_KIND_BUY_AIRTIME
+OVERDUE_S = 901
+
+
+@pytest.fixture
+async def exchange(node: OneNode) -> Exchange:
+    return Exchange(node)
+
+
+@pytest.fixture
+async def sent(exchange: Exchange) -> Exchange:
+    """Payment 1 was handed to a connector."""
+    assert (await exchange.buy(1)).status_name == "provider_has_not_answered"
+    assert await exchange.claim() == [(1, SEND)]
+    return exchange
+
+
+def events(exchange: Exchange) -> list[feed_pb2.PaymentEvent]:
+    store = exchange.node.store
+    reader = FeedReader(store, exchange.leader.view)
+    page = reader.read(1, 0, store.applied_position, payments=True, transfers=False, notices=True)
+    return [one.payment for one in page.events if one.HasField("payment")]
+
+
+# --- routing ----------------------------------------------------------------------------------------------------------
+
+
+async def test_longest_prefix_chooses_the_partner_and_partners_have_separate_queues(exchange: Exchange) -> None:
+    await exchange.buy(1, ALPHA)
+    await exchange.buy(2, BETA)
+    assert await exchange.claim("beta", 1) == [(2, SEND)]
+    assert await exchange.report(2, pb.OUTCOME_SETTLED, partner="alpha") == pb.STATE_UNSPECIFIED
+    assert await exchange.report(1, pb.OUTCOME_SETTLED) == pb.STATE_UNSPECIFIED  # never sent
+    assert exchange.money() == (2 * PRICE_MINOR, 0)
+
+
+@pytest.mark.parametrize("msisdn", ["0110000007", "+14155552671", "x"])
+async def test_number_without_route_is_refused_before_money_is_reserved(exchange: Exchange, msisdn: str) -> None:
+    assert (await exchange.buy(1, msisdn)).status_name == "payee_not_found"
+    assert (exchange.money(), await exchange.claim()) == (REFUNDED, [])
+
+
+async def test_new_routes_need_two_people_begin_on_time_and_move_no_earlier_payment(exchange: Exchange) -> None:
+    rules = raft_pb2.PutDocument(kind="two_persons", key="all", body=b'documents = ["tariff"]', author="amina")
+    exchange.node.command(put_document=rules)
+    begins = datetime.fromtimestamp(START_NS // 10**9 + 60, UTC).isoformat()
+    body = PLAN.replace("2020-01-01T00:00:00+03:00", begins).replace('2547 = "alpha"', '2547 = "beta"').encode()
+    put = await exchange.call("PutDocument", "operator/amina", request_id=raw(10**9), kind="rails", body=body)
+    assert (await exchange.approve(put.proposal_id, "operator/baraka")).outcome == "ok"
+    await exchange.buy(1)
+    await exchange.wait(60)
+    await exchange.buy(2)
+    assert (await exchange.buy(1)).duplicate
+    assert (await exchange.claim("alpha"), await exchange.claim("beta")) == ([(1, SEND)], [(2, SEND)])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "named"),
+    [
+        ('"KES"', '"XXX"', "currency"),
+        ("+03:00", "", "effective"),
+        ("balance_low_minor = 700", "review_after_s = 119", "review_after_s"),
+        ("balance_low_minor", "balance_lo", "balance_lo"),
+        ("2547 =", "07 =", "airtime"),
+        ('= "beta"', '= "gamma"', "airtime.25473"),
+        ("[partners.beta]", "[partners.beta]\n[partners.Gamma]", "partners"),
+        ("[partners.beta]", "[partners.beta]\n[partners.gamma]", "KES/partner-gamma"),
+    ],
+)
+async def test_bad_routes_are_refused(exchange: Exchange, old: str, new: str, named: str) -> None:
+    body = PLAN.replace(old, new).encode()
+    with pytest.raises(AbortedError, match=named):
+        await exchange.call("PutDocument", "operator/amina", request_id=raw(10**9), kind="rails", body=body)
+
+
+async def test_routes_are_refused_while_an_older_release_couldstart(node: OneNode) -> None:
+    node.put_rules(ruleset.SAFEGUARDS - 1)
+    unused: Any = None
+    with pytest.raises(ValueError, match="older release"):
+        DocumentChanges(node.store, unused, int, FraudRules()).of(
+            raft_pb2.PutDocument(kind="rails", body=PLAN.encode())
+        )
+
+
+async def test_fast_path_leaves_routed_airtime_to_the_stages(exchange: Exchange) -> None:
+    assert KindTables(exchange.leader.view, FeeBands())[AIRTIME, "KES", ""] is None
+    assert KindTables(Leader(exchange.node).view, FeeBands())[AIRTIME, "KES", ""] is not None
+
+
+async def test_payment_that_the_fraud_check_would_hold_is_never_sent(node: OneNode) -> None:
+    check = Check()
+    check.decision = FraudDecision.HOLD
+    exchange = Exchange(node, fraud=check)
+    assert (await exchange.buy(1)).status_name == "refused_by_fraud_check"
+    assert (exchange.money(), await exchange.claim()) == (REFUNDED, [])
+
+
+async def test_simulated_provider_and_connectors_leave_each_others_payments_alone(exchange: Exchange) -> None:
+    await exchange.buy(1)
+    other, provider = Leader(exchange.node, airtime_waits=True), SimulatedProvider()
+    await other.pay(2, kind=AIRTIME, payee=ALPHA, amount_minor=1_000)
+    assert await exchange.claim() == [(1, SEND)]
+    await AirtimeRunner(exchange.node, exchange.node.store, other.view, other.admission, provider).look()
+    assert [*provider.topped_up] == [raw(2)]
+
+
+# --- claims and reports -----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("outcome", "money", "state"),
+    [
+        (pb.OUTCOME_SETTLED, CHARGED, feed_pb2.PAYMENT_STATE_RELEASED),
+        (pb.OUTCOME_FAILED, REFUNDED, feed_pb2.PAYMENT_STATE_CANCELLED),
+        (pb.OUTCOME_REVERSED, REFUNDED, feed_pb2.PAYMENT_STATE_CANCELLED),
+    ],
+)
+async def test_final_report_ends_a_frozen_payers_reservation_once(
+    sent: Exchange, outcome: int, money: tuple[int, int], state: int
+) -> None:
+    sent.node.set_flags(sent.accounts["wanjiku"], AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.FROZEN)
+    await sent.report(1, outcome)
+    position = sent.node.store.applied_position
+    await sent.report(1, outcome, pb.OUTCOME_ACCEPTED, pb.OUTCOME_UNKNOWN)
+    await sent.wait(OVERDUE_S)
+    assert (sent.money(), await sent.claim(), sent.node.store.applied_position) == (money, [], position)
+    assert [one.state for one in events(sent)] == [feed_pb2.PAYMENT_STATE_HELD, state]
+    assert not sent.engine.schedule.entries
+
+
+async def test_after_the_lease_any_leader_only_asks(sent: Exchange) -> None:
+    sent.new_leader()
+    assert await sent.claim() == []
+    await sent.wait(60)
+    assert (await sent.claim(), await sent.claim()) == ([(1, QUERY)], [])
+    for pause_s in (2, 4):
+        await sent.report(1, pb.OUTCOME_UNKNOWN)
+        await sent.wait(pause_s - 1)
+        assert await sent.claim() == []
+        await sent.wait(1)
+        assert await sent.claim() == [(1, QUERY)]
+
+
+async def test_of_two_competing_claims_only_the_first_in_the_log_sends(exchange: Exchange) -> None:
+    await exchange.buy(1)
+    exchange.node.immediate = False
+    first = asyncio.create_task(exchange.claim())
+    await exchange.node.until_waiting(1)
+    exchange.start(START_NS)  # The same term and time, so that both writes are identical and reach the log.
+    second = asyncio.create_task(exchange.claim())
+    await exchange.node.until_waiting(2)
+    exchange.node.apply_next()
+    exchange.node.apply_next()
+    assert (await first, await second) == ([(1, SEND)], [])
+
+
+async def test_payment_from_a_restored_backup_is_not_sent(exchange: Exchange) -> None:
+    await exchange.buy(1)
+    generation = Generation(START_NS // 10**9, "0123456789abcdef", exchange.node.store.applied_position)
+    exchange.node.store.apply([LogEntry(generation.position, 1, entry_of(generation))])
+    exchange.new_leader()
+    assert await exchange.claim() == [(1, QUERY)]
+    assert (await exchange.report(1, pb.OUTCOME_SETTLED), exchange.money()) == (pb.STATE_SETTLED, CHARGED)
+
+
+async def test_callback_makes_a_query_due_also_after_settlement(sent: Exchange) -> None:
+    await sent.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
+    others = [{"partner": "beta", "provider_reference": "AT-1"}, {"partner": "alpha"}]
+    assert ((await sent.call("RequestQueries", queries=others)).found, await sent.claim()) == (0, [])
+    for name in ({"provider_reference": "AT-1"}, {"payment_id": raw(1)}):
+        await sent.call("RequestQueries", queries=[{"partner": "alpha", **name}])
+        assert await sent.claim() == [(1, QUERY)]
+        await sent.report(1, pb.OUTCOME_SETTLED)
+    assert not sent.engine.schedule.entries
+
+
+@pytest.mark.parametrize(
+    ("method", "fields"),
+    [
+        ("ClaimPayments", {"capacities": [{"sends_max": BATCH_MAX, "queries_max": 1}]}),
+        ("ClaimPayments", {"capacities": [{}] * (servicer.PARTNERS_IN_CLAIM_MAX + 1)}),
+        ("ReportOutcomes", {"reports": [{}] * (BATCH_MAX + 1)}),
+        ("RequestQueries", {"queries": [{}] * (BATCH_MAX + 1)}),
+    ],
+)
+async def test_oversized_call_is_refused(exchange: Exchange, method: str, fields: dict[str, Any]) -> None:
+    with pytest.raises(AbortedError, match=f"{next(iter(fields))}: at most"):
+        await exchange.call(method, **fields)
+
+
+# --- review -----------------------------------------------------------------------------------------------------------
+
+
+async def test_unknown_outcome_stays_reserved_and_goes_to_review(sent: Exchange) -> None:
+    await sent.report(1, pb.OUTCOME_UNKNOWN, detail="HTTP\n502")
+    with pytest.raises(AbortedError, match="not waiting"):
+        await sent.propose(1, pb.RESOLUTION_REFUND)
+    await sent.wait(400 * 86_400)
+    sent.node.write(encode_entry(sent.leader.now_ns))
+    reversal = await sent.leader.pay(2, kind=payments_pb2.PAYMENT_KIND_REVERSAL, original_payment_id=raw(1))
+    assert reversal.status_name == "original_is_not_reversible"
+    sent.new_leader()
+    assert (sent.money(), await sent.in_review(), await sent.claim()) == (RESERVED, [1], [(1, QUERY)])
+
+
+@pytest.mark.parametrize(
+    ("resolution", "money"), [(pb.RESOLUTION_DELIVERED, CHARGED), (pb.RESOLUTION_REFUND, REFUNDED)]
+)
+async def test_resolution_needs_a_second_person(sent: Exchange, resolution: int, money: tuple[int, int]) -> None:
+    await sent.wait(OVERDUE_S)
+    proposal_id = await sent.propose(1, resolution)
+    with pytest.raises(AbortedError, match="another person"):
+        await sent.approve(proposal_id, "operations/amina")
+    await sent.report(1, pb.OUTCOME_UNKNOWN, detail="Not found")  # This does not outdate the proposal.
+    assert sent.money() == RESERVED
+    decided = await sent.approve(proposal_id)
+    assert (decided.outcome, sent.money(), await sent.in_review()) == ("ok", money, [])
+    receipt = (await sent.shown(1)).receipt
+    assert receipt in decided.what
+    assert (await sent.call("GetOutgoingPayment", receipt=receipt)).changes[-1].author == "amina and baraka"
+
+
+async def test_partners_answer_overrides_a_pending_resolution(sent: Exchange) -> None:
+    await sent.wait(OVERDUE_S)
+    proposal_id = await sent.propose(1, pb.RESOLUTION_REFUND)
+    await sent.report(1, pb.OUTCOME_SETTLED)
+    assert "no effect" in (await sent.call("GetProposal", proposal_id=proposal_id)).proposal.now
+    assert ((await sent.approve(proposal_id)).outcome, sent.money()) == ("document_version_differs", CHARGED)
+
+
+async def test_unsent_payment_can_only_be_refunded_and_is_then_never_sent(exchange: Exchange) -> None:
+    await exchange.buy(1)
+    await exchange.wait(OVERDUE_S)
+    with pytest.raises(AbortedError, match="must be refund"):
+        await exchange.propose(1, pb.RESOLUTION_DELIVERED)
+    await exchange.approve(await exchange.propose(1, pb.RESOLUTION_REFUND))
+    assert (exchange.money(), await exchange.claim()) == (REFUNDED, [])
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "money"),
+    [((pb.OUTCOME_SETTLED, pb.OUTCOME_FAILED), CHARGED), ((pb.OUTCOME_FAILED, pb.OUTCOME_SETTLED), REFUNDED)],
+)
+async def test_contradiction_moves_no_money_and_goes_to_staff(
+    sent: Exchange, outcomes: tuple[int, int], money: tuple[int, int]
+) -> None:
+    await sent.report(1, *outcomes)
+    sent.new_leader()
+    assert await sent.in_review() == [1]
+    await sent.approve(await sent.propose(1, pb.RESOLUTION_CLOSE))
+    await sent.report(1, outcomes[1])
+    assert (sent.money(), await sent.in_review()) == (money, [])
+
+
+# --- reversals and reconciliation -------------------------------------------------------------------------------------
+
+
+async def test_reversal_refunds_a_frozen_payer_once_with_the_fee(node: OneNode) -> None:
+    text = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_text(encoding="utf-8")
+    start = text.index("bands", text.index("[buy_airtime]"))
+    text = text[:start] + "bands = [[1, 10000, 3]]" + text[text.index("]]", start) + 2 :]
+    exchange = Exchange(node, tariffs=DatedTariffs([tariff_of(text.encode(), "with a fee")]))
+    await exchange.buy(1)
+    await exchange.claim()
+    await exchange.report(1, pb.OUTCOME_SETTLED)
+    assert exchange.money() == (PRICE_MINOR + 300, PRICE_MINOR)
+    node.set_flags(exchange.accounts["wanjiku"], AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.FROZEN)
+    for _ in range(2):
+        assert await exchange.report(1, pb.OUTCOME_REVERSED, pb.OUTCOME_SETTLED) == pb.STATE_REVERSED
+        exchange.new_leader()
+    assert (exchange.money(), await exchange.in_review()) == (REFUNDED, [])
+    _, _, refund = events(exchange)
+    assert (refund.state, refund.payer_available_minor) == (feed_pb2.PAYMENT_STATE_CANCELLED, FUNDS_MINOR)
+
+
+async def test_reversal_for_a_closed_account_goes_to_staff(sent: Exchange) -> None:
+    await sent.report(1, pb.OUTCOME_SETTLED)
+    payer = sent.accounts["wanjiku"]
+    sent.node.fund(sent.accounts["issuance"], available_minor(sent.node, payer), payer)
+    sent.node.set_flags(payer, AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.CLOSED)
+    assert await sent.report(1, pb.OUTCOME_REVERSED) == pb.STATE_REVERSED
+    assert (await sent.in_review(), [*(await sent.shown(1)).resolutions]) == ([1], [pb.RESOLUTION_CLOSE])
+
+
+async def test_report_and_metrics_show_one_partners_day(sent: Exchange, monkeypatch: pytest.MonkeyPatch) -> None:
+    sent.node.fund(sent.accounts["issuance"], 90_000, sent.accounts["alpha"])
+    for number, msisdn in ((2, ALPHA), (3, BETA), (4, ALPHA)):
+        await sent.buy(number, msisdn)
+    await sent.wait(86_400)
+    await sent.buy(5)
+    await sent.claim()
+    await sent.report(2, pb.OUTCOME_SETTLED)
+    monkeypatch.setattr(servicer, "BATCH_MAX", 2)
+    day = {"partner": "alpha", "currency": "KES", "day": f"{datetime.fromtimestamp(START_NS // 10**9, UTC):%F}"}
+    first = await sent.call("GetPartnerReport", **day)
+    second = await sent.call("GetPartnerReport", page_token=first.next_page_token, **day)
+    assert [(one.payment_id[-1], one.state) for one in (*first.payments, *second.payments)] == [
+        (1, pb.STATE_NEEDS_REVIEW), (2, pb.STATE_SETTLED), (4, pb.STATE_SENDING),
+    ]  # fmt: skip
+    assert (second.next_page_token, second.prepaid_minor) == ("", 70_000)
+    samples = (one for family in RailsMetrics(sent.parts).collect() for one in family.samples)
+    values = {(one.name.removeprefix("kibubu_"), *one.labels.values()): one.value for one in samples}
+    assert values["partner_prepaid_minor", "alpha", "KES"] == 70_000
+    assert values["partner_prepaid_low_minor", "alpha", "KES"] == 700
+    assert [values["outgoing_payments", "alpha", state] for state in ("sending", "needs_review")] == [2, 1]
+    assert routes.partner_account(sent.node.store, "KES", "gamma") == 0
