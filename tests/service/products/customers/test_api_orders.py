@@ -99,7 +99,7 @@ async def test_the_tier_follows_the_check_unless_the_operator_chose_it(shop: Sho
     shop.node.command(set_tier=raft_pb2.SetTier(account_number=account.party.account_number, tier=2))
     assert ending(await change(shop, id_check=accounts_pb2.ID_CHECK_VERIFIED)) == "forbidden"
     assert (await change(shop, id_check=accounts_pb2.ID_CHECK_REJECTED)).account.status == FROZEN
-    assert "was locked" in notices(shop)[-1]
+    assert "was blocked" in notices(shop)[-1]
     assert ending(await change(shop, status=OPEN)) == "wrong_state"
 
 
