@@ -79,7 +79,7 @@ class Site:
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     made = Site(tmp_path)
     monkeypatch.setattr("cluster.host.keys_in_use.metrics_at", made.metrics_at)
-    monkeypatch.setattr("cluster.operations.revoked_certificates.revokeals", lambda caller: made.withdrawn)
+    monkeypatch.setattr("cluster.operations.revoked_certificates.revocations", lambda caller: made.withdrawn)
     yield made
     made.ledger.store.close()
 
