@@ -37,6 +37,7 @@ COMMANDS = {
     "pause": ".local:pause",
     "pay": ".pay:pay",
     "proposal": ".proposal:proposal",
+    "rails": ".rails:rails",
     "receipt": ".books:receipt",
     "repeat-rule": ".pay:repeat_rule",
     "restart": ".local:restart",
@@ -57,7 +58,7 @@ COMMANDS = {
 SECTIONS = {
     "Run a local cluster": ("up", "down", "start", "kill", "pause", "resume"),
     "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
-    "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit"),
+    "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate"),
     "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive"),
     "Testing and measuring": ("bench", "chaos", "simulate"),

@@ -10,18 +10,19 @@ EVERYBODY = (*STAFF, BUSINESS)
 BY_TOKEN = "analyst by token"  # has no second factor, so it may see only held payments
 _SEARCH, _HELD = ("/search", N_("Search")), ("/payments", N_("Held payments"))
 _APPROVALS, _BULK = ("/approvals", N_("Approvals")), ("/bulk", N_("Bulk payments"))
+_OUTGOING = "/outgoing", N_("Outgoing payments")
 MENUS = {
-    CARE: (_SEARCH, _APPROVALS),
+    CARE: (_SEARCH, _APPROVALS, _OUTGOING),
     ANALYST: (_HELD, _SEARCH),
     BY_TOKEN: (_HELD,),
     FINANCE: (
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),
         ("/float", N_("Float")), ("/interest", N_("Interest")), ("/prices", N_("Prices and limits")), _BULK, _APPROVALS,
-        _SEARCH,
+        _OUTGOING, _SEARCH,
     ),
     OPERATIONS: (
         ("/nodes", N_("Nodes and gateways")), _BULK, ("/keys", N_("API keys")), ("/outlets", N_("New outlet")),
-        _APPROVALS, ("/trail", N_("Audit log")), _SEARCH,
+        _APPROVALS, _OUTGOING, ("/trail", N_("Audit log")), _SEARCH,
     ),
     BUSINESS: (
         ("/business/today", N_("Today")), ("/business/pay", N_("Pay-outs")), ("/business/keys", N_("API keys")),

@@ -127,6 +127,7 @@ WITHOUT_A_QUESTION = {
     "host authority": "begin hosts staff",
     "host ca": "begin hosts staff",
     "proposal": "list show",
+    "rails": "pending report resolve show",
     "reversal": "list propose",
     "tariff": "quote show",
 }

@@ -69,6 +69,7 @@ _TAKE_BACK = N_("Cancel the voucher of {amount} for {name}?")
 _TAKEN_BACK = N_("You cancelled the voucher of {amount} for {name}.")
 _SPEAK_FOR_THEMSELVES = (
     "held_for_review",
+    "provider_has_not_answered",
     "request_already_paid",
     "voucher_already_redeemed",
     "was_stopped",

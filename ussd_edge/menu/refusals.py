@@ -90,6 +90,7 @@ REFUSED = {
     "original_may_still_be_stopped": N_("This payment is still pending. It can still be stopped."),
     "was_stopped": N_("You stopped this payment. Nothing was paid."),
     "held_for_review": N_("Your payment is being checked. The money is on hold. You will get an SMS."),
+    "provider_has_not_answered": N_("Your airtime is being processed. The money is on hold. You will get an SMS."),
     "same_payment_was_just_made": N_("You just made the same payment. It was not paid again."),
     "payee_is_abroad": N_("Money cannot be sent to this country now."),
     "voucher_cannot_be_paid_out": N_("This payment was stopped. Do not hand out cash. {care}"),
@@ -133,7 +134,7 @@ _REFUSED_OTHERWISE = N_("The request failed. Nothing was paid.")
 _TOO_LITTLE = N_("Insufficient balance. You need {cost} with the fee and have {has}.")
 _SAY_IF_MONEY_MOVED = frozenset({
     SESSION_LOST, "held_for_review", "reversal_is_reserved", "refused_by_fraud_check", "request_already_paid",
-    "voucher_already_redeemed", "same_payment_was_just_made",
+    "voucher_already_redeemed", "same_payment_was_just_made", "provider_has_not_answered",
 })  # fmt: skip
 
 

@@ -8,7 +8,8 @@ from tests.ussd_edge.phone import KES
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.orders import Kind, Order
-from ussd_edge.menu.refusals import REFUSED, refused
+from ussd_edge.menu.payment_texts import recap_of
+from ussd_edge.menu.refusals import REFUSED, not_paid, refused
 from ussd_edge.menu.resuming import STILL_NOT_KNOWN
 from ussd_edge.menu.texts import LANGUAGES, NOT_KNOWN
 
@@ -47,3 +48,10 @@ def test_who_is_sent_for_help_is_told_the_number_or_sent_to_an_agent(language: s
     for status in need_help:
         assert refused(with_number, Answer(status)).endswith(" 0800720.")
         assert refused(without, Answer(status)).endswith(without("Ask a Kibubu agent."))
+
+
+def test_pending_airtime_is_never_reported_as_not_paid() -> None:
+    order, answer = Order(Kind.BUY_AIRTIME, "0712000007", 5_000), Answer("provider_has_not_answered")
+    words = load_words(KES)["en"]
+    expected = "Your airtime is being processed. The money is on hold. You will get an SMS."
+    assert (not_paid(words, answer, order), recap_of(words, order, answer)) == (expected, expected)

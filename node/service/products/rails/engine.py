@@ -72,7 +72,9 @@ class Engine:
 
     async def _follow(self) -> None:
         async with self._following:
-            if self._term != (term := self._admission.ready_term):
+            # A cluster that has never had routes has no outgoing payments, so its leader need not read the log.
+            term = self._admission.ready_term if self.routes.were_ever_loaded() else 0
+            if self._term != term:
                 self._term, self.schedule, self._overdue_check_ns = term, Schedule(), 0
                 self._follower.forget()
                 self._has_read_follow_ups = False

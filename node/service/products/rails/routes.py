@@ -137,11 +137,17 @@ class Routes:
         self._store = store
         self._cached: tuple[int, list[tuple[int, Plan]]] = -1, []
 
-    def in_force(self, currency: str, now_ns: int) -> Plan | None:
+    def _plans(self) -> list[tuple[int, Plan]]:
         if self._cached[0] != (version := self._store.kind_version(RAILS.name)):
             plans = [parse_plan(one.body) for page in RAILS.pages(self._store) for one in page]
             self._cached = version, [(_effective_ns(plan), plan) for plan in reversed(plans)]  # newest first
-        return next((plan for ns, plan in self._cached[1] if plan.currency == currency and ns <= now_ns), None)
+        return self._cached[1]
+
+    def were_ever_loaded(self) -> bool:
+        return bool(self._plans())
+
+    def in_force(self, currency: str, now_ns: int) -> Plan | None:
+        return next((plan for ns, plan in self._plans() if plan.currency == currency and ns <= now_ns), None)
 
     def partner(self, currency: str, name: str, now_ns: int) -> Partner:
         """Return a partner's settings, or the defaults if it is no longer listed."""
