@@ -18,7 +18,7 @@ from kibubu_process.small_calls import collect_seldom, poll_in_serving_thread
 def main() -> int:
     survive_sighup()
     parser = argparse.ArgumentParser(prog="python -m node", description=__doc__)
-    parser.add_argument("--config", type=Path, required=True, help="the node's TOML file")
+    parser.add_argument("--config", type=Path, required=True, help="the node's configuration file (TOML)")
     arguments = parser.parse_args()
     keep_memory()
     allow_files()

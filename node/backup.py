@@ -23,15 +23,22 @@ from node.storage.manifest import BackupError, check_backup
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m node.backup", description=__doc__)
-    parser.add_argument("--config", type=Path, help="the node's TOML file")
-    parser.add_argument("--generation", default="", help="restore: what the restore of the first node has printed")
-    parser.add_argument("--into", type=Path, help="restore: another data folder than the configuration's")
-    parser.add_argument("--cluster-position", type=int, default=0, help="take: how far the cluster is, to be noted")
+    parser.add_argument("--config", type=Path, help="the node's configuration file (TOML)")
+    parser.add_argument(
+        "--generation", default="", help="for restore: the generation that was printed when the first node was restored"
+    )
+    parser.add_argument("--into", type=Path, help="for restore: the data folder to use instead of the configured one")
+    parser.add_argument(
+        "--cluster-position",
+        type=int,
+        default=0,
+        help="for take: the cluster's current log position, which is recorded in the backup",
+    )
     parser.add_argument("action", choices=("take", "restore", "check", "loss"))
-    parser.add_argument("folder", type=Path, help="of the backup")
+    parser.add_argument("folder", type=Path, help="the folder of the backup")
     arguments = parser.parse_args()
     if arguments.config is None and arguments.action != "check":
-        parser.error("--config: the node's TOML file is needed")
+        parser.error("--config: is required for every action except check")
     try:
         message = _run(arguments)
     except FAILURES as error:
@@ -44,7 +51,7 @@ def main() -> int:
 def _run(arguments: argparse.Namespace) -> str:
     if arguments.action == "check":
         found = check_backup(arguments.folder)
-        return f"{arguments.folder} is whole: of {found.node} of {found.cluster!r}, {found}"
+        return f"{arguments.folder} is intact: taken from node {found.node} of cluster {found.cluster!r}, {found}"
     config = load_config(arguments.config)
     store = store_config(config)
     if arguments.action == "take":
@@ -70,7 +77,7 @@ def _for_others(config: NodeConfig, generation: Generation, begun: Generation | 
     if begun is not None or not config.peers:
         return ""
     others = ", ".join(peer.node_id for peer in config.peers)
-    return f"\nAt {others}, before any node starts: restore FOLDER --generation {generation}"
+    return f"\nOn {others}, run this before any node starts: restore FOLDER --generation {generation}"
 
 
 if __name__ == "__main__":

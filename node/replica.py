@@ -58,7 +58,7 @@ class TimedStore:
 
 def start_anew(reason: str) -> None:
     """Log the reason and restart this process at once with the same arguments. Open requests get no response."""
-    _log.warning(f"{reason}; this node starts anew")
+    _log.warning(f"{reason}; this node is restarting")
     os.execv(sys.executable, sys.orig_argv)
 
 
@@ -81,7 +81,8 @@ def die(config: NodeConfig, error: BaseException) -> None:
             mark_diverged(config.data_dir, reason)
         except OSError as problem:
             reason += (
-                f"; do not start this node again before somebody has looked, for that could not be noted: {problem}"
+                "; do not restart this node before an operator has investigated, because the marker that "
+                f"prevents a restart could not be written: {problem}"
             )
     exit_at_once(reason)
 

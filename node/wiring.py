@@ -164,8 +164,8 @@ class Node:
             _log.info("installed a snapshot of position %d", data.installed.position)
         if not data.log.member.voter:
             _log.warning(
-                "this node joins: it votes only once it has caught up with the others; "
-                "if the cluster is new, `kibubu host begin` begins it"
+                "this node is joining the cluster, and votes only after it has caught up; if the cluster "
+                "is new, run `kibubu host begin`"
             )
         self._rate = RateMeter(lambda: self._store.transfers_total)
         self._health = health.aio.HealthServicer()
@@ -189,7 +189,12 @@ class Node:
         server, fraud = self._build_server()
         self._engine.start()
         await server.start()
-        _log.info("node %s of %s serves on %s", self._config.node_id, self._config.cluster_id, self._config.api_address)
+        _log.info(
+            "node %s of cluster %s is serving on %s",
+            self._config.node_id,
+            self._config.cluster_id,
+            self._config.api_address,
+        )
         bytes_per_s = max(self._config.scrub_mib_per_s, 1e-6) * (1 << 20)
         scrubbers = (self._scrubber, self._archiver.scrubber) if self._config.scrub_mib_per_s else ()
         scrubs = [ScrubThread(one, bytes_per_s, self._config.scrub_pass_s_min, self._die) for one in scrubbers]
@@ -207,7 +212,7 @@ class Node:
         for task in tasks:
             task.cancel()
         if await transfer_leadership(self._engine):
-            _log.info("handed the lead over to %s", self._engine.status().leader_id)
+            _log.info("transferred leadership to %s", self._engine.status().leader_id)
         await self._health.enter_graceful_shutdown()
         self._feed.close()
         self._screen_reads.close()

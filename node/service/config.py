@@ -94,10 +94,10 @@ def _check_members(file: NodeFile) -> None:
     members = {file.node_id}
     for number, peer in enumerate(file.peers):
         if peer.node_id in members:
-            raise ConfigError(f"peers[{number}].node_id: {peer.node_id!r} is there twice")
+            raise ConfigError(f"peers[{number}].node_id: {peer.node_id!r} is listed twice")
         members.add(peer.node_id)
     if len(members) not in (1, 3, 5):
-        raise ConfigError(f"peers: a cluster has 1, 3 or 5 nodes, not {len(members)}")
+        raise ConfigError(f"peers: a cluster must have 1, 3 or 5 nodes, not {len(members)}")
 
 
 def _fraud_rules(rules: Rules) -> FraudRules:

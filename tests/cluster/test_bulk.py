@@ -145,7 +145,7 @@ def test_what_is_wrong_is_said(cluster: Layout, operator: Caller, customer: Cust
     for arguments, said in (
         (("--from", "paybill:999999"), "payer: no account has this number"),
         (("--from", "254712000001"), "payer: must be till:NUMBER or paybill:NUMBER"),
-        (("--from", "till:123456", "--id", "Big Batch"), "batch_id: 1 to 32 small letters"),
+        (("--from", "till:123456", "--id", "Big Batch"), "batch_id: must be 1 to 32 lowercase letters"),
         (("--from", "till:123456", "--as", "../n1"), "--as: must be 1 to 20 lowercase letters"),
     ):
         assert said in kibubu(cluster, "bulk", "submit", file, *arguments, fails=True)

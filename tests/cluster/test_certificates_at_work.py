@@ -37,7 +37,7 @@ def test_a_person_who_has_left_may_ask_nothing_more(cluster: Layout, operator: C
     with Caller(cluster.api_addresses, tls_paths(cluster.certificates, "operator", "zainab")) as zainab:
         assert balance_minor(zainab, "254712000001") > 0
         assert "are refused" in kibubu(cluster, "certificate", "withdraw", "operator/zainab")
-        with pytest.raises(NotAppliedError, match="this certificate was withdrawn"):
+        with pytest.raises(NotAppliedError, match="this certificate has been revoked"):
             balance_minor(zainab, "254712000001")
     assert "--replace" in kibubu(cluster, "certificate", "withdraw", "operator/operator", fails=True)
     assert "--replace" in kibubu(cluster, "certificate", "withdraw", "node/n1", fails=True)
@@ -59,7 +59,7 @@ def test_an_edge_and_a_node_get_others_without_a_stop(cluster: Layout, operator:
         return all(status is not None and status.peers_connected == 2 for status in found)
 
     wait_for(all_are_linked)
-    with stolen, pytest.raises(NotAppliedError, match="this certificate was withdrawn"):
+    with stolen, pytest.raises(NotAppliedError, match="this certificate has been revoked"):
         stolen.leader(lambda channel: PaymentsServiceStub(channel).GetLanguage, GetLanguageRequest())
 
 

@@ -117,7 +117,7 @@ def test_node_that_lost_its_disk_comes_back_by_a_snapshot(cluster: Layout, opera
     start_service(cluster, away)
     wait_for(lambda: (pay(operator, 1), is_caught_up(cluster, operator, away))[1])
     log = cluster.log_file(away).read_text(encoding="utf-8")
-    assert "this node joins" in log
+    assert "this node is joining" in log
     assert "installed a snapshot of position" in log
     verdict = inspection.verify(cluster, operator)
     assert verdict.ok, verdict.problems
@@ -147,7 +147,7 @@ def test_flipped_bit_is_found_while_the_node_runs_and_the_node_rebuilds_itself(
             file.write(bytes([data[at + 70] ^ 4]))
             at = data.find(b"KBE1", at + 1)
     log = cluster.log_file(damaged)
-    wait_for(lambda: "this node starts anew" in log.read_text(encoding="utf-8"))
+    wait_for(lambda: "this node is restarting" in log.read_text(encoding="utf-8"))
     wait_for(lambda: (pay(operator, 1), is_caught_up(cluster, operator, damaged))[1])
     assert "does not match its checksum" in log.read_text(encoding="utf-8")
     assert (cluster.data_dir(damaged) / "set-aside" / "ledger").exists()

@@ -54,7 +54,7 @@ async def test_an_edge_is_told_of_a_payment_for_a_party_of_it(books: Books) -> N
         for stranger in ("254712000003", "254799999999", "x"):
             assert not (await edge.lookup_receipt(paid.receipt, stranger)).found
             assert not (await edge.lookup_payment(id_bytes(1), stranger)).found
-        with pytest.raises(InvalidRequestError, match="msisdn: by a receipt an edge asks for one phone"):
+        with pytest.raises(InvalidRequestError, match="msisdn: is required when an edge looks up a receipt"):
             await edge.lookup_receipt(paid.receipt)
         own = await edge.lookup_payment(id_bytes(1))  # as edges of release 0.1.0 ask what became of it
         assert (own.found, own.outcome.receipt, own.outcome.payer_available_minor) == (

@@ -90,8 +90,8 @@ def test_a_good_configuration(tmp_path: Path) -> None:
         ("[pin]", "[edge_limits]\nlocked = -5\n[pin]", "locked: must be 0 to 1,000,000,000,000, is -5"),
         ("[pin]", "[raft]\nheartbeat = 1\n[pin]", "raft.heartbeat: unknown; there are tls_server_name, heartbeat_s"),
         ("[pin]", '[raft]\nheartbeat_s = "1s"\n[pin]', "raft.heartbeat_s: must be a number from 0"),
-        ('node_id = "n3"', 'node_id = "n2"', "peers[1].node_id: 'n2' is there twice"),
-        ('node_id = "n3"', 'node_id = "n1"', "peers[1].node_id: 'n1' is there twice"),
+        ('node_id = "n3"', 'node_id = "n2"', "peers[1].node_id: 'n2' is listed twice"),
+        ('node_id = "n3"', 'node_id = "n1"', "peers[1].node_id: 'n1' is listed twice"),
     ],
 )
 def test_a_mistake_names_its_key(tmp_path: Path, old: str, new: str, complaint: str) -> None:

@@ -60,9 +60,9 @@ def settings_from(body: bytes) -> CustomerSettings:
     except ConfigError as error:
         raise ValueError(str(error)) from error
     if unknown := settings.tier_by_id.keys() - ID_KINDS:
-        raise ValueError(f"tier_by_id.{min(unknown)[:40]}: unknown; there are {', '.join(ID_KINDS)}")
+        raise ValueError(f"tier_by_id.{min(unknown)[:40]}: unknown kind of ID; must be one of {', '.join(ID_KINDS)}")
     if settings.self_registration_tier and not settings.tier_by_id:
-        raise ValueError("self_registration_tier: needs a kind of ID in tier_by_id")
+        raise ValueError("self_registration_tier: requires at least one kind of ID in tier_by_id")
     if not all(map(skeleton, settings.reserved_names)):
         raise ValueError("reserved_names: each must contain a letter")
     mark = settings.unverified_mark
@@ -75,7 +75,7 @@ def settings_from(body: bytes) -> CustomerSettings:
 
 def _check_id_form(kind: str, form: str) -> None:
     if kind not in ID_KINDS:
-        raise ValueError(f"id_forms.{kind[:40]}: unknown; there are {', '.join(ID_KINDS)}")
+        raise ValueError(f"id_forms.{kind[:40]}: unknown kind of ID; must be one of {', '.join(ID_KINDS)}")
     try:
         re.compile(form)
     except (re.error, OverflowError, RecursionError) as error:
@@ -86,7 +86,7 @@ def check_document(key: str, body: bytes) -> str:
     """Validate a `customers` setting and return its key, which is its currency. Raise ValueError if it is invalid."""
     currency = settings_from(body).currency
     if key not in ("", currency):
-        raise ValueError(f"key: it is filed under its currency, {currency}, not {key[:40]!r}")
+        raise ValueError(f"key: must be the document's currency, {currency}, not {key[:40]!r}")
     return currency
 
 
@@ -103,4 +103,6 @@ def check_tiers(settings: CustomerSettings, tiers: Tiers) -> None:
     lowest = own.get(settings.self_registration_tier)
     for field, number in named.items():
         if lowest is not None and any(getattr(lowest, limit) > getattr(own[number], limit) for limit in _LIMITS):
-            raise ValueError(f"self_registration_tier: must be the lowest, and allows more than that of {field}")
+            raise ValueError(
+                f"self_registration_tier: must be the lowest tier, but has a higher limit than the tier of {field}"
+            )

@@ -23,9 +23,11 @@ def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | No
         return replace(before, withdrawn=True)
     _check_form(key)
     if before is not None and before.withdrawn:
-        raise InvalidRequestError("key_id: this key is withdrawn for ever; make another")
+        raise InvalidRequestError("key_id: this key has been revoked permanently; create a new key")
     if before is not None and before.business != key.business:
-        raise InvalidRequestError(f"business: this key is of {before.business}, and stays so")
+        raise InvalidRequestError(
+            f"business: this key belongs to {before.business} and cannot be moved to another business"
+        )
     after = replace(
         before or _NEW_KEY,
         business=key.business,
@@ -50,7 +52,9 @@ def _check_form(key: Key) -> None:
     if not (key.holder.isprintable() and 0 < len(key.holder.strip().encode()) <= limits.HOLDER_BYTES_MAX):
         raise InvalidRequestError(f"holder: must be a person's name of 1 to {limits.HOLDER_BYTES_MAX} bytes")
     if not 0 < len(key.accounts) <= limits.KEY_ACCOUNTS_MAX:
-        raise InvalidRequestError(f"accounts: must be 1 to {limits.KEY_ACCOUNTS_MAX}, are {len(key.accounts)}")
+        raise InvalidRequestError(
+            f"accounts: must list 1 to {limits.KEY_ACCOUNTS_MAX} accounts, not {len(key.accounts)}"
+        )
     if not key.rights or not set(key.rights) <= set(Right.values()[1:]):
         raise InvalidRequestError(f"rights: must be at least one of {', '.join(Right.keys()[1:])}")
     if key.repeats not in Repeats.values():
@@ -58,7 +62,7 @@ def _check_form(key: Key) -> None:
     if key.requests_per_s_max > limits.REQUESTS_PER_S_MAX:
         raise InvalidRequestError(f"requests_per_s_max: must be at most {limits.REQUESTS_PER_S_MAX}")
     if any(currency not in CURRENCIES or minor < 0 for currency, minor in key.daily_max_minor.items()):
-        raise InvalidRequestError("daily_max_minor: must be amounts of 0 or more, by known currencies")
+        raise InvalidRequestError("daily_max_minor: must map known currencies to amounts of 0 or more")
 
 
 def _with_secret(key: StoredKey, request: PutKeyRequest, author: str) -> StoredKey:
@@ -82,7 +86,9 @@ def account_after(
     """Return the business account as it will be after the request. Raise InvalidRequestError if it is invalid."""
     business = request.business or (before.business if before is not None else "")
     if not business:
-        raise InvalidRequestError(f"business: must be named, since {account.kind} {account.number} has none yet")
+        raise InvalidRequestError(
+            f"business: is required, because {account.kind} {account.number} does not belong to a business yet"
+        )
     _check_business(business)
     if request.account.approval_above_minor < 0:
         raise InvalidRequestError("approval_above_minor: must be 0 or more")
@@ -95,16 +101,16 @@ def account_after(
 
 def _check_business(name: str) -> None:
     if not limits.BUSINESS_FORM.fullmatch(name):
-        raise InvalidRequestError("business: must be 2 to 32 small letters, digits and -, as mama-mboga")
+        raise InvalidRequestError("business: must be 2 to 32 lowercase letters, digits and hyphens, such as mama-mboga")
 
 
 def bound_account(store: LedgerStore, account: KeyAccount) -> BoundAccount:
     """Look up an account by kind, number and currency. Raise InvalidRequestError if there is no such account."""
     kind, number, currency = account.kind, account.number[:65], account.currency
     if kind not in BUSINESS_KEYS:
-        raise InvalidRequestError(f"account: must be one of {', '.join(BUSINESS_KEYS)}, is {kind[:40]!r}")
+        raise InvalidRequestError(f"account: must be one of {', '.join(BUSINESS_KEYS)}, not {kind[:40]!r}")
     if currency not in CURRENCIES:
-        raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, is {currency[:40]!r}")
+        raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, not {currency[:40]!r}")
     account_number = store.account_by_handle(CURRENCIES[currency].number, kind, number)
     if not account_number:
         raise InvalidRequestError(f"account: there is no {kind} {number} in {currency}")
@@ -143,9 +149,12 @@ def is_within(key: StoredKey, own: Key) -> bool:
 def check_power(own: Key, key: StoredKey) -> None:
     """Raise InvalidRequestError unless the holder of the key `own` may manage `key`."""
     if Right.RIGHT_APPROVE not in own.rights:
-        raise InvalidRequestError("credential: who changes keys needs the right to approve")
+        raise InvalidRequestError("credential: changing API keys requires a key with the right to approve")
     if not is_within(key, own):
-        raise InvalidRequestError("key: must be of the caller's business, and able to do no more than the caller")
+        raise InvalidRequestError(
+            "key: must belong to the caller's business, and must not exceed the accounts, rights and daily "
+            "limits of the caller's key"
+        )
 
 
 def widens_account(before: BusinessAccount | None, after: BusinessAccount) -> bool:

@@ -44,7 +44,7 @@ def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
     found = {}
     for name, amount in table.items():
         if name not in NAMES:
-            raise ValueError(f"{name[:40]}: unknown; there are {', '.join(NAMES)}")
+            raise ValueError(f"{name[:40]}: unknown allowance; must be one of {', '.join(NAMES)}")
         try:
             found[name] = currency.minor(amount)
         except ValueError as error:
@@ -56,7 +56,7 @@ def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
 
 def check_document(key: str, body: bytes) -> str:
     if key not in CURRENCIES:
-        raise ValueError(f"key: must be a currency, as KES, is {key[:40]!r}")
+        raise ValueError(f"key: must be a currency such as KES, not {key[:40]!r}")
     allowances_from(body, CURRENCIES[key])
     return key
 

@@ -55,14 +55,14 @@ def two_persons_from(body: bytes) -> TwoPersons:
     found = {}
     for name, values in table.items():
         if name not in ("documents", *_NAMES):
-            raise ValueError(f"{name}: unknown; there are documents, accounts and transfers")
+            raise ValueError(f"{name}: unknown field; must be documents, accounts or transfers")
         if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
-            raise ValueError(f"{name}: must be a list of texts")
+            raise ValueError(f"{name}: must be a list of strings")
         for value in values:
             if name != "documents" and value not in _NAMES[name]:
-                raise ValueError(f"{name}: must be of {', '.join(_NAMES[name])}, is {value[:40]!r}")
+                raise ValueError(f"{name}: may contain only {', '.join(_NAMES[name])}, not {value[:40]!r}")
             if name == "documents" and not KIND_FORM.fullmatch(value):
-                raise ValueError(f"documents: must be kinds of documents, is {value[:40]!r}")
+                raise ValueError(f"documents: must list kinds of document, not {value[:40]!r}")
         found[name] = frozenset(values)
     return TwoPersons(**found)
 
@@ -72,7 +72,7 @@ def check_document(key: str, body: bytes, kinds: frozenset[str]) -> str:
     check_only_key(key, KEY)
     unknown = two_persons_from(body).documents - kinds
     if unknown:
-        raise ValueError(f"documents: must be of {', '.join(sorted(kinds))}, is {min(unknown)!r}")
+        raise ValueError(f"documents: may contain only {', '.join(sorted(kinds))}, not {min(unknown)!r}")
     return KEY
 
 

@@ -57,9 +57,9 @@ _ID = re.compile(r"[0-9]{8}-[0-9a-f]{10}", re.ASCII)
 _APPROVE, _REFUSE = b"approve", b"refuse"
 _DECIDED = {_APPROVE: State.APPROVED, _REFUSE: State.REJECTED}
 _ERRORS = {  # in order of precedence
-    Objection.EXPIRED: f"proposal_id: nobody decided within {EXPIRY_DAYS} days; it must be asked for anew",
-    Objection.OWN_REQUEST: "proposal_id: must be approved by another person than who proposed it",
-    Objection.CHANGED: "digest: this is not what was looked at; look again",
+    Objection.EXPIRED: f"proposal_id: the proposal expired after {EXPIRY_DAYS} days; submit it again",
+    Objection.OWN_REQUEST: "proposal_id: must be approved by another person, not by its maker",
+    Objection.CHANGED: "digest: does not match the proposal as it is now; review the proposal again",
 }
 
 
@@ -146,7 +146,9 @@ class Proposals:
         proposed = raft_pb2.Proposed(commands=applied, transfers=transfers, policy=policy)
         body = zlib.compress(proposed.SerializeToString(deterministic=True))
         if len(body) > BODY_BYTES_MAX:
-            raise InvalidRequestError("too much for one proposal, which another person must look through: ask for less")
+            raise InvalidRequestError(
+                "the change is too large for one proposal, which a checker must review; split it into smaller ones"
+            )
         return proposal_id, write_once(PROPOSAL, proposal_id, body, maker, PROPOSAL.name)
 
     def _as_it_will_be(self, command: raft_pb2.Command, proposal_id: str, number: int) -> raft_pb2.Command:
@@ -167,7 +169,9 @@ class Proposals:
             return "", Status.OK
         if stored is not None and stored.proposed.transfers != transfers:
             # A maker could find two sets of transfers with the same short ID. Only the stored set is approved.
-            raise InvalidRequestError("transfers: another proposal has the id that these would get; give them new ids")
+            raise InvalidRequestError(
+                "transfers: their proposal's ID collides with that of another proposal; give the transfers new IDs"
+            )
         if stored is None:
             await self._admission.submit(commands=[command])
         elif stored.decision is not None:
@@ -254,7 +258,7 @@ def _check_role(policy: ProposalPolicy, stored: Stored, decision: Decision) -> N
     """Raise InvalidRequestError unless a console user has one of the policy's roles or is the proposal's maker."""
     if decision.role in STAFF - policy.roles and not is_same_person(decision.person, stored.header.author):
         who = "customer care" if decision.role == CARE else f"the role {decision.role}"
-        raise InvalidRequestError(f"proposal_id: {who} may only take back its own")
+        raise InvalidRequestError(f"proposal_id: {who} may only withdraw its own proposals")
     if not stored.proposed.policy:
         staff_rules.check_second_person(decision.role, stored.proposed)
 

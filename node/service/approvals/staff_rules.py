@@ -37,7 +37,7 @@ def kind_of(store: LedgerStore, account: int) -> int:
 
 def check_document(role: str, kind: str) -> None:
     if role in STAFF and kind not in DOCUMENTS:
-        raise InvalidRequestError(f"kind: the role {role} has only {', '.join(DOCUMENTS)}")
+        raise InvalidRequestError(f"kind: the role {role} may use only {', '.join(DOCUMENTS)}")
 
 
 def check_second_person(role: str, proposed: raft_pb2.Proposed) -> None:
@@ -49,12 +49,12 @@ def check_second_person(role: str, proposed: raft_pb2.Proposed) -> None:
 
 def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate) -> None:
     if kind_of(store, update.account_number) not in HOLDERS:
-        raise InvalidRequestError("account_number: must be a customer's, an agent's or a business's")
+        raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
     change, flags = update.WhichOneof("change"), update.change_flags
     may_remove = _FROZEN | _LOCKED if role == CARE else _FROZEN
     is_of_flags = change == "change_flags" and not flags.add & ~_FROZEN and not flags.remove & ~may_remove
     if not is_of_flags and (role != CARE or change not in ("reset_pin", "block", "set_tier")):
-        raise InvalidRequestError(f"{change}: the role {role} may not ask for this change")
+        raise InvalidRequestError(f"{change}: the role {role} may not request this change")
     if change == "set_tier":
         check_upgraded(store)
 
@@ -89,18 +89,20 @@ def signatures(
 def check_new_account(store: LedgerStore, new: ledger_pb2.NewAccount) -> None:
     may_owe = new.overdraft_limit_minor or new.flags != AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
     if new.kind not in OUTLETS or may_owe or new.pin:
-        raise InvalidRequestError("accounts: must be tills, paybills or agents that may owe nothing and have no PIN")
+        raise InvalidRequestError("accounts: must be tills, paybills or agents without an overdraft and without a PIN")
     # The checker's summary shows the kind only through the handle, and has one line for each fact.
     if {handle.key for handle in new.handles} - {"msisdn"} != {AccountKind(new.kind).name.lower()}:
-        raise InvalidRequestError("handles: must be its own number, and at most a phone's besides")
+        raise InvalidRequestError(
+            "handles: must be the account's till, paybill or agent number, and optionally a phone number"
+        )
     if not new.name.isprintable():
-        raise InvalidRequestError("name: must be characters that can be printed")
+        raise InvalidRequestError("name: must contain only printable characters")
     if new.ledger not in BY_NUMBER:
-        raise InvalidRequestError("ledger: must be a currency's number")
+        raise InvalidRequestError("ledger: must be the number of a known currency")
     check_upgraded(store)
 
 
 def check_upgraded(store: LedgerStore) -> None:
     """Raise InvalidRequestError during an upgrade, because an older leader could not show such a proposal."""
     if store.rules < RELATIONS:
-        raise InvalidRequestError("some node still runs an older release: upgrade it first")
+        raise InvalidRequestError("a node still runs an older release; upgrade all nodes first")

@@ -247,7 +247,7 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
     """Parse the sidecar's response. Raise BadAnswerError if a length, probability or decision is invalid."""
     lengths = (len(answer.probabilities), len(answer.reasons), len(answer.decisions))
     if lengths != (4 * rows, REASONS_PER_ROW * rows, rows):
-        raise BadAnswerError(f"lengths {lengths} do not fit {rows} rows")
+        raise BadAnswerError(f"the response's array lengths {lengths} do not match {rows} rows")
     probabilities = np.frombuffer(answer.probabilities, "<f4")
     if not 0 <= probabilities.min() <= probabilities.max() <= 1:  # also refuses NaN
         raise BadAnswerError("a probability is not between 0 and 1")
@@ -255,7 +255,7 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
         raise BadAnswerError("a decision is unknown")
     challenges = answer.challenges or bytes(rows)  # A sidecar of an older release never requests challenges.
     if len(challenges) != rows or challenges.translate(None, b"\0\1"):
-        raise BadAnswerError("challenges must be 0 or 1, one a row")
+        raise BadAnswerError("challenges must contain one 0 or 1 for each row")
     return Scores(
         probabilities,
         np.frombuffer(answer.reasons, np.uint8).reshape(rows, REASONS_PER_ROW),

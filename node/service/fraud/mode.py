@@ -33,7 +33,7 @@ def is_watching(body: bytes) -> bool:
     """Return whether a `fraud_mode` document selects watch mode. Raise ValueError if it is invalid."""
     table = parse_toml(body)
     if table not in ({"mode": "watch"}, {"mode": "decide"}):
-        raise ValueError("mode: must be watch or decide, and the only field")
+        raise ValueError("mode: must be watch or decide, and must be the only field")
     return bool(table["mode"] == "watch")
 
 

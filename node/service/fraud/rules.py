@@ -132,11 +132,11 @@ def rules_from(table: Mapping[str, Any]) -> FraudRules:
     known = {field.name for field in fields(FraudRules)}
     unknown = sorted(set(table) - known)
     if unknown:
-        raise RulesError(f"fraud.rules.{unknown[0]}: unknown; there are {', '.join(sorted(known))}")
+        raise RulesError(f"fraud.rules.{unknown[0]}: unknown setting; must be one of {', '.join(sorted(known))}")
     numbers = {name: value for name, value in table.items() if name != "lists"}
     for name, value in numbers.items():
         if isinstance(value, bool) or not isinstance(value, int) or value < 0:
-            raise RulesError(f"fraud.rules.{name}: must be a whole number from 0, is {value!r}")
+            raise RulesError(f"fraud.rules.{name}: must be a whole number of 0 or more, not {value!r}")
     raw = table.get("lists", [])
     if not isinstance(raw, list) or len(raw) > LISTED_MAX:
         raise RulesError(f"fraud.rules.lists: must be a list of at most {LISTED_MAX} entries")
@@ -166,11 +166,11 @@ def _listed(entry: Any, number: int) -> Listed:
         raise RulesError(f"{at}: must have msisdn, verdict and until, and nothing else")
     msisdn, verdict, until = entry["msisdn"], entry["verdict"], entry["until"]
     if not isinstance(msisdn, str) or not msisdn.isdecimal():
-        raise RulesError(f"{at}.msisdn: must be E.164 digits without +, is {msisdn!r}")
+        raise RulesError(f"{at}.msisdn: must be E.164 digits without +, not {msisdn!r}")
     if verdict not in _VERDICTS:
-        raise RulesError(f"{at}.verdict: must be one of {', '.join(_VERDICTS)}, is {verdict!r}")
+        raise RulesError(f"{at}.verdict: must be one of {', '.join(_VERDICTS)}, not {verdict!r}")
     if isinstance(until, datetime) or not isinstance(until, date):
-        raise RulesError(f"{at}.until: must be a day such as 2027-01-31, is {until!r}")
+        raise RulesError(f"{at}.until: must be a date such as 2027-01-31, not {until!r}")
     return Listed(msisdn, _VERDICTS[verdict], _clock_of_phone(msisdn).end_ns(until))
 
 

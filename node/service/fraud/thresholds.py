@@ -69,14 +69,14 @@ def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
     table = parse_toml(body)
     two_person = table.pop(TWO_PERSON, TWO_PERSON_ABOVE_MINOR)
     if isinstance(two_person, bool) or not isinstance(two_person, int) or two_person < 0:
-        raise ValueError(f"{TWO_PERSON}: must be a whole number from 0, is {two_person!r}")
+        raise ValueError(f"{TWO_PERSON}: must be a whole number of 0 or more, not {two_person!r}")
     words = {name: table.pop(name) for name in WORDS if name in table}
     for name, word in words.items():
         if word not in WORDS[name]:
-            raise ValueError(f"{name}: must be {' or '.join(WORDS[name])}, is {word!r}")
+            raise ValueError(f"{name}: must be {' or '.join(WORDS[name])}, not {word!r}")
     spares_h = table.pop(SPARES, SPARES_H)
     if type(spares_h) is not int or not 0 <= spares_h <= SPARES_H_MAX:
-        raise ValueError(f"{SPARES}: must be a whole number from 0 to {SPARES_H_MAX}, is {spares_h!r}")
+        raise ValueError(f"{SPARES}: must be a whole number from 0 to {SPARES_H_MAX}, not {spares_h!r}")
     return Thresholds(version, costs_from(FIRST_COSTS | table), two_person, challenge_spares_h=spares_h, **words)
 
 

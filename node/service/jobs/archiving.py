@@ -60,7 +60,7 @@ class Archiver:
             raise
         # All nodes archive the same day at about the same time, so an error here must not stop all of them.
         except Exception as error:
-            self._obstacle = f"old history does not move: {error}"
+            self._obstacle = f"old history could not be archived: {error}"
             _log.warning("%s", self._obstacle)
         else:
             self._obstacle = ""
@@ -78,18 +78,18 @@ class Archiver:
         while self._store.durable_position < cutoff.position:
             self._store.write_soon()
             if self._stopping.wait(_POLL_S) or time.monotonic() > end_s:
-                raise NotMovedError(f"this node has not stored position {cutoff.position} yet; ask again")
+                raise NotMovedError(f"this node has not stored position {cutoff.position} yet; try again")
         return self._mover.move_next(cutoff)
 
     def _rest(self) -> None:
         worked_s, self._rested_at_cpu_s = time.thread_time() - self._rested_at_cpu_s, time.thread_time()
         if self._stopping.wait(min(worked_s * REST_PER_WORK, 1.0)):
-            raise NotMovedError("this node stops; ask again")
+            raise NotMovedError("this node is shutting down; try again")
 
     async def check(self) -> None:
         await self._check.answer()
         if self._stopping.is_set():
-            raise NotAppliedError("this node stops, and not every file was read; ask again")
+            raise NotAppliedError("this node is shutting down, so not every archive file was checked; try again")
 
     def state(self) -> admin_pb2.Archive:
         database, problems = self._store.database, self._problems()

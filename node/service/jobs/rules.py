@@ -62,7 +62,7 @@ class RulesRunner:
         if not self._consensus.status().ready:
             return False
         if store.rules >= ruleset.SAFEGUARDS and not _RECEIPT_KEY.version(store, keyed_receipts.KEY):
-            return await self._write([receipt_key_command(store, self._pin_key())], "the key of the receipts")
+            return await self._write([receipt_key_command(store, self._pin_key())], "the receipt key")
         if version > self._known():
             return False
         # Every leader uses the same ID for a version, and skips IDs that other commands have taken.
@@ -79,13 +79,13 @@ class RulesRunner:
         try:
             status = CommandStatus((await self._admission.submit(commands=commands)).commands[0].status)
         except ServiceError as error:
-            _log.warning("%s waits on: %s", subject, type(error).__name__)
+            _log.warning("%s could not be activated yet and will be retried: %s", subject, type(error).__name__)
             return False
         if status not in (CommandStatus.OK, CommandStatus.EXISTS):
             self._refused = subject
             _log.error("the ledger refused %s: %s", subject, status.name.lower())
             return False
-        _log.info("%s is in force: every node knows it", subject)
+        _log.info("%s is in force: every node supports it", subject)
         return True
 
 

@@ -64,7 +64,7 @@ def own(view: LedgerView, key: Key, party: Party, currency: str, field: str) -> 
     number = (find(view, key, party, currency) or Party()).account_number
     account = parties.own_account(key, number)
     if account is None:
-        raise RefusedError(REASON_FORBIDDEN, field, "it is none of this key's accounts in that currency")
+        raise RefusedError(REASON_FORBIDDEN, field, "must be one of this API key's accounts in that currency")
     return Party(kind=account.kind, number=account.number, name=view.parties.name_of(number), account_number=number)
 
 
@@ -80,4 +80,6 @@ def may_read(view: LedgerView, key: Key, account: int) -> bool:
 def require_reading(view: LedgerView, key: Key, account: int) -> None:
     parties.require(key, RIGHT_READ)
     if not may_read(view, key, account):
-        raise RefusedError(REASON_NO_CONSENT, "account", "it is not this key's, and no link allows to read it")
+        raise RefusedError(
+            REASON_NO_CONSENT, "account", "is not one of this API key's accounts, and no account link allows reading it"
+        )

@@ -84,7 +84,7 @@ def is_needed(key: Key, operation: Operation) -> bool:
 def add(draft: Draft, operation: Operation) -> None:
     listed = draft.read_or_empty(_AWAITING, operation.business)
     if len(listed) >= AWAITING_APPROVAL_MAX * ID_BYTES:
-        sentence = f"{AWAITING_APPROVAL_MAX} payments of this business wait for a second person already"
+        sentence = f"this business already has {AWAITING_APPROVAL_MAX} payments awaiting approval"
         raise RefusedError(REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=_RETRY_S)
     draft.put(_AWAITING, operation.business, listed + operation.operation_id)
     operation.wait, operation.expire_time_ns = WAIT_APPROVAL, draft.now_ns + APPROVAL_S * NS
@@ -119,14 +119,16 @@ def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType,
     checked = maker_checker.Decision(person, "", approve=decision == DECISION_APPROVE)
     is_maker = is_own_key or Objection.OWN_REQUEST in objections(PAYOUT, _request_of(operation), checked, 0)
     if decision != DECISION_CANCEL and is_maker:
-        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"another person than {operation.maker} must decide")
+        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"another person, not {operation.maker}, must decide")
     if decision == DECISION_APPROVE and any(
         is_same_person(person, one) for one in keys.secret_makers(operation.key_id)
     ):
-        sentence = f"{person} has seen a secret of the key that asks, so another person must approve"
+        sentence = f"{person} has seen a secret of the requesting API key, so another person must approve"
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
     if decision == DECISION_APPROVE and key is not None and _is_in_one_hand(keys, operation, key):
-        sentence = "one person has seen the secrets of this key and of the one that asks, so another key must approve"
+        sentence = (
+            "one person has seen the secrets of both this API key and the requesting key, so another key must approve"
+        )
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
 
 

@@ -68,5 +68,7 @@ def read_day(text: str, field: str) -> str:
     except ValueError:
         day = date.min
     if text and day.year not in _YEARS:
-        raise RefusedError(REASON_INVALID, field, f"must be a day from {_YEARS[0]} to {_YEARS[-1]}, as 2027-01-31")
+        raise RefusedError(
+            REASON_INVALID, field, f"must be a date in the years {_YEARS[0]} to {_YEARS[-1]}, such as 2027-01-31"
+        )
     return text and day.isoformat()

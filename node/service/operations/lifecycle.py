@@ -109,9 +109,9 @@ class Life:
         operation.decision, operation.checker = decision, operation.checker or person
         if is_cancelled:
             operation.canceller = person
-            error = RefusedError(common.REASON_CANCELLED, "", "it was cancelled")
+            error = RefusedError(common.REASON_CANCELLED, "", "the operation was cancelled")
         elif decision == pb.DECISION_REJECT:
-            error = RefusedError(common.REASON_REJECTED, "", "the second person rejected it")
+            error = RefusedError(common.REASON_REJECTED, "", "the approver rejected the operation")
         else:
             approvals.remove(draft, operation)
             operation.wait, operation.expire_time_ns = pb.WAIT_UNSPECIFIED, 0

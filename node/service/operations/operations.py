@@ -90,12 +90,14 @@ class Operations:
     def _new(self, key: Key, submission: Submission) -> Answer:
         for name, length_max in _LENGTHS_MAX:
             if len(getattr(submission, name)) > length_max:
-                raise RefusedError(common.REASON_TOO_LARGE, name, f"its length is at most {length_max}")
+                raise RefusedError(common.REASON_TOO_LARGE, name, f"its length must be at most {length_max}")
         order, dialect, idempotency_key = submission.order, submission.dialect, submission.idempotency_key
         if not idempotency_key:
-            raise RefusedError(common.REASON_MISSING, "idempotency_key", "it is needed")
+            raise RefusedError(common.REASON_MISSING, "idempotency_key", "is required")
         if order.WhichOneof("kind") not in self.kinds:
-            raise RefusedError(common.REASON_MISSING, "order", "it is of no kind that this node knows")
+            raise RefusedError(
+                common.REASON_MISSING, "order", "is missing, or is of a kind that this node does not support"
+            )
         answer = Answer()
         new = answer.operation
         new.operation_id = self._ids.of(key.business, dialect, idempotency_key)
@@ -128,17 +130,21 @@ class Operations:
         new = answer.operation
         if (first := draft.operation(new.operation_id)) is not None:
             if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):
-                raise RefusedError(common.REASON_DUPLICATE, "idempotency_key", "it was used for another request")
+                raise RefusedError(
+                    common.REASON_DUPLICATE, "idempotency_key", "was already used for a different request"
+                )
             return key, Answer(operation=first, duplicate=True)
         if not is_keyed and has_secret(draft):  # A retry may meanwhile have been given the keyed ID.
-            sentence = "the cluster has just been upgraded; nothing was applied"
+            sentence = "the cluster has just been upgraded; nothing was applied, so try again"
             raise RefusedError(common.REASON_UNAVAILABLE, "idempotency_key", sentence, retry_after_s=1)
         if submission.rights:
             parties.require(key, *submission.rights)
         if new.ByteSize() > limits.OPERATION_BYTES_MAX:
-            raise RefusedError(common.REASON_TOO_LARGE, "order", f"at most {limits.OPERATION_BYTES_MAX} bytes in all")
+            raise RefusedError(
+                common.REASON_TOO_LARGE, "order", f"must be at most {limits.OPERATION_BYTES_MAX} bytes in total"
+            )
         if self.rounds.agenda.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:
-            sentence = "too many payments of this business wait for their turn"
+            sentence = "this business has too many queued payments; nothing was applied, so try again"
             raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
         self._life.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
         return key, answer
@@ -157,7 +163,7 @@ class Operations:
         self, draft: Round, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
     ) -> Answer:
         if not decision or decision not in Decision.values():
-            raise RefusedError(common.REASON_INVALID, "decision", "it must be approve, reject or cancel")
+            raise RefusedError(common.REASON_INVALID, "decision", "must be approve, reject or cancel")
         operation = draft.operation(operation_id)
         if operation is None or (key is not None and not parties.concerns(key, operation)):
             raise RefusedError(common.REASON_NOT_FOUND, "operation_id", "there is no such operation")
@@ -170,7 +176,9 @@ class Operations:
                 self._life.decide(draft, operation, decision, person)
         if operation.decision == decision:
             return Answer(operation=operation)
-        error = RefusedError(common.REASON_WRONG_STATE, "operation_id", "it does not wait for such a decision")
+        error = RefusedError(
+            common.REASON_WRONG_STATE, "operation_id", "the operation's current state does not allow this decision"
+        )
         return Answer(refusal=error.refusal)  # Raising the error would roll back the advance.
 
     def _answer(self, result: tuple[Key | None, Answer] | Exception) -> Answer:

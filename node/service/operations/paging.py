@@ -39,7 +39,11 @@ async def cut(
     inside, available = list[T](), 0
     for walked, item in enumerate(items):
         if walked == WINDOW_WALK_MAX and available < end:
-            raise RefusedError(REASON_INVALID, "offset", f"lies beyond {WINDOW_WALK_MAX} records: name a shorter time")
+            raise RefusedError(
+                REASON_INVALID,
+                "offset",
+                f"reaching this page would scan more than {WINDOW_WALK_MAX} records; request a shorter period",
+            )
         if walked == WINDOW_WALK_MAX or available == end + counted_max:
             # so that the caller requests another page
             return inside, Count(available=max(available, end + 1), is_count_cut=True)

@@ -23,7 +23,7 @@ _HANDLES = {"short_code": BUSINESS_KEYS, **{kind: (kind,) for kind in _SHOWN}}
 def key_of(keys: Keys, credential: Credential) -> Key:
     key = keys.check(credential)
     if key is None:
-        raise RefusedError(REASON_UNAUTHENTICATED, CREDENTIAL, "it is wrong, has ended, or its key is withdrawn")
+        raise RefusedError(REASON_UNAUTHENTICATED, CREDENTIAL, "is wrong or expired, or its API key has been revoked")
     return key
 
 
@@ -31,7 +31,9 @@ def require(key: Key, right: Right.ValueType, *instead: Right.ValueType) -> None
     """Raise RefusedError unless the key has at least one of these rights."""
     if right not in key.rights and not any(other in key.rights for other in instead):
         names = (Right.Name(one).removeprefix("RIGHT_").lower().replace("_", " ") for one in (right, *instead))
-        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"this key has no right to {' or '.join(names)}")
+        raise RefusedError(
+            REASON_FORBIDDEN, CREDENTIAL, f"this API key does not have the right to {' or '.join(names)}"
+        )
 
 
 def own_account(key: Key, account_number: int) -> KeyAccount | None:
@@ -53,7 +55,11 @@ def is_still_allowed(keys: Keys, operation: Operation) -> bool:
 
 def require_still_allowed(keys: Keys, operation: Operation) -> None:
     if not is_still_allowed(keys, operation):
-        raise RefusedError(REASON_FORBIDDEN, "", "its key was withdrawn, or has lost the account or the right")
+        raise RefusedError(
+            REASON_FORBIDDEN,
+            "",
+            "the API key that ordered this operation was revoked, or has lost the account or the right",
+        )
 
 
 def concerns(key: Key, operation: Operation) -> bool:

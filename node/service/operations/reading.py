@@ -30,7 +30,11 @@ class Reading:
     def get(self, key: Key, lookup: pb.Lookup) -> pb.Operation:
         operation = self.find(key, lookup)
         if operation is None:
-            raise RefusedError(common.REASON_NOT_FOUND, lookup.WhichOneof("by") or "operation_id", "nothing has it")
+            raise RefusedError(
+                common.REASON_NOT_FOUND,
+                lookup.WhichOneof("by") or "operation_id",
+                "no operation visible to this API key has this value",
+            )
         if operation.key_id != key.key_id:
             parties.require(key, RIGHT_READ)
         if operation.state == pb.STATE_COMPLETED and (number := stored.number_of(operation.transaction.payment_id)):
@@ -63,10 +67,10 @@ class Reading:
     def page(self, key: Key | None, request: pb.ListOperationsRequest) -> tuple[list[pb.Operation], int]:
         """Return a page of operations, newest first, and their total count. `key` is None for an operator."""
         if request.count > OPERATIONS_PAGE_MAX:
-            raise RefusedError(common.REASON_INVALID, "count", f"it is at most {OPERATIONS_PAGE_MAX}")
+            raise RefusedError(common.REASON_INVALID, "count", f"must be at most {OPERATIONS_PAGE_MAX}")
         business = request.business if key is None else key.business
         if business and not BUSINESS_FORM.fullmatch(business):
-            raise RefusedError(common.REASON_INVALID, "business", "it is no name of a business")
+            raise RefusedError(common.REASON_INVALID, "business", "is not a valid business name")
         if key is not None and not (request.only_awaiting_approval and RIGHT_APPROVE in key.rights):
             parties.require(key, RIGHT_READ)
         from_ns, to_ns = request.from_time_ns, request.to_time_ns or _FOR_EVER_NS

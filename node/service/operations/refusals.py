@@ -66,10 +66,10 @@ _SENTENCES: dict[int, str] = {  # for statuses whose name would be unclear to a 
     P.PIN_WRONG: "the customer entered a wrong PIN",
     P.PIN_WRONG_AND_NOW_LOCKED: "the customer entered a wrong PIN",
     P.QUOTE_MALFORMED: "the quotation was for other parties or another amount",
-    P.RATE_MISSING: "the other currency is not sold at the moment",
+    P.RATE_MISSING: "the operator cannot exchange into this currency at the moment",
     P.REQUEST_EXPIRED: "the customer did not answer in time",
     P.REQUEST_WAS_DECLINED: "the customer declined",
-    P.REVERSALS_EXCEED_ORIGINAL: "it is more than is left of the original payment",
+    P.REVERSALS_EXCEED_ORIGINAL: "the amount is more than is left of the original payment",
 }
 _REASONS = {int(status): reason for reason, statuses in _STATUSES.items() for status in statuses}
 

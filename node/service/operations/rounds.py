@@ -54,7 +54,7 @@ class Rounds(Writer[Round]):
         An exception rolls back that change.
         """
         if self._changes_added - self._changes_done + len(changes) > QUEUED_CHANGES_MAX:
-            raise self._guard.queue_full("commands", "too many operations wait; nothing was applied")
+            raise self._guard.queue_full("commands", "too many operations are queued; nothing was applied")
         future = asyncio.get_running_loop().create_future()
         self._enqueue(changes, future)
         self._start()
@@ -165,7 +165,9 @@ class Rounds(Writer[Round]):
     async def _commit(self, draft: Round, taken: Sequence[QueuedCall]) -> None:
         if commands := draft.commands():
             if not await self._submit(commands, (call for call in taken if call.has_written)):
-                raise UnknownOutcomeError("another change came between; ask again with the same id")
+                raise UnknownOutcomeError(
+                    "a concurrent change interfered, so the outcome is unknown; retry with the same ID"
+                )
         elif taken:
             await self._barrier()  # Only a confirmed leader may respond from its own state.
         else:

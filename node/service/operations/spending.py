@@ -33,7 +33,7 @@ def count(draft: Draft, key: Key, operation: Operation) -> None:
     sum_minor = draft.read_or_empty(SPENDING, name) + operation.spending.amount_minor
     if currency in key.daily_max_minor and sum_minor > key.daily_max_minor[currency]:
         wait_ns = clock_of(currency).midnight_ns(draft.now_ns, 1) - draft.now_ns
-        sentence = "it is more than is left of this key's amount a day"
+        sentence = "exceeds what is left of this API key's daily limit"
         raise RefusedError(REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=-(-wait_ns // NS))
     draft.put(SPENDING, name, sum_minor)
 

@@ -152,7 +152,7 @@ async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> 
             statement = Statement(view, key, account)
             if (line := statement.of_moves(moves)) is not None:
                 return pb.GetEntryResponse(entry=statement.entry(line))
-    raise RefusedError(REASON_NOT_FOUND, "entry_id", "no account that this key may read has such an entry")
+    raise RefusedError(REASON_NOT_FOUND, "entry_id", "no account that this API key may read has such an entry")
 
 
 def _named(view: LedgerView, entry_id: str) -> list[Move]:

@@ -41,11 +41,17 @@ class Transactions:
         transaction.amount_minor, transaction.payee_amount_minor = outcome.amount_minor, outcome.payee_amount_minor
         transaction.fee_minor, transaction.payee_fee_minor = outcome.fee_minor, outcome.payee_fee_minor
         if end == layout.EXPIRED:
-            raise RefusedError(common.REASON_EXPIRED, "", "its money was reserved, and nobody decided in time")
+            raise RefusedError(
+                common.REASON_EXPIRED, "", "the money was reserved, but was released because nobody decided in time"
+            )
         if end == layout.VOIDED and outcome.status == PaymentStatus.HELD_FOR_REVIEW:
             raise refused_by(PaymentStatus.REFUSED_BY_FRAUD_CHECK)
         if end == layout.VOIDED:
-            raise RefusedError(common.REASON_REFUSED, "", "its money was reserved, and then it was refused")
+            raise RefusedError(
+                common.REASON_REFUSED,
+                "",
+                "the money was reserved, but was released because the payment was then refused",
+            )
         if end == layout.ACTIVE:
             operation.wait, operation.expire_time_ns = pb.WAIT_RESERVED, 0
         else:

@@ -38,5 +38,10 @@ class InForce(Generic[Setting]):
             try:
                 self._now = self._default if document is None else self._parse(document)
             except ValueError as error:
-                _log.error("document %s %s is not taken: %s", self._kind, self._key, error)
+                _log.error(
+                    "document %s %s is invalid, so the previous setting stays in force: %s",
+                    self._kind,
+                    self._key,
+                    error,
+                )
         return self._now

@@ -82,7 +82,7 @@ class Writer(Generic[T]):
 
     def _fail_queued(self, error: Exception) -> None:
         """Fail every queued call. Only a call of which certainly nothing was applied gets a NotAppliedError."""
-        unknown = UnknownOutcomeError("no outcome is known; ask again with the same id")
+        unknown = UnknownOutcomeError("the outcome is unknown; retry with the same ID")
         for call in self._calls:
             if call.future is not None and not call.future.done():
                 is_certain = isinstance(error, NotAppliedError) and not call.is_partly_applied

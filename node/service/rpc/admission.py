@@ -212,7 +212,9 @@ class Admission:
             command_bytes += bytes_max(authors)
         if command_bytes > COMMANDS_BYTES_MAX:
             counted = f"{command_bytes} with its audit record" if authors else command_bytes
-            raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {counted}")
+            raise InvalidRequestError(
+                f"commands: must be at most {COMMANDS_BYTES_MAX} bytes in one call, not {counted}"
+            )
         n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
@@ -359,13 +361,15 @@ class Admission:
         leader = self._leader_address()
         match status:
             case ProposalStatus.REFUSED_QUEUE_FULL:
-                text = "the log of this node takes no more now; nothing was applied"
+                text = "this node's log cannot accept more entries now; nothing was applied"
                 return lambda: self._metrics.queue_full("log", text, leader)
             case ProposalStatus.REFUSED_NO_ROOM:
-                text = f"this node takes no new work: {self._shortage()}; nothing was applied"
+                text = f"this node is not accepting new work: {self._shortage()}; nothing was applied"
                 return lambda: self._metrics.queue_full("storage", text, leader)
             case ProposalStatus.UNKNOWN:
-                return lambda: UnknownOutcomeError("leadership was lost; ask again with the same id")
+                return lambda: UnknownOutcomeError(
+                    "leadership was lost, so the outcome is unknown; retry with the same ID"
+                )
             case _:
                 return self.not_leader
 
@@ -389,7 +393,9 @@ class Admission:
 
 def _give_up(future: asyncio.Future[Applied]) -> None:
     if not future.done():
-        future.set_exception(UnknownOutcomeError("no outcome in time; ask again with the same id"))
+        future.set_exception(
+            UnknownOutcomeError("the request timed out, so the outcome is unknown; retry with the same ID")
+        )
 
 
 def _joined_payments(items: list[_Item]) -> bytes:

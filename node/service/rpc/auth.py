@@ -155,7 +155,7 @@ class _Door:
         shown = context.auth_context()
         if self.is_refused(shown):
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "this certificate was withdrawn")
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "this certificate has been revoked")
         if (role := role_of(shown)) not in self.allowed:
             whom = f"a certificate of the role {role!r}" if role else "a certificate without a role"
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"{whom} may not call {self.called}")

@@ -28,19 +28,19 @@ def id_from_bytes(raw: bytes, field: str, *, may_be_empty: bool = False) -> int:
     if not raw and may_be_empty:
         return 0
     if len(raw) != 16:
-        raise InvalidRequestError(f"{field}: must be 16 bytes, is {len(raw)}")
+        raise InvalidRequestError(f"{field}: must be 16 bytes, not {len(raw)}")
     return int.from_bytes(raw, "big")
 
 
 def check_count(field: str, count: int, count_max: int) -> None:
     if count > count_max:
-        raise InvalidRequestError(f"{field}: at most {count_max} in one call, is {count}")
+        raise InvalidRequestError(f"{field}: must be at most {count_max} in one call, not {count}")
 
 
 def page_size(requested: int, default: int, maximum: int) -> int:
     """Return the requested page size, or `default` for 0. Raise InvalidRequestError if it is above `maximum`."""
     if requested > maximum:
-        raise InvalidRequestError(f"page_size: at most {maximum}, is {requested}")
+        raise InvalidRequestError(f"page_size: must be at most {maximum}, not {requested}")
     return requested or default
 
 
@@ -54,10 +54,12 @@ def _pack_transfer(transfer: ledger_pb2.Transfer, field: str) -> bytes:
     group_id = id_from_bytes(transfer.group_id, f"{field}.group_id", may_be_empty=True)
     narrative = transfer.narrative.encode()
     if len(narrative) > NARRATIVE_BYTES_MAX:
-        raise InvalidRequestError(f"{field}.narrative: at most {NARRATIVE_BYTES_MAX} bytes, is {len(narrative)}")
+        raise InvalidRequestError(
+            f"{field}.narrative: must be at most {NARRATIVE_BYTES_MAX} bytes, not {len(narrative)}"
+        )
     for name, value in (("code", transfer.code), ("flags", transfer.flags)):
         if value > 0xFFFF:
-            raise InvalidRequestError(f"{field}.{name}: at most 65535, is {value}")
+            raise InvalidRequestError(f"{field}.{name}: must be at most 65535, not {value}")
     return _TRANSFER.pack(
         transfer_id & _WORD_MAX,
         transfer_id >> 64,

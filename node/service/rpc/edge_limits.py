@@ -123,7 +123,9 @@ class EdgeWatch:
         # with each correct PIN.
         if tries and window.trying and window.trying + tries > self._limits.tries_at_once + window.proved.count:
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
-            await context.abort(RESOURCE_EXHAUSTED, "this certificate has many PINs under way; nothing was applied")
+            await context.abort(
+                RESOURCE_EXHAUSTED, "this certificate has too many PIN checks in progress; nothing was applied"
+            )
         if not tries:
             return await inner(request, context)
         window.trying += tries
@@ -159,11 +161,11 @@ class EdgeWatch:
     def _too_much(self, window: _Window) -> str:
         limits, proved = self._limits, window.proved.count
         if len(window.locked) > limits.locked + proved * limits.locked_per_pin:
-            return "locked too many accounts by wrong PINs"
+            return "locked too many accounts with wrong PINs"
         if window.wrong_total > limits.wrong_pins + proved * limits.wrong_pins_per_pin:
             return "sent too many wrong PINs"
         if window.phones.count > limits.phones + proved * limits.phones_per_pin:
-            return "asked about too many phones"
+            return "looked up too many phone numbers"
         return ""
 
     def _log_once(self, name: bytes, window: _Window, reason: str) -> None:
@@ -171,7 +173,9 @@ class EdgeWatch:
             self._metrics.edge_refusals.inc()
         if not window.is_logged:
             window.is_logged = True
-            _log.error("%s %s: was it stolen? It is refused until this window ends", name.decode(), reason)
+            _log.error(
+                "%s %s and may have been stolen; it is refused until the current window ends", name.decode(), reason
+            )
 
 
 def _tries(request: Any) -> int:

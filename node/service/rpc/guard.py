@@ -72,7 +72,10 @@ class Guard:
         # The outcome is unknown, because this may be a retry of a completed payment.
         if isinstance(error, ArchiveError):
             _log.error("call %s failed: %s", method, error)
-            error = UnknownOutcomeError("this node cannot read a file of its archive: `kibubu archive check` names it")
+            error = UnknownOutcomeError(
+                "the outcome is unknown, because this node cannot read an archive file; run `kibubu archive "
+                "check` to find it"
+            )
         if isinstance(error, ServiceError):
             self._metrics.calls.labels(method, error.code.name).inc()
             context.set_trailing_metadata(error.trailing_metadata())
@@ -84,7 +87,9 @@ class Guard:
         where = "".join(traceback.format_tb(error.__traceback__))
         _log.error("call %s failed: %s, nothing is known of the outcome\n%s", method, type(error).__name__, where)
         self._metrics.calls.labels(method, "INTERNAL").inc()
-        await context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "internal error; ask again with the same id")
+        await context.abort(
+            grpc.StatusCode.DEADLINE_EXCEEDED, "internal error, so the outcome is unknown; retry with the same ID"
+        )
 
 
 class _Guarded:

@@ -44,7 +44,11 @@ class ReadBarrier:
 
     def _give_up(self, future: asyncio.Future[int]) -> None:
         if not future.done():
-            future.set_exception(NotAppliedError("no quorum answered; nothing was read", self._leader_address()))
+            future.set_exception(
+                NotAppliedError(
+                    "a majority of the nodes did not respond in time; nothing was read", self._leader_address()
+                )
+            )
 
     def _start_round(self) -> None:
         self._round_is_due = False

@@ -40,7 +40,8 @@ class ReportThreads:
         """
         if self._inside >= limits.REPORT_THREADS + limits.REPORTS_WAITING_MAX and not goes_on:
             raise self._queue_full(
-                "reports", f"busy: {self._inside} reports are being made here; try later, or ask another node"
+                "reports",
+                f"busy: this node already has {self._inside} reports in progress; try again later, or use another node",
             )
         self._inside += 1
         try:  # If the caller disconnects while the work is queued, it never starts.

@@ -162,7 +162,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         except STORAGE_FAILURES as error:
             report.problem(f"{type(error).__name__}: {error}")
         if is_unwanted():
-            raise NotAppliedError("this node stops, and nothing is proven; ask again")
+            raise NotAppliedError("this node is shutting down, so the verification did not finish; try again")
         return report
 
     async def ExportLog(
@@ -203,7 +203,9 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
                 raise InvalidRequestError("before_time_ns: must be a time after 1970")
             applied = self._store.applied_position
             if not 0 < request.before_position <= applied:
-                raise InvalidRequestError(f"before_position: must be 1 to {applied}, which this node has applied")
+                raise InvalidRequestError(
+                    f"before_position: must be from 1 to {applied}, the last position that this node has applied"
+                )
             return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
 
     async def TransferLeadership(
@@ -212,7 +214,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         async with self._guard.call("TransferLeadership", context):
             target = request.target_node_id
             if target and target not in {peer.node_id for peer in self._config.peers}:
-                raise InvalidRequestError(f"target_node_id: {target!r} is no other node of this cluster")
+                raise InvalidRequestError(f"target_node_id: {target!r} is not another node of this cluster")
             transferred = await transfer_leadership(self._consensus, target)
             return admin_pb2.TransferLeadershipResponse(
                 transferred=transferred, leader_id=self._consensus.status().leader_id
@@ -255,7 +257,7 @@ class Beginning:
     async def take_vote(self, ticket: bytes) -> None:
         """Make this node a voter. Raise InvalidRequestError unless this process issued the ticket."""
         if not secrets.compare_digest(ticket, self._ticket):
-            raise InvalidRequestError("ticket: must be the one that this node gave since its last start")
+            raise InvalidRequestError("ticket: must be the ticket that this node issued since its last start")
         self._consensus.begin()
         while not self._consensus.status().voter:
             await asyncio.sleep(_POLL_S)

@@ -35,7 +35,7 @@ from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.roles import BUSINESS, OPERATIONS
 from node.storage.books.ledger_store import LedgerStore
 
-_CHANGED_MEANWHILE = "version: somebody else has changed it meanwhile; look again"
+_CHANGED_MEANWHILE = "version: somebody else has changed this record since you read it; read it again and retry"
 
 
 class CredentialsServicer(keys_pb2_grpc.CredentialsServiceServicer):
@@ -75,7 +75,9 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             after = self._key_after(request, before, author, own)
             if after != before:
                 if request.key.version != version:
-                    raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")
+                    raise InvalidRequestError(
+                        _CHANGED_MEANWHILE if request.key.version else "key_id: a key with this ID already exists"
+                    )
                 if not after.withdrawn:
                     salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
                     await self._write([*salts, *self._claims(key_id, after, author)])
@@ -108,7 +110,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
     async def ListKeys(self, request: keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.ListKeysResponse:
         async with self._guard.call("ListKeys", context):
             if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
-                raise InvalidRequestError("page_token: not one that this service gave")
+                raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
             await self._barrier()
             page = API_KEY.page(self._store, request.page_token, KEYS_PAGE)
             own = self._own_key(request, context)
@@ -170,7 +172,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             return None
         own = self._keys.check(request.credential)
         if own is None:
-            raise InvalidRequestError("credential: it proves no key")
+            raise InvalidRequestError("credential: is wrong or expired, or its API key has been revoked")
         return own
 
     def _described(self, key_id: str) -> keys_pb2.Key | None:
@@ -187,7 +189,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         if owner is None:
             yield SECRET_OWNER.put(key.secret_hash, SecretOwner(key_id), author=author, replaces_version=0)
         elif owner.key_id != key_id:
-            raise InvalidRequestError("secret: must be one that no other key has had")
+            raise InvalidRequestError("secret: must not have been used for any other key")
         for account in key.accounts:
             business = self._keys.business_of(account.account_number)
             if not business:
@@ -203,7 +205,9 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             proposal_id, command = self._proposals.proposing(command.put_document.author, [command])
             earlier = self._proposals.find(proposal_id)
             if earlier is not None and earlier.decision is not None:
-                raise InvalidRequestError(f"{earlier.decision.author} has decided about this: proposal {proposal_id}")
+                raise InvalidRequestError(
+                    f"{earlier.decision.author} has already decided this change: proposal {proposal_id}"
+                )
         await self._write([command])
         return proposal_id
 
@@ -212,4 +216,6 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             if outcome.status == CommandStatus.DOCUMENT_VERSION_DIFFERS:
                 raise InvalidRequestError(_CHANGED_MEANWHILE)
             if outcome.status != CommandStatus.OK:
-                raise InvalidRequestError(f"the ledger refuses it: {CommandStatus(outcome.status).name.lower()}")
+                raise InvalidRequestError(
+                    f"the ledger refused the change: {CommandStatus(outcome.status).name.lower()}"
+                )

@@ -114,5 +114,7 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
 
 def _unless_too_large(response: R) -> R:
     if response.ByteSize() > WINDOW_BYTES_MAX:
-        raise RefusedError(REASON_INVALID, "limit", f"so many of these have more than {WINDOW_BYTES_MAX} bytes")
+        raise RefusedError(
+            REASON_INVALID, "limit", f"the response would exceed {WINDOW_BYTES_MAX} bytes; request fewer items"
+        )
     return response

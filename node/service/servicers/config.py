@@ -138,8 +138,9 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         if unusual and not accept_unusual:
             more = f" and {len(unusual) - _UNUSUAL_LISTED} more" if len(unusual) > _UNUSUAL_LISTED else ""
             raise InvalidRequestError(
-                f"{put.kind} {put.key} looks like a slip: {'; '.join(unusual[:_UNUSUAL_LISTED])}{more}. Nothing was "
-                "changed; if it is meant, ask with accept_unusual (kibubu: --accept-unusual)"
+                f"{put.kind} {put.key} looks like a mistake: "
+                f"{'; '.join(unusual[:_UNUSUAL_LISTED])}{more}. Nothing was changed; if this is intended, "
+                "retry with accept_unusual (kibubu: --accept-unusual)"
             )
 
     def _as_first_requested(
@@ -258,7 +259,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             kind = next((kind for kind, name in KIND_NAMES.items() if name == request.kind), None)
             if kind is None:
                 known = ", ".join(KIND_NAMES.values())
-                raise InvalidRequestError(f"kind: must be one of {known}, is {request.kind[:40]!r}")
+                raise InvalidRequestError(f"kind: must be one of {known}, not {request.kind[:40]!r}")
             await self._barrier()
             tariff = self._tariff(request.currency, request.time_ns)
             fee = tariff.fee(kind, request.amount_minor) if tariff is not None else None
@@ -276,7 +277,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
 
     def _tariff(self, currency: str, time_ns: int) -> Tariff | None:
         if currency not in CURRENCIES:
-            raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, is {currency[:40]!r}")
+            raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, not {currency[:40]!r}")
         if time_ns < 0:
             raise InvalidRequestError("time_ns: must be a time after 1970, or 0 for now")
         return self._tariffs.in_force(CURRENCIES[currency].number, time_ns or self._time_ns())
@@ -301,7 +302,9 @@ def _checked(request: config_pb2.PutDocumentRequest, tiers: Tiers, author: str) 
     """
     id_from_bytes(request.request_id, "request_id")
     if not 0 < len(author.encode()) <= AUTHOR_BYTES_MAX:
-        raise InvalidRequestError(f"author: 1 to {AUTHOR_BYTES_MAX} bytes: a document says who answers for it")
+        raise InvalidRequestError(
+            f"author: must be 1 to {AUTHOR_BYTES_MAX} bytes, because every document records who is responsible for it"
+        )
     put = _checked_document(request, tiers)
     put.author = author
     if request.HasField("replaces_version"):
@@ -313,10 +316,10 @@ def _checked_document(
     request: config_pb2.PutDocumentRequest | config_pb2.PreviewDocumentRequest, tiers: Tiers
 ) -> raft_pb2.PutDocument:
     if len(request.body) > BODY_BYTES_MAX:
-        raise InvalidRequestError(f"body: at most {BODY_BYTES_MAX} bytes, is {len(request.body)}")
+        raise InvalidRequestError(f"body: must be at most {BODY_BYTES_MAX} bytes, not {len(request.body)}")
     rule = KINDS.get(request.kind)
     if rule is None:
-        raise InvalidRequestError(f"kind: must be one of {', '.join(sorted(KINDS))}, is {request.kind[:40]!r}")
+        raise InvalidRequestError(f"kind: must be one of {', '.join(sorted(KINDS))}, not {request.kind[:40]!r}")
     try:
         key = rule(request.key, request.body)
         if request.kind == TIERS:
@@ -324,7 +327,7 @@ def _checked_document(
     except ValueError as error:
         raise InvalidRequestError(str(error)) from error
     if not KEY_FORM.fullmatch(key):
-        raise InvalidRequestError(f"key: 1 to 64 letters, digits and _.:/-, is {key[:70]!r}")
+        raise InvalidRequestError(f"key: must be 1 to 64 letters, digits and _.:/-, not {key[:70]!r}")
     return raft_pb2.PutDocument(kind=request.kind, key=key, body=request.body)
 
 
@@ -332,7 +335,7 @@ def _checked_token(request: config_pb2.ListDocumentsRequest) -> str:
     token = request.page_token
     is_version = token.isascii() and token.isdecimal() and 0 < len(token) <= 10
     if token and not (is_version if request.key else KEY_FORM.fullmatch(token)):
-        raise InvalidRequestError("page_token: not one that this service gave")
+        raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
     return token
 
 

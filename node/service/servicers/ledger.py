@@ -126,7 +126,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         transfers = np.frombuffer(packed, TRANSFER)
         proposed = transfers[waiting].tobytes()
         if may_be_refused(proposed):
-            raise InvalidRequestError("transfers: what waits for another person must not be linked to a post or void")
+            raise InvalidRequestError(
+                "transfers: a transfer that needs a second approver must not be linked to a post or void"
+            )
         proposal_id, status = await self._proposals.propose_transfers(person_of(context.auth_context()), proposed)
         if status is Status.OK:
             return await self._pipeline.create(packed), proposal_id
@@ -149,7 +151,8 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             for i, account in enumerate(request.accounts):
                 if self._two_persons.of_new_account(account) and self._store.remembered(account.request_id) is None:
                     raise InvalidRequestError(
-                        f"accounts[{i}]: two persons let an account owe: open it without, then change flags or limit"
+                        f"accounts[{i}]: an overdraft needs a second approver; open the account without "
+                        "one, then change its flags or limit"
                     )
             applied = await self._admission.submit(commands=commands)
             await self._set_pins(
@@ -224,7 +227,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             try:
                 await self._admission.submit(commands=commands)
             except Exception as error:
-                raise UnknownOutcomeError("accounts exist, their PINs may not be set; ask again") from error
+                raise UnknownOutcomeError(
+                    "the accounts exist, but their PINs may not have been set; retry with the same IDs"
+                ) from error
 
     async def LookupAccounts(
         self, request: ledger_pb2.LookupAccountsRequest, context: Any
@@ -324,7 +329,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if last > store.applied_position:
                 await self._barrier()  # On a follower, this redirects the caller to the leader.
             if parts is None or last > store.applied_position:
-                raise InvalidRequestError("page_token: not one that this service gave")
+                raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
             return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
 
     async def _walk(self, work: Callable[[IsOver], _Page]) -> _Page:
@@ -332,7 +337,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         try:
             return await self._reports.run(work)
         except UnknownReferenceError as error:
-            raise InvalidRequestError("page_token: not one that this service gave for this account") from error
+            raise InvalidRequestError(
+                "page_token: must be the next_page_token of an earlier response for this account"
+            ) from error
 
     def _is_past(self, time_ns: int, account_number: int = 0, reference: int = 0) -> bool:
         """Return whether this node has applied everything before that time, so that even a follower may respond."""
@@ -350,7 +357,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
 
     def _by_handle(self, handle: ledger_pb2.Handle, field: str) -> int:
         if handle.key not in HANDLE_KEYS:
-            raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, is {handle.key[:20]!r}")
+            raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, not {handle.key[:20]!r}")
         ledger = handle.ledger or MAIN_LEDGER
         number = self._store.account_by_handle(ledger, handle.key, handle.value)
         if number or handle.key != "msisdn" or ledger not in BY_NUMBER:
@@ -400,14 +407,14 @@ def _command_results(applied: Applied) -> Sequence[ledger_pb2.CommandResult]:
 
 def _check_span(from_ns: int, to_ns: int) -> None:
     if from_ns < 0:
-        raise InvalidRequestError(f"from_time_ns: must not be negative, is {from_ns}")
+        raise InvalidRequestError(f"from_time_ns: must not be negative, but is {from_ns}")
     if to_ns < 0 or (to_ns and to_ns <= from_ns):
-        raise InvalidRequestError(f"to_time_ns: must be later than from_time_ns {from_ns}, is {to_ns}")
+        raise InvalidRequestError(f"to_time_ns: must be later than from_time_ns {from_ns}, but is {to_ns}")
 
 
 def _page_reference(token: str) -> int:
     if not token:
         return 0
     if not (token.isascii() and token.isdecimal() and len(token) <= 20):
-        raise InvalidRequestError("page_token: not one that this service gave")
+        raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
     return int(token)

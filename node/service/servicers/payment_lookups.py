@@ -103,7 +103,7 @@ class HabitsServicer:
     async def DisputeReversal(self, request: p.DisputeReversalRequest, context: Any) -> p.DisputeReversalResponse:
         async with self._guard.call("DisputeReversal", context, leader_only=True):
             if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
-                raise InvalidRequestError("payment_id: either it or receipt or number, and only one")
+                raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
             await self._barrier()
             reversal = await self._own_reversal(request)
             if reversal is None:
@@ -136,7 +136,7 @@ class HabitsServicer:
     async def _write(self, command: raft_pb2.Command) -> int:
         (outcome,) = (await self._admission.submit(commands=[command])).commands
         if outcome.status not in _APPLIED:
-            raise NotAppliedError("another change came between; ask again")
+            raise NotAppliedError("a concurrent change prevented this one; nothing was applied, so try again")
         return outcome.position
 
     async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:
@@ -145,7 +145,7 @@ class HabitsServicer:
             if not request_id:
                 raise InvalidRequestError("request_id: must not be zero")
             if request.window_s > REPEAT_WINDOW_S_MAX:
-                raise InvalidRequestError(f"window_s: at most {REPEAT_WINDOW_S_MAX}, is {request.window_s}")
+                raise InvalidRequestError(f"window_s: must be at most {REPEAT_WINDOW_S_MAX}, not {request.window_s}")
             ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
             account = self._business(ledger, request)
             if not account:

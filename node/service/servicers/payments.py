@@ -117,13 +117,17 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     ) -> payments_pb2.LookupPaymentResponse:
         async with self._guard.call("LookupPayment", context):
             if bool(request.payment_id) == bool(request.receipt):
-                raise InvalidRequestError("payment_id: either it or receipt, and not both")
+                raise InvalidRequestError("payment_id: give either payment_id or receipt, but not both")
             place = parse_receipt(request.receipt) if request.receipt else None
             is_edge = role_of(context.auth_context()) == "edge"
             if is_edge and request.receipt and not request.msisdn:
-                raise InvalidRequestError("msisdn: by a receipt an edge asks for one phone, a party of the payment")
+                raise InvalidRequestError(
+                    "msisdn: is required when an edge looks up a receipt, and must be the payer's or the payee's number"
+                )
             if request.receipt and place is None:
-                raise InvalidRequestError("receipt: ten letters and digits, the first three a day")
+                raise InvalidRequestError(
+                    "receipt: must be ten letters and digits, of which the first three encode a date"
+                )
             payment_id = id_from_bytes(request.payment_id, "payment_id") if place is None else 0
             await self._barrier()
             if place is not None:
@@ -164,7 +168,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     ) -> payments_pb2.StopPaymentResponse:
         async with self._guard.call("StopPayment", context, leader_only=True):
             if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
-                raise InvalidRequestError("payment_id: either it or receipt or number, and only one")
+                raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
             if request.payment_id:
                 id_from_bytes(request.payment_id, "payment_id")
             elif request.receipt:

@@ -95,7 +95,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             await self._barrier()
             stored = self._queue.held(payment_id)
             if stored is None:
-                raise InvalidRequestError("payment_id: no held payment has this id")
+                raise InvalidRequestError("payment_id: no held payment has this ID")
             # Use the canonical ID. Opinions count for a whole linked chain, whichever member was named. For a
             # challenged payment, the held payment is the one that the answer created.
             payment_id = stored.ids[0] if isinstance(stored, HeldChain) else id_of(stored)
@@ -197,5 +197,7 @@ def _name(name: str, field: str) -> bytes:
 
 def _comment(comment: str) -> str:
     if len(comment.encode()) > REVIEW_COMMENT_BYTES_MAX:
-        raise InvalidRequestError(f"comment: at most {REVIEW_COMMENT_BYTES_MAX} bytes, is {len(comment.encode())}")
+        raise InvalidRequestError(
+            f"comment: must be at most {REVIEW_COMMENT_BYTES_MAX} bytes, not {len(comment.encode())}"
+        )
     return comment

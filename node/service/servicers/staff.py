@@ -75,14 +75,14 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         if not id_from_bytes(request.transfer_id, "transfer_id"):
             raise InvalidRequestError("transfer_id: must not be zero")
         if not request.reference.isprintable():  # A line break could forge a line in the approver's summary.
-            raise InvalidRequestError("reference: must be characters that can be printed")
+            raise InvalidRequestError("reference: must contain only printable characters")
         if staff_rules.kind_of(self._store, number) in _WITHOUT_FLOAT:
-            raise InvalidRequestError("account_number: must be an agent's, a business's or one of the operator's")
+            raise InvalidRequestError("account_number: must be the account of an agent, a business or the operator")
         if not 0 < abs(request.amount_minor) < 1 << 63:
             raise InvalidRequestError("amount_minor: must not be zero")
         currency = BY_NUMBER.get(int(self._store.columns[number, Column.LEDGER]))
         if currency is None:
-            raise InvalidRequestError("account_number: its ledger is no currency")
+            raise InvalidRequestError("account_number: the account's ledger is not a known currency")
         debit, credit = (self._issuance(currency), number)[:: 1 if request.amount_minor > 0 else -1]
         return ledger_pb2.Transfer(
             id=request.transfer_id, debit_account=debit, credit_account=credit, amount_minor=abs(request.amount_minor),
@@ -117,23 +117,25 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
     def _agreed(self, request: pb.PayInterestRequest) -> tuple[interest.Interest, Records]:
         document = self._store.document(interest.KIND, request.key)
         if document is None:
-            raise InvalidRequestError("key: no such interest was agreed on")
+            raise InvalidRequestError("key: no approved interest document has this key")
         agreed = interest.interest_from(document.body)
         if (other := interest.paying_key(self._store, request.key, agreed)) != request.key:
-            raise InvalidRequestError(f"key: {other} pays for some of the same days")
+            raise InvalidRequestError(f"key: {other} already pays interest for some of these days")
         count, rest = divmod(len(request.shares), interest.SHARE.itemsize)
         if rest or not 0 < count <= BATCH_TRANSFERS_MAX:
             raise InvalidRequestError(f"shares: must be 1 to {BATCH_TRANSFERS_MAX} whole records")
         shares = np.frombuffer(request.shares, interest.SHARE)
         amounts_minor, accounts = shares["amount_minor"].tolist(), shares["account"]
         if min(amounts_minor) <= 0 or (interest.digest_of(request.shares), sum(amounts_minor)) not in agreed.pages:
-            raise InvalidRequestError("shares: this is no page of what was agreed on")
+            raise InvalidRequestError("shares: do not match any page of the approved interest document")
         is_known = accounts.max() <= self._store.accounts_total and (accounts[1:] > accounts[:-1]).all()
         if (
             not is_known
             or not np.isin(self._store.columns[accounts.astype(int), Column.KIND], staff_rules.HOLDERS).all()
         ):
-            raise InvalidRequestError("shares: must be of customers, agents and businesses, by rising number")
+            raise InvalidRequestError(
+                "shares: must be for customers, agents and businesses, in ascending order of account number"
+            )
         return agreed, shares
 
     async def TextAgain(self, request: pb.TextAgainRequest, context: Any) -> pb.TextAgainResponse:
@@ -146,17 +148,19 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             if (first := self._store.remembered(request.request_id)) is not None:
                 positions = [one.position for one in TEXT_COPY.versions(self._store, key)]
                 if first.outcome.status != CommandStatus.OK or first.outcome.position not in positions:
-                    raise InvalidRequestError("request_id: it was refused, or was of another request; take a new one")
+                    raise InvalidRequestError("request_id: belongs to a refused or different request; use a new ID")
                 return pb.TextAgainResponse()
             event = await asyncio.to_thread(self._feed.payment_at, request.position, request.offset)
             if event is None or event.payment.outcome.duplicate:  # A duplicate's event caused no SMS.
-                raise InvalidRequestError("position: no payment's event is there")
+                raise InvalidRequestError("position: there is no payment event at this position and offset")
             copies = TEXT_COPY.version(self._store, key)
             if copies >= TEXT_COPIES_MAX:
-                raise InvalidRequestError(f"position: a text is sent again at most {TEXT_COPIES_MAX} times")
+                raise InvalidRequestError(f"position: an SMS can be resent at most {TEXT_COPIES_MAX} times")
             author = person_of(context.auth_context())
             command = TEXT_COPY.put(key, b"", request_id=request.request_id, author=author, replaces_version=copies)
             (outcome,) = (await self._admission.submit(commands=[command])).commands
             if outcome.status not in (CommandStatus.OK, CommandStatus.EXISTS):
-                raise InvalidRequestError("position: somebody else has had it sent again at this moment")
+                raise InvalidRequestError(
+                    "position: somebody else has just resent this SMS, so no further copy was sent"
+                )
             return pb.TextAgainResponse()

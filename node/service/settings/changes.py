@@ -82,15 +82,16 @@ class DocumentChanges:
         is_of_file = now is not None and now is not tariff and not self._tariffs.is_agreed(now)
         if is_of_file and self.store.rules < RETURNS_AND_NUMBERS:
             raise ValueError(
-                f"effective_date: some node still runs an older release, which would have no price in "
-                f"{tariff.currency} until {tariff.effective}: upgrade it first, or load the tariff of today before this"
+                "effective_date: a node still runs an older release, which would have no tariff for "
+                f"{tariff.currency} until {tariff.effective}; upgrade all nodes first, or load the "
+                "current tariff before this one"
             )
         first_ns = max(now_ns, _begins_ns(tariff))
         if first_ns - now_ns > _AHEAD_NS_MAX:
             line = f"effective_date: {tariff.effective} is more than two years ahead"
             return Changes([line], [line])
         if with_it.in_force(tariff.ledger, first_ns) is not tariff:
-            return Changes([f"nothing: a later tariff in {tariff.currency} is in force"])
+            return Changes([f"no effect: a later tariff for {tariff.currency} is already in force"])
         return tariff_changes(self._tariffs.in_force(tariff.ledger, first_ns), tariff)
 
     def _of_tiers(self, put: raft_pb2.PutDocument) -> Changes:
@@ -128,22 +129,26 @@ class DocumentChanges:
                 changes.add(f"{_listed(one)}: no longer listed")
         for one in after.lists:
             if one.until_ns <= now_ns:
-                changes.add(f"{_listed(one)}: that day is over, so it does nothing")
+                changes.add(f"{_listed(one)}: that date has passed, so the entry has no effect")
             elif one not in before.lists:
                 changes.add(f"{_listed(one)}: new")
         if running and not after.lists:
-            changes.add(f"lists: none is left, of {len(running)} that are in force", unusual=True)
+            changes.add(f"lists: removes every entry in force ({len(running)} in all)", unusual=True)
         return changes
 
     def _of_fraud_mode(self, put: raft_pb2.PutDocument) -> Changes:
         if mode.is_watching(put.body) and self.store.accounts_total and self.store.rules < RELATIONS:
-            raise ValueError("mode: some node runs an older release, which would go on deciding: upgrade it first")
+            raise ValueError(
+                "mode: a node still runs an older release, which would ignore watch mode; upgrade all nodes first"
+            )
         return self.of_table(put)
 
     def _of_thresholds(self, put: raft_pb2.PutDocument) -> Changes:
         for name in tomllib.loads(put.body.decode()):
             if name in thresholds.LATER_FIELDS and self.store.rules < RELATIONS:
-                raise ValueError(f"{name}: some node runs an older release, which cannot read it: upgrade it first")
+                raise ValueError(
+                    f"{name}: a node still runs an older release that cannot read this field; upgrade all nodes first"
+                )
         return self.of_table(put)
 
     def _of_certificates(self, put: raft_pb2.PutDocument) -> Changes:
@@ -152,12 +157,15 @@ class DocumentChanges:
         after, changes = revoked_certificates.refused_from(put.body, now_s), Changes()
         for name, good_from_s in before.items():
             if after.get(name, 0.0) < good_from_s:
-                changes.add(f"{name.decode()}: a certificate that was withdrawn is good again", unusual=True)
+                changes.add(f"{name.decode()}: a revoked certificate would become valid again", unusual=True)
         refused = [name for name, good_from_s in after.items() if good_from_s > before.get(name, 0.0)]
         for name in refused:
-            changes.add(f"{name.decode()}: what was issued before {_time(after[name])} is refused")
+            changes.add(f"{name.decode()}: certificates issued before {_time(after[name])} are revoked")
         if sum(name.startswith(b"spiffe://kibubu/node/") for name in refused) > 1:
-            changes.add("more than one node at once: without a majority nobody can take it back", unusual=True)
+            changes.add(
+                "revokes more than one node at once: if the cluster loses its majority, this cannot be undone",
+                unusual=True,
+            )
         return changes
 
     def of_table(self, put: raft_pb2.PutDocument) -> Changes:

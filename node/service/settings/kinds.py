@@ -31,7 +31,7 @@ def _tariff(key: str, body: bytes) -> str:
         raise ValueError(str(error)) from error
     own_key = f"{tariff.currency}/{tariff.effective.isoformat()}"
     if key and key != own_key:
-        raise ValueError(f"key: a tariff is filed under its currency and date, {own_key}, not {key}")
+        raise ValueError(f"key: must be the tariff's currency and date, {own_key}, not {key}")
     circle = circle_text(tariff)
     if circle:
         _log.warning("tariff %s: %s", own_key, circle)

@@ -41,7 +41,9 @@ def read_keys(path: Path) -> tuple[bytes, ...]:
     except OSError as error:
         raise KeyFileError(f"pin.key_file: {error}") from error
     if mode & 0o077:
-        raise KeyFileError(f"pin.key_file: {path} may be read by others (mode {mode & 0o777:o}); make it 0400")
+        raise KeyFileError(
+            f"pin.key_file: {path} is accessible to other users (mode {mode & 0o777:o}); set its mode to 0400"
+        )
     try:
         return keys_in(content)
     except ValueError as error:
@@ -69,7 +71,7 @@ class KeyFile:
         self.problem = ""
         if found != self.keys:
             self.keys = found
-            _log.info("the PIN key %s is taken up; it is in force once all nodes have it", fingerprint_of(found[-1]))
+            _log.info("loaded the new PIN key %s; it takes effect once all nodes have it", fingerprint_of(found[-1]))
             self._on_successor()
 
 
@@ -119,9 +121,10 @@ class PinKeyWatch:
             self._fitting = known
             return
         raise KeyFileError(
-            f"pin.key_file: {self._path} is the key {self.own}, but the PINs in this ledger are made with the key "
-            f"{known}: bring that file, from another node or from where copies of keys are kept. If none is left, "
-            f"write {self.own} into {self._path}{REPLACES_LOST} at every node; then each customer needs a new PIN"
+            f"pin.key_file: {self._path} holds the key {self.own}, but the PINs in this ledger were set "
+            f"with the key {known}. Copy that key's file from another node or from your key backup. If it "
+            f"is lost, write {self.own} into {self._path}{REPLACES_LOST} on every node; each customer "
+            "then needs a new PIN"
         )
 
 
@@ -157,7 +160,9 @@ class PinKeyRunner:
         try:
             await self._admission.submit(commands=[command])
         except ServiceError as error:
-            _log.warning("the PIN key's fingerprint waits on: %s", type(error).__name__)
+            _log.warning(
+                "the PIN key's fingerprint could not be recorded yet and will be retried: %s", type(error).__name__
+            )
             return False
-        _log.info("the ledger's PINs belong to the key %s", own)
+        _log.info("the ledger now records the PIN key %s", own)
         return True

@@ -36,7 +36,7 @@ def refused_from(body: bytes, put_s: float = float("inf")) -> dict[bytes, float]
         if not name.startswith(SPIFFE_PREFIX) or name.removeprefix(SPIFFE_PREFIX).count("/") != 1:
             raise ValueError(f"{name[:80]!r}: must be a certificate's URI name, {SPIFFE_PREFIX}ROLE/NAME")
         if not isinstance(time, datetime.datetime) or time.tzinfo is None:
-            raise ValueError(f"{name}: must be a time with its zone, as 2027-03-01T09:30:00Z, is {time!r}")
+            raise ValueError(f"{name}: must be a time with a time zone, such as 2027-03-01T09:30:00Z, not {time!r}")
         refused[name.encode()] = min(time.timestamp(), put_s)
     return refused
 

@@ -28,7 +28,9 @@ def customer_page(
     """
     account, to_ns = request.account_number, request.to_time_ns
     if int(store.columns[account, Column.KIND]) not in NUMBER_KEYS:
-        raise InvalidRequestError(f"account_number: {account} is the operator's own, and has no customer's statement")
+        raise InvalidRequestError(
+            f"account_number: {account} is one of the operator's own accounts, which have no customer statement"
+        )
     names = Names(store, style, account)
     lines = Lines(store, names, account, to_ns)
     page = ledger_pb2.GetCustomerStatementResponse(owner_number=names.of_account(account).number, issuer=style.issuer)

@@ -25,9 +25,9 @@ def style_of(body: bytes) -> StatementStyle:
     try:
         style = msgspec.convert(parse_toml(body), StatementStyle)
     except msgspec.ValidationError as error:
-        raise ValueError(f"{error}; there are {', '.join(StatementStyle.__struct_fields__)}") from error
+        raise ValueError(f"{error}; the fields are {', '.join(StatementStyle.__struct_fields__)}") from error
     if not 0 < len(style.issuer) <= STATEMENT_ISSUER_CHARACTERS_MAX:
-        raise ValueError(f"issuer: must be 1 to {STATEMENT_ISSUER_CHARACTERS_MAX} characters, is {len(style.issuer)}")
+        raise ValueError(f"issuer: must be 1 to {STATEMENT_ISSUER_CHARACTERS_MAX} characters, not {len(style.issuer)}")
     return style
 
 

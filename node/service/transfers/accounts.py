@@ -91,7 +91,9 @@ def changing(update: ledger_pb2.AccountUpdate, field: str, pin_key: bytes) -> ra
             command.set_sim_swap_time.CopyFrom(raft_pb2.SetSimSwapTime(account_number=number, swapped_s=swapped_s))
         case "block":
             if not update.block:
-                raise InvalidRequestError(f"{field}.block: true or left out; what unblocks is a reset of the PIN")
+                raise InvalidRequestError(
+                    f"{field}.block: must be true or omitted; reset the PIN to unblock an account"
+                )
             command.block_account.CopyFrom(raft_pb2.BlockAccount(account_number=number))
         case "set_tier":
             command.set_tier.CopyFrom(raft_pb2.SetTier(account_number=number, tier=update.set_tier))
@@ -112,7 +114,7 @@ def known_to_all(command: raft_pb2.Command, rules: int, flags_now: int) -> raft_
     if rules >= RETURNS_AND_NUMBERS or kind not in ("change_flags", "remove_handle"):
         return command
     if kind == "remove_handle":
-        raise InvalidRequestError("remove_handle: possible once every node runs this release")
+        raise InvalidRequestError("remove_handle: a node still runs an older release; upgrade all nodes first")
     change = command.change_flags
     flags = (flags_now & ~int(AccountFlag.PIN_TEMPORARY) | change.add) & ~change.remove
     set_flags = raft_pb2.SetFlags(account_number=change.account_number, flags=flags)
@@ -127,7 +129,7 @@ def _check_pin(pin: str, field: str) -> None:
 
 def _check_name(name: str, field: str) -> None:
     if len(name.encode()) > NAME_BYTES_MAX:
-        raise InvalidRequestError(f"{field}: at most {NAME_BYTES_MAX} bytes")
+        raise InvalidRequestError(f"{field}: must be at most {NAME_BYTES_MAX} bytes")
 
 
 def _handle(handle: ledger_pb2.Handle, field: str) -> raft_pb2.AccountHandle:

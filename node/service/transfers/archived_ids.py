@@ -56,7 +56,7 @@ class ArchivedIds:
                     replies.append(await self._create(part.packed))
         except NotAppliedError as error:
             if replies:
-                raise UnknownOutcomeError("only a part was applied; ask again with the same ids") from error
+                raise UnknownOutcomeError("only some of the transfers were applied; retry with the same IDs") from error
             raise
         return np.concatenate(replies, dtype=replies[0].dtype)
 
@@ -77,8 +77,8 @@ def _cut(transfers: Records, positions: list[list[int]]) -> Iterator[Part]:
         of_chain = {position for pair in positions[begin:end] for position in pair if position}
         if len(of_chain) > ARCHIVED_ENTRIES_MAX:
             raise InvalidRequestError(
-                f"transfers: a chain may name ids of at most {ARCHIVED_ENTRIES_MAX} archived entries, "
-                f"the one at {begin} names {len(of_chain)}"
+                f"transfers: a linked chain may refer to IDs in at most {ARCHIVED_ENTRIES_MAX} archived "
+                f"entries, but the chain at index {begin} refers to {len(of_chain)}"
             )
         if len(of_part | of_chain) > ARCHIVED_ENTRIES_MAX:
             yield Part(transfers[first:begin].tobytes(), of_part)

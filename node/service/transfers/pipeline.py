@@ -351,4 +351,6 @@ def _may_be_raised(rules: FraudRules, columns: AnyRows, wanted: Payments, now_ns
 
 def _give_up(future: asyncio.Future[Records]) -> None:
     if not future.done():
-        future.set_exception(UnknownOutcomeError("no outcome in time; ask again with the same id"))
+        future.set_exception(
+            UnknownOutcomeError("the request timed out, so the outcome is unknown; retry with the same ID")
+        )

@@ -54,10 +54,13 @@ def test_a_script_goes_on_as_ever_but_for_what_looks_like_a_slip(run: Run) -> No
     code, said = run('rate = "28.45"', *put)
     assert (code, said.startswith("rates KES/UGX version 1 is in force, position "), said.count("\n")) == (0, True, 1)
     code, said = run('rate = "2845"', *put)
-    assert (code, "looks like a slip: rate: more than 10 % from the last one, 28.45" in said) == (1, True)
+    assert (code, "looks like a mistake: rate: differs by more than 10 % from the previous rate, 28.45" in said) == (
+        1,
+        True,
+    )
     code, said = run('rate = "2845"', *put, "--yes")
     assert code == 1
-    assert "! rate: more than 10 % from the last one, 28.45\n" in said
+    assert "! rate: differs by more than 10 % from the previous rate, 28.45\n" in said
     code, said = run('rate = "2845"', *put, "--accept-unusual")
     assert (code, "version 2 is in force" in said) == (0, True)
 

@@ -189,4 +189,4 @@ def test_interest_is_paid_by_rule(desk, town, at_desk, tomorrow):
     again = at_desk("finance").post(
         "/interest/shares", currency="UGX", **{"from": str(today), "to": str(today)}, earned="500", percent="90"
     )
-    assert "pays for some of the same days" in again
+    assert "already pays interest for some of these days" in again

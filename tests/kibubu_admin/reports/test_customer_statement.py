@@ -121,7 +121,9 @@ def test_the_operators_document_shortens_numbers(layout: Layout, tmp_path: Path)
 
 
 def test_what_cannot_be_asked(layout: Layout) -> None:
-    assert "is the operator's own" in kibubu(layout, "statement", "system:KES/fees", "--for-customer", fails=True)
+    assert "is one of the operator's own" in kibubu(
+        layout, "statement", "system:KES/fees", "--for-customer", fails=True
+    )
     assert "No payments" in kibubu(layout, *STATEMENT, "--from", "1970-01-02", "--to", "1970-01-02")
     for option, day in (("--from", "1970-01-01"), ("--to", "2262-01-01")):
         assert f"{option}: must be from 1970-01-02 to 2261-12-31" in kibubu(layout, *STATEMENT, option, day, fails=True)

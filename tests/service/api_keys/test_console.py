@@ -52,7 +52,7 @@ async def test_no_key_is_made_that_can_do_more_than_the_own(desk: Desk) -> None:
         {"business": "soko"}, {"accounts": [paybill]}, {"rights": [k.RIGHT_REVERSE]}, {"daily_max_minor": {}},
         {"daily_max_minor": {"KES": 1_001}},
     ):  # fmt: skip
-        with pytest.raises(AbortedError, match="no more than the caller"):
+        with pytest.raises(AbortedError, match="must not exceed the accounts"):
             await make(desk, own, "new-key-1", **more)
     for other in (
         None,
@@ -80,7 +80,7 @@ async def test_only_keys_within_the_own_are_seen_and_withdrawn(desk: Desk) -> No
     assert len((await desk.call("ListKeys", OPERATIONS)).keys) == 6
     for other in others:
         for changes in ({}, {"withdrawn": True}, {"business": "duka"}):
-            with pytest.raises(AbortedError, match="no more than the caller"):
+            with pytest.raises(AbortedError, match="must not exceed the accounts"):
                 await change(desk, own, other.key_id, **changes)
     assert (await change(desk, own, smaller.key_id, withdrawn=True)).key.withdrawn
     assert (await desk.call("GetBusinessAccount", CARE, account_number=desk.agent.account)).business == "soko"
@@ -118,6 +118,6 @@ async def test_nobody_is_their_own_second_person_by_keys_that_they_made(desk: De
 @pytest.mark.parametrize("right", [k.RIGHT_COLLECT, k.RIGHT_REVERSE])
 async def test_the_daily_maximum_binds_every_right_that_it_counts(desk: Desk, right: int) -> None:
     own = login(desk, rights=[right, k.RIGHT_APPROVE])
-    with pytest.raises(AbortedError, match="no more than the caller"):
+    with pytest.raises(AbortedError, match="must not exceed the accounts"):
         await make(desk, own, "new-key-1", rights=[right], daily_max_minor={})
     assert (await make(desk, own, "new-key-1", rights=[right])).proposal_id

@@ -125,11 +125,11 @@ async def test_a_bad_request_changes_nothing_and_names_its_field(office: Office)
     position, new = office.node.store.applied_position, {"key_id": "other-key", "secret": NEW_SECRET}
     for changes, message in (
         (new | {"business": "rival"}, "account: till 123456 belongs to duka"),
-        (new | {"secret": SECRET}, "secret: must be one that no other"),
+        (new | {"secret": SECRET}, "secret: must not have been used for any other"),
         (new | {"secret": "x" * 15}, "secret: must be 16"),
         (new | {"key_id": "a/b"}, "key_id: "),
         (new | {"business": "Duka Ltd"}, "business: must be"),
-        ({"business": "rival"}, "business: this key is of duka"),
+        ({"business": "rival"}, "business: this key belongs to duka"),
         ({"accounts": [TILL | {"kind": "msisdn", "number": "254712000001"}]}, "account: must be one of till"),
         ({"accounts": [TILL | {"currency": "UGX"}]}, "account: there is no till 123456 in UGX"),
         ({"accounts": [TILL | {"number": ""}]}, "account: there is no"),
@@ -189,5 +189,5 @@ async def test_nothing_brings_a_withdrawn_key_back(office: Office) -> None:
     await office.put(withdrawn=True)
     await office.decide(proposal_id, "baraka")
     assert not any([office.proves(secret=SECRET), office.proves(secret=NEW_SECRET), office.proves(token=token)])
-    with pytest.raises(grpc.aio.AioRpcError, match="withdrawn for ever"):
+    with pytest.raises(grpc.aio.AioRpcError, match="revoked permanently"):
         await office.put()

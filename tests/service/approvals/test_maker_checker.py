@@ -232,7 +232,7 @@ async def test_staff_see_only_what_their_role_may_decide(bank: Bank, policy: str
 
 async def test_a_products_policy_names_the_roles_that_decide(bank: Bank) -> None:
     await bank.request("motto")
-    with pytest.raises(AbortedError, match="the role finance may only take back its own"):
+    with pytest.raises(AbortedError, match="the role finance may only withdraw its own"):
         await bank.second(bank.request_id, "finance/baraka")
     write_for(Actor("care", "baraka", "DecideProposal", "Too long"))
     assert (await bank.second(bank.request_id, "care/baraka", approve=False)).rejection_reason == "Too long"

@@ -144,7 +144,7 @@ async def test_a_document_waits_shows_what_it_changes_and_is_in_force_once_appro
     shown = await office.shown(told.proposal_id)
     assert (shown.what, shown.now, shown.asked) == ("document rates KES/UGX", 'rate = "28"', 'rate = "99"')
     assert (shown.maker, shown.state) == ("amina", STATES.PROPOSAL_STATE_WAITS)
-    for name, digest, reason in (("amina", "", "another person"), ("baraka", "f" * 64, "not what was looked at")):
+    for name, digest, reason in (("amina", "", "another person"), ("baraka", "f" * 64, "does not match the proposal")):
         with pytest.raises(grpc.aio.AioRpcError, match=reason):
             await office.decide(name, told.proposal_id, digest=digest)
     assert office.rate() == b'rate = "28"'
@@ -190,7 +190,7 @@ async def test_only_two_persons_loosen_what_needs_two(office: Operators) -> None
     assert (await office.put("amina", 2, "two_persons", ALL + b"\n# the same")).status_name == "ok"
     for number, body in enumerate((b"", ALL.replace(b'"pin", ', b""), ALL.replace(b'"rates"', b'"tariff"')), 3):
         assert (await office.put("amina", number, "two_persons", body)).status == WAITS, body
-    with pytest.raises(grpc.aio.AioRpcError, match="documents: must be of allowances, biller"):
+    with pytest.raises(grpc.aio.AioRpcError, match="documents: may contain only allowances, biller"):
         await office.put("amina", 9, "two_persons", b'documents = ["tarif"]')
 
 
@@ -243,7 +243,7 @@ async def test_accounts_owe_more_and_get_pins_by_two_persons(office: Operators) 
     shown = await office.shown(told.proposal_id)
     assert (shown.now, shown.asked) == ("KES 0.04\n", "KES 500.00\n")
     await office.update("chichi", 22, "wanjiku", set_overdraft_limit_minor=3)
-    with pytest.raises(grpc.aio.AioRpcError, match="not what was looked at"):
+    with pytest.raises(grpc.aio.AioRpcError, match="does not match the proposal"):
         await office.decide("baraka", told.proposal_id, digest=shown.digest)
     assert (await office.decide("baraka", told.proposal_id)).outcome == "ok"
     assert office.row("wanjiku")[Column.OVERDRAFT_LIMIT] == 50_000
@@ -260,7 +260,7 @@ async def test_an_account_that_may_owe_is_not_opened_by_one_person(office: Opera
         return (await stub.CreateAccounts(ledger_pb2.CreateAccountsRequest(accounts=[new]))).results[0]
 
     for fields in ({"flags": 0}, {"overdraft_limit_minor": 1}):
-        with pytest.raises(grpc.aio.AioRpcError, match="two persons let an account owe"):
+        with pytest.raises(grpc.aio.AioRpcError, match="an overdraft needs a second approver"):
             await open_account(2, **fields)
     opened = await open_account(3)
     assert opened.status_name == "ok"
@@ -324,6 +324,6 @@ async def test_what_nobody_decides_lapses(office: Operators) -> None:
     assert await listed() == [told.proposal_id]
     office.now_ns += (EXPIRY_DAYS * 86_400 + 1) * 10**9
     assert (await listed(), await listed(decided=True)) == ([], [told.proposal_id])
-    with pytest.raises(grpc.aio.AioRpcError, match="nobody decided within 7 days"):
+    with pytest.raises(grpc.aio.AioRpcError, match="expired after 7 days"):
         await office.decide("baraka", told.proposal_id)
     assert office.rate() == b""

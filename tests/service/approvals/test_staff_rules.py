@@ -65,7 +65,7 @@ async def test_each_role_has_its_changes_and_one_wrong_refuses_the_call(desk: De
     position = desk.store.applied_position
     for who, changes in ((CARE, of_nobody), (ANALYST, of_nobody + of_care)):
         for change in changes:
-            with pytest.raises(AbortedError, match=r"may not ask for this change|^account_number: "):
+            with pytest.raises(AbortedError, match=r"may not request this change|^account_number: "):
                 await update(desk, who, FREEZE, change)
     assert desk.store.applied_position == position
 

@@ -81,7 +81,7 @@ GOOD = {"msisdn": "254712000001", "verdict": "hold", "until": date(2027, 1, 1)}
 @pytest.mark.parametrize(
     ("table", "complaint"),
     [
-        ({"cap": 1}, "fraud.rules.cap: unknown; there are cap_minor"),
+        ({"cap": 1}, "fraud.rules.cap: unknown setting; must be one of cap_minor"),
         ({"cap_minor": -1}, "fraud.rules.cap_minor: must be a whole number from 0"),
         ({"cap_minor": 1.5}, "fraud.rules.cap_minor: must be a whole number"),
         ({"cap_minor": True}, "fraud.rules.cap_minor: must be a whole number"),
@@ -90,7 +90,7 @@ GOOD = {"msisdn": "254712000001", "verdict": "hold", "until": date(2027, 1, 1)}
         ({"lists": [{"msisdn": "1"}]}, r"fraud.rules.lists\[0\]: must have msisdn, verdict and until"),
         ({"lists": [GOOD, GOOD | {"msisdn": "+254"}]}, r"fraud.rules.lists\[1\].msisdn: must be E.164 digits"),
         ({"lists": [GOOD | {"verdict": "maybe"}]}, r"fraud.rules.lists\[0\].verdict: must be one of allow"),
-        ({"lists": [GOOD | {"until": "soon"}]}, r"fraud.rules.lists\[0\].until: must be a day such as"),
+        ({"lists": [GOOD | {"until": "soon"}]}, r"fraud.rules.lists\[0\].until: must be a date such as"),
     ],
 )
 def test_a_wrong_rule_is_named(table: dict[str, Any], complaint: str) -> None:

@@ -77,7 +77,7 @@ async def test_check_and_verify_name_every_missing_file(served: Served) -> None:
     for path in paths:
         assert f"PROBLEM {path} is missing" in printed
         assert f"{path} is missing" in proof.problems
-    with pytest.raises(grpc.aio.AioRpcError, match="cannot read a file of its archive"):
+    with pytest.raises(grpc.aio.AioRpcError, match="cannot read an archive file"):
         await stub.GetStateHash(admin_pb2.GetStateHashRequest(position=1))
 
 

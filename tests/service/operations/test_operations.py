@@ -73,7 +73,7 @@ async def test_texts_at_their_limits_and_above(shop: Shop) -> None:
 
 async def test_a_full_call_may_need_several_log_entries(shop: Shop) -> None:
     submissions = [shop.submission(NOTICE, context=b"c" * 3_000) for _ in range(limits.SUBMISSIONS_IN_CALL_MAX + 1)]
-    with pytest.raises(AbortedError, match="submissions: at most"):
+    with pytest.raises(AbortedError, match="submissions: must be at most"):
         await shop.submit_all(submissions)
     answers = await shop.submit_all(submissions[1:])
     assert [one.operation.idempotency_key for one in answers] == [one.idempotency_key for one in submissions[1:]]

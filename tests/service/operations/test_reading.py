@@ -56,5 +56,5 @@ async def test_so_many_look_ups_fit_a_call(shop: Shop) -> None:
     request = pb.GetOperationsRequest(lookups=[pb.Lookup()] * LOOKUPS_IN_CALL_MAX)
     assert len((await shop.business.servicer.GetOperations(request, Context())).answers) == LOOKUPS_IN_CALL_MAX
     request.lookups.add()
-    with pytest.raises(AbortedError, match="lookups: at most"):
+    with pytest.raises(AbortedError, match="lookups: must be at most"):
         await shop.business.servicer.GetOperations(request, Context())

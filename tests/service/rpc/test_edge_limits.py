@@ -52,7 +52,7 @@ async def test_wrong_pins_of_a_thief_lock_a_few_accounts_and_not_all(books: Book
         for phone in PHONES[:2]:
             assert [await balance(thief, phone, "0000") for _ in range(3)] == [WRONG, WRONG, LOCKED]
         for _ in range(3):
-            with pytest.raises(NotAppliedError, match="this certificate locked too many accounts by wrong PINs"):
+            with pytest.raises(NotAppliedError, match="this certificate locked too many accounts with wrong PINs"):
                 await balance(thief, PHONES[2], "0000")
         third = books.view.parties.customer("KES", PHONES[2])
         assert books.node.store.columns[third, Column.PIN_TRIES] == 0
@@ -81,7 +81,7 @@ async def test_who_asks_about_many_phones_is_refused(books: Books) -> None:
     async with books.client("edge") as thief:
         for phone in PHONES:
             await thief.returnable(phone, "KES")
-        with pytest.raises(NotAppliedError, match="this certificate asked about too many phones"):
+        with pytest.raises(NotAppliedError, match="this certificate looked up too many phone numbers"):
             await thief.returnable(PHONES[0], "KES")
 
 
@@ -98,7 +98,7 @@ async def test_each_phone_that_a_menu_asks_about_counts_once(call: str, books: B
     async with books.client("edge") as thief:
         await asyncio.gather(*map(ask, PHONES[:2] * 2))  # reads share a call
         await ask(PHONES[2])
-        with pytest.raises(NotAppliedError, match="this certificate asked about too many phones"):
+        with pytest.raises(NotAppliedError, match="this certificate looked up too many phone numbers"):
             await ask(PHONES[0])
 
 

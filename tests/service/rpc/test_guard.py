@@ -33,5 +33,8 @@ async def test_what_a_request_holds_reaches_no_log(caplog: pytest.LogCaptureFixt
     assert "test_guard.py" in caplog.text  # where it was is said
     assert "2468" not in caplog.text
     assert "254712000001" not in caplog.text
-    assert context.aborted == (grpc.StatusCode.DEADLINE_EXCEEDED, "internal error; ask again with the same id")
+    assert context.aborted == (
+        grpc.StatusCode.DEADLINE_EXCEEDED,
+        "internal error, so the outcome is unknown; retry with the same ID",
+    )
     assert 'kibubu_calls_total{code="INTERNAL",method="MakePayment"} 1.0' in generate_latest(metrics.registry).decode()

@@ -42,8 +42,8 @@ def changes(
         (b"", b'rate = "2845"', []),
         (b'rate = "28.45"', b'rate = "31.295"', []),
         (b'rate = "28.45"', b'rate = "25.605"', []),
-        (b'rate = "28.45"', b'rate = "31.3"', ["rate: more than 10 % from the last one, 28.45"]),
-        (b'rate = "28.45"', b'rate = "2845"', ["rate: more than 10 % from the last one, 28.45"]),
+        (b'rate = "28.45"', b'rate = "31.3"', ["rate: differs by more than 10 % from the previous rate, 28.45"]),
+        (b'rate = "28.45"', b'rate = "2845"', ["rate: differs by more than 10 % from the previous rate, 28.45"]),
     ],
 )
 def test_a_rate_far_from_the_last_one(node: OneNode, before: bytes, body: bytes, unusual: list[str]) -> None:
@@ -54,12 +54,12 @@ def test_the_first_rate_of_a_direction_must_fit_the_other(node: OneNode) -> None
     node.put_rate("KES/UGX", "28.45")
     assert changes(node, "rates", b'rate = "0.0345"', key="UGX/KES").unusual == []
     (line,) = changes(node, "rates", b'rate = "28.45"', key="UGX/KES").unusual
-    assert line == "rate: does not fit that of KES/UGX, 28.45"
+    assert line == "rate: is inconsistent with the rate for KES/UGX, 28.45"
 
 
 def test_an_age_that_an_older_release_cannot_read_waits_for_all_nodes(node: OneNode) -> None:
     body = b'rate = "28.45"\nage_s_max = 3600'
-    with pytest.raises(ValueError, match="age_s_max: some node still runs an older release"):
+    with pytest.raises(ValueError, match="age_s_max: a node still runs an older release"):
         changes(node, "rates", body, key="KES/UGX")
     node.put_rules()
     assert "age_s_max: not set -> 3600" in changes(node, "rates", body, key="KES/UGX").lines
@@ -73,13 +73,13 @@ def test_an_age_that_an_older_release_cannot_read_waits_for_all_nodes(node: OneN
         ("tiers", TIER, TIER.replace(b"day = 1500\n", b""), "tier 1, day: 1,500.00 -> no limit", True),
         ("tiers", TIER, TIER + b"week = 9000\n", "tier 1, week: no limit -> 9,000.00", False),
         ("fraud_rules", REFUSED, REFUSED + b"[[lists]]\n" + OVER[10:],
-         "254712000009, refuse-list until 2025-01-31: that day is over, so it does nothing", False),
-        ("fraud_rules", REFUSED, b"cap_minor = 5", "lists: none is left, of 1 that are in force", True),
+         "254712000009, refuse-list until 2025-01-31: that date has passed, so the entry has no effect", False),
+        ("fraud_rules", REFUSED, b"cap_minor = 5", "lists: removes every entry in force (1 in all)", True),
         ("fraud_rules", OVER, b"cap_minor = 5", "cap_minor: 0 -> 5", False),
         ("refused_certificates", EDGE, NODES[: len(NODES) // 2],
-         "spiffe://kibubu/edge/edge: a certificate that was withdrawn is good again", True),
+         "spiffe://kibubu/edge/edge: a revoked certificate would become valid again", True),
         ("refused_certificates", EDGE, EDGE + NODES,
-         "more than one node at once: without a majority nobody can take it back", True),
+         "revokes more than one node at once: if the cluster loses its majority, this cannot be undone", True),
         ("fraud_thresholds", b"two_person_above_minor = 5", b"two_person_above_minor = 4",
          "two_person_above_minor: 5 -> 4", False),
         ("two_persons", b'documents = ["tariff"]', b'documents = ["tariff", "tiers"]',
@@ -104,7 +104,7 @@ def test_who_is_named_must_be_there(node: OneNode) -> None:
     assert len(changes(node, "biller", body, key="KES/paybill/888880").lines) == 1
     assert "there is no paybill 1 in KES yet" in changes(node, "biller", body, key="KES/paybill/1").lines[-1]
     label = b'label = "fraud"\nsource = "confirmed"'
-    assert "no payment has this id" in changes(node, "fraud_label", label, key="0" * 32).lines[-1]
+    assert "no payment has this ID" in changes(node, "fraud_label", label, key="0" * 32).lines[-1]
 
 
 def test_a_year_that_is_a_slip(node: OneNode) -> None:

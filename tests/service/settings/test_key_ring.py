@@ -86,7 +86,7 @@ async def test_a_successor_waits_for_all_nodes_and_then_ends_one_without_it(
     assert await runner(node, ahead, leader).look()
     assert leader.view.pin_key == THIRD
     ahead.check()
-    with pytest.raises(KeyFileError, match="bring that file"):
+    with pytest.raises(KeyFileError, match="Copy that key"):
         behind.check()
 
 

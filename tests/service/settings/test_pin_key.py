@@ -41,7 +41,7 @@ def test_a_key_of_its_owner_is_read(tmp_path: Path, mode: int) -> None:
 
 @pytest.mark.parametrize("mode", [0o440, 0o404, 0o644, 0o420, 0o401])
 def test_a_key_that_others_may_read_is_refused(tmp_path: Path, mode: int) -> None:
-    with pytest.raises(KeyFileError, match=rf"pin\.key_file: .* may be read by others \(mode {mode:o}\)"):
+    with pytest.raises(KeyFileError, match=rf"pin\.key_file: .* is accessible to other users \(mode {mode:o}\)"):
         read_keys(key_file(tmp_path, b"k" * 32, mode))
 
 
@@ -84,7 +84,7 @@ async def test_a_new_cluster_writes_down_its_key_and_knows_another_one(node: One
     assert not await runner(node, right, leader).look()
     assert written(node) == [fingerprint_of(PIN_KEY).encode()]
     right.check()
-    with pytest.raises(KeyFileError, match=f"made with the key {fingerprint_of(PIN_KEY)}: bring that file"):
+    with pytest.raises(KeyFileError, match=f"set with the key {fingerprint_of(PIN_KEY)}. Copy that key"):
         wrong.check()
 
 
@@ -118,7 +118,7 @@ def test_a_forgotten_note_of_a_loss_lets_no_node_run_without_a_later_key(node: O
         node.command(put_document=put)
     (note := tmp_path / f"pin.key{REPLACES_LOST}").write_text(fingerprint_of(OTHER_KEY))
     os.utime(note, ns=(0, node.store.last_timestamp_ns - 10**9))
-    with pytest.raises(KeyFileError, match="bring that file"):
+    with pytest.raises(KeyFileError, match="Copy that key"):
         watch(node, OTHER_KEY, tmp_path).check()
     os.utime(note, ns=(0, node.store.last_timestamp_ns + 10**9))  # The later key is lost too.
     watch(node, OTHER_KEY, tmp_path).check()
@@ -146,5 +146,5 @@ pin = {{ key_file = "pin.key" }}
     first._store.close()
     first._journal.close()
     key_file(tmp_path, OTHER_KEY, 0o600)
-    with pytest.raises(KeyFileError, match="bring that file"):
+    with pytest.raises(KeyFileError, match="Copy that key"):
         Node(config)

@@ -43,10 +43,10 @@ async def test_a_withdrawn_certificate_opens_nothing_and_its_successor_is_taken_
             assert await amina.language("254712000001", "KES", deadline_s=60) == ""
             withdraw(books.node, "operator/amina", LATER)  # no date refuses what is issued after the document
             with pytest.raises(
-                NotAppliedError, match="permission denied at the moment: this certificate was withdrawn"
+                NotAppliedError, match="permission denied at the moment: this certificate has been revoked"
             ):
                 await amina.language("254712000001", "KES", deadline_s=60)
-            with pytest.raises(InvalidRequestError, match="this certificate was withdrawn"):
+            with pytest.raises(InvalidRequestError, match="this certificate has been revoked"):
                 [page async for page in pages]
             issue("operator", "amina", AFTER)
             assert await amina.language("254712000001", "KES", deadline_s=60) == ""
@@ -79,8 +79,8 @@ def test_a_withdrawn_node_is_cut_off_until_it_has_a_new_certificate(
         (b"x = ", "body: must be TOML"),
         (b'"operator/amina" = 2027-03-01T09:30:00Z', "must be a certificate's URI name"),
         (b'"spiffe://kibubu/operator" = 2027-03-01T09:30:00Z', "must be a certificate's URI name"),
-        (b'"spiffe://kibubu/operator/amina" = 2027-03-01T09:30:00', "must be a time with its zone"),
-        (b'"spiffe://kibubu/operator/amina" = "2027-03-01T09:30:00Z"', "must be a time with its zone"),
+        (b'"spiffe://kibubu/operator/amina" = 2027-03-01T09:30:00', "must be a time with a time zone"),
+        (b'"spiffe://kibubu/operator/amina" = "2027-03-01T09:30:00Z"', "must be a time with a time zone"),
     ],
 )
 def test_a_line_that_would_refuse_nobody_is_no_document(body: bytes, rule: str) -> None:

@@ -90,13 +90,13 @@ async def test_lists_are_paged(served: Served) -> None:
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
-        ({"request_id": b"short"}, "request_id: must be 16 bytes, is 5"),
+        ({"request_id": b"short"}, "request_id: must be 16 bytes, not 5"),
         ({"kind": "tarif"}, "kind: must be one of .*, is 'tarif'"),
-        ({"body": bytes(65_537)}, "body: at most 65536 bytes, is 65537"),
+        ({"body": bytes(65_537)}, "body: must be at most 65536 bytes, not 65537"),
         ({"body": b"currency ="}, "Invalid value"),
         ({"body": b"\xff"}, "utf-8"),
         ({"body": SAMPLE.replace(b"[101, 500, 7]", b"[102, 500, 7]")}, r"send_money.bands\[1\]: must begin at 101"),
-        ({"key": "KES"}, "key: a tariff is filed under its currency and date, KES/2023-07-29, not KES"),
+        ({"key": "KES"}, "key: must be the tariff's currency and date, KES/2023-07-29, not KES"),
     ],
 )
 async def test_bad_documents_are_refused_and_nothing_is_written(
@@ -138,7 +138,7 @@ async def test_a_tariff_that_was_put_prices_from_its_own_day_on(served: Served) 
     stub = served.stub("operator")
     before = await stub.GetTariff(config_pb2.GetTariffRequest(currency="KES"))
     assert (before.source, before.tariff_version) == ("file of this installation", 20230729)
-    with pytest.raises(grpc.aio.AioRpcError, match="some node still runs an older release"):
+    with pytest.raises(grpc.aio.AioRpcError, match="a node still runs an older release"):
         await stub.PutDocument(put(1, body=NEXT))  # which would price nothing until then
     served.node.put_rules()
     told = await stub.PutDocument(put(11, body=NEXT))
@@ -237,7 +237,7 @@ async def test_a_slip_is_refused_unless_it_is_meant_and_a_retry_is_none(served: 
     stub, free = served.stub("operator"), SAMPLE.replace(b"[101, 500, 7]", b"[101, 500, 0]")
     without = SAMPLE[: SAMPLE.index(b"[cash_out]")] + SAMPLE[SAMPLE.index(b"[cash_in]") :]
     with pytest.raises(
-        grpc.aio.AioRpcError, match=r"looks like a slip: cash_out: no price any more\. .*accept_unusual"
+        grpc.aio.AioRpcError, match=r"looks like a mistake: cash_out: no price any more\. .*accept_unusual"
     ):
         await stub.PutDocument(put(1, body=without))
     assert served.node.proposed == 0
@@ -260,4 +260,7 @@ async def test_a_preview_says_what_would_change_and_writes_nothing(served: Serve
     assert served.node.proposed == 0
     await stub.PutDocument(put(11, body=SAMPLE.replace(b"2023-07-29", b"2026-01-01")))
     old = await stub.PreviewDocument(config_pb2.PreviewDocumentRequest(kind="tariff", body=SAMPLE))
-    assert (list(old.changes), old.superseded_by) == (["nothing: a later tariff in KES is in force"], "KES/2026-01-01")
+    assert (list(old.changes), old.superseded_by) == (
+        ["no effect: a later tariff for KES is already in force"],
+        "KES/2026-01-01",
+    )

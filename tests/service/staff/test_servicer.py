@@ -63,7 +63,7 @@ async def test_an_approval_is_not_for_other_float_whose_proposal_has_the_same_id
     monkeypatch.setattr(
         proposals.Proposals, "proposing", lambda *given, **named: (small, proposing(*given, **named)[1])
     )
-    with pytest.raises(AbortedError, match="another proposal has the id"):
+    with pytest.raises(AbortedError, match="collides with that of another proposal"):
         await desk.move(10**9)
     assert desk.gained_minor(desk.agent) == 1
 

@@ -65,7 +65,9 @@ async def test_scattered_retries_take_several_entries(bank: Bank, count: int, en
 
 
 async def test_a_chain_is_never_cut(bank: Bank) -> None:
-    with pytest.raises(InvalidRequestError, match=f"transfers: a chain may name ids of at most {ARCHIVED_ENTRIES_MAX}"):
+    with pytest.raises(
+        InvalidRequestError, match=f"transfers: a linked chain may refer to IDs in at most {ARCHIVED_ENTRIES_MAX}"
+    ):
         await bank.create(bank.move(900), *retries(bank, flags=LINKED))
     assert not bank.node.proposed
     chain = bank.move(900, flags=LINKED), bank.move(OLD[-1], 2)

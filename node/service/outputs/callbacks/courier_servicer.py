@@ -41,7 +41,7 @@ class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
     async def ReportAttempts(self, request: pb.ReportAttemptsRequest, context: Any) -> pb.ReportAttemptsResponse:
         async with self._guard.call("ReportAttempts", context, leader_only=True):
             if not all(BUSINESS_FORM.fullmatch(report.ticket.business) for report in request.reports):
-                raise InvalidRequestError("ticket: must be that of a parcel")
+                raise InvalidRequestError("ticket: must be the ticket of a parcel that ClaimParcels returned")
             dispatch = self._dispatch()
             for report in request.reports:
                 (self._validations if report.ticket.validation_id else dispatch).report(report)

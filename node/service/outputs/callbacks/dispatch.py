@@ -78,7 +78,7 @@ class Dispatch:
             await asyncio.sleep(0 if is_catching_up else GATHER_S)
             if self._intake.position > self._store.applied_position:
                 await self._around.applied.wait(self._intake.position, IDLE_S)
-        raise NotAppliedError("the term is over")
+        raise NotAppliedError("this node's term as leader has ended")
 
     def look(self) -> None:
         self._intake.look()

@@ -86,7 +86,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         async with self._answering(response := pb.SwitchAddressOnResponse(), context):
             caller = self._caller(request, context, *_MOVES_MONEY)
             if not records.SWITCH.version(self._store, records.address_key(caller.business, request.url)):
-                raise RefusedError(common.REASON_NOT_FOUND, "url", "this address has never been switched off")
+                raise RefusedError(common.REASON_NOT_FOUND, "url", "this URL has never been switched off")
             if commands := self._switching_on(caller, request.url):
                 await self._admission.submit(commands=commands)
         return response
@@ -156,7 +156,9 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         """Identify the caller as staff acting for a business, or by an API key, which needs one of the `rights`."""
         if request.business and role_of(context.auth_context()) in ("operator", *STAFF):
             if not BUSINESS_FORM.fullmatch(request.business):
-                raise RefusedError(common.REASON_INVALID, "business", "must be 2 to 32 small letters, digits and -")
+                raise RefusedError(
+                    common.REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens"
+                )
             return _Caller(request.business, person_of(context.auth_context()))
         key = parties.key_of(self._keys, request.credential)
         if rights:
@@ -173,16 +175,16 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     def _check_account(self, caller: _Caller, account: int) -> None:
         is_bound = caller.key is None or parties.own_account(caller.key, account) is not None
         if not is_bound or self._keys.business_of(account) != caller.business:
-            raise RefusedError(common.REASON_FORBIDDEN, "account", "must be one of the caller's own")
+            raise RefusedError(common.REASON_FORBIDDEN, "account", "must be one of the caller's own accounts")
         if self._view.parties.kind_of(account) not in MERCHANTS:
             raise RefusedError(common.REASON_INVALID, "account", "must be a till or paybill")
 
     def _obstacle(self, caller: _Caller, delivery: pb.Delivery) -> str:
         """Return why the delivery cannot be resent, or "" if it can."""
         if delivery.event.HasField("validation"):
-            return "a validation is not sent again: its payment is decided"
+            return "a validation request cannot be resent, because its payment has already been decided"
         if records.is_switched_off(self._store, caller.business, self._url_now(caller, delivery)):
-            return "its address has answered 410: switch it on first"
+            return "the delivery's URL was switched off after it responded with HTTP 410; switch it on first"
         return ""
 
     def _url_now(self, caller: _Caller, delivery: pb.Delivery) -> str:

@@ -113,7 +113,9 @@ class Validations:
     async def _ask(self, business: str, event: pb.Event) -> pb.Report:
         # Refuse instead of applying the default, or a flood of payments could bypass the business's validation.
         if len(self._open) >= limits.VALIDATIONS_MAX or self._open_of[business] >= limits.VALIDATIONS_OF_BUSINESS_MAX:
-            raise self._guard.queue_full("validations", "too many payments wait for their payee; nothing was applied")
+            raise self._guard.queue_full(
+                "validations", "too many payments are awaiting validation by their payee; nothing was applied"
+            )
         ticket = pb.Ticket(business=business, validation_id=os.urandom(16))
         parcel = pb.Parcel(ticket=ticket, event=event, signing_keys=signing_keys(self._view, business))
         question = _Question(parcel, self._loop.create_future(), self._loop.time() + limits.VALIDATION_S)
@@ -130,7 +132,11 @@ class Validations:
             self._open_of[business] -= 1
         if question.report.done():
             return question.report.result()
-        return pb.Report(attempt=pb.Attempt(send_time_ns=event.create_time_ns, error="no API edge has carried it out"))
+        return pb.Report(
+            attempt=pb.Attempt(
+                send_time_ns=event.create_time_ns, error="no API edge reported sending the validation request in time"
+            )
+        )
 
     def _keep(self, business: str, delivery: pb.Delivery, report: pb.Report) -> None:
         if report.HasField("verdict"):

@@ -55,7 +55,7 @@ class Callbacks:
         """
         self._guard.check_leader()
         if self._dispatch is None or not self._dispatch.leads():
-            raise NotAppliedError("the lead is changing; nothing was applied")
+            raise NotAppliedError("the leader is changing; nothing was applied")
         return self._dispatch
 
     async def run(self) -> None:

@@ -51,7 +51,7 @@ class DeliveryWriter(Writer[Draft]):
         added = self._changes_added
         while self._changes_done < added:
             if self._has_ended:
-                raise UnknownOutcomeError("leadership was lost; ask again")
+                raise UnknownOutcomeError("leadership was lost, so the outcome is unknown; retry the request")
             self._has_progressed.clear()
             await self._has_progressed.wait()
 

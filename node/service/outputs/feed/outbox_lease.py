@@ -78,7 +78,7 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         self._shares.hear(caller, shard.count, now_s)
         if holders.get(shard) == caller:
             if request.sequence < self._sequences.get(shard, 0):
-                raise NotAppliedError("a later call has overtaken this one; nothing was applied")
+                raise NotAppliedError("a later HoldLease call has superseded this one; nothing was applied")
             self._add_news(transaction, request, shard)
         elif request.takes and self._shares.may_take(caller, shard, holders, now_s, has_begun=request.has_begun):
             transaction.overwrite(SMS_OUTBOX, shard.key(KEY), caller)
@@ -137,18 +137,20 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         self._writing = asyncio.create_task(submitting)
         applied = await asyncio.shield(self._writing)
         if any(outcome.status for outcome in applied.commands):
-            raise UnknownOutcomeError("the ledger refused a document of the outbox; ask again")
+            raise UnknownOutcomeError(
+                "the ledger refused one of the outbox's records, and others may have been stored; retry the call"
+            )
 
 
 def _check(request: HoldLeaseRequest) -> None:
     id_from_bytes(request.holder_id, "holder_id")
     ids = request.progress.waiting_ids
     if request.takes and (request.gives_up or request.HasField("progress")):
-        raise InvalidRequestError("takes: goes with neither progress nor gives_up")
+        raise InvalidRequestError("takes: cannot be combined with progress or gives_up")
     if len(ids) > OUTBOX_WAITING_MAX:
-        raise InvalidRequestError(f"progress.waiting_ids: at most {OUTBOX_WAITING_MAX}, are {len(ids)}")
+        raise InvalidRequestError(f"progress.waiting_ids: must have at most {OUTBOX_WAITING_MAX} IDs, not {len(ids)}")
     if not all(map(_TEXT_ID.fullmatch, ids)):
-        raise InvalidRequestError("progress.waiting_ids: each must be position.offset.party")
+        raise InvalidRequestError("progress.waiting_ids: each ID must have the form position.offset.party")
 
 
 @dataclass(slots=True)
@@ -161,8 +163,7 @@ class _Heard:
 class Shares:
     """Tracks, in the leader's memory, when the SMS outbox leases expire and which outboxes are alive.
 
-    The leader uses this to spread the shards evenly over the outboxes. The module reads no clock; time is an
-    argument.
+    The leader uses this to spread the shards evenly over the outboxes. It reads no clock; time is an argument.
     """
 
     def __init__(self, began_s: float) -> None:

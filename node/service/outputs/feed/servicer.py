@@ -61,7 +61,9 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             role = role_of(context.auth_context())
             if self._followers[role] >= FEED_FOLLOWERS_MAX:
                 raise self._guard.queue_full(
-                    "feed", f"{FEED_FOLLOWERS_MAX} readers of the role {role!r} follow this node already"
+                    "feed",
+                    f"this node already has {FEED_FOLLOWERS_MAX} feed subscribers with the role {role!r}; "
+                    "subscribe at another node",
                 )
             self._followers[role] += 1
             try:
@@ -97,7 +99,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             if page.events or page.rows or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
                 sent_at = time.monotonic()
                 yield self._response(page)
-        raise NotAppliedError("this node stops; follow another")
+        raise NotAppliedError("this node is shutting down; subscribe at another node")
 
     async def _check_place(self, position: int, offset: int) -> None:
         """Raise AheadOfLogError if the subscriber's position was lost when a backup was restored.
@@ -107,15 +109,17 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         restored = self._store.left_out_by(position)
         if restored is not None and (position, offset) != (restored.behind + 1, 0):
             raise AheadOfLogError(
-                f"from_position: the ledger was restored on {restored.time} from a backup that ends at position "
-                f"{restored.behind}. What you read behind it is not in the books; go on from {restored.behind + 1}",
+                f"from_position: the ledger was restored on {restored.time} from a backup that ends at "
+                f"position {restored.behind}. The events that you read after that position are no longer "
+                f"in the ledger; resume from {restored.behind + 1}",
                 restored.behind + 1,
             )
         if self._store.applied_position + 1 < position < NO_POSITION:
             last = await self._barrier()  # Only the leader can tell whether this node is merely lagging.
             if last + 1 < position:
                 raise AheadOfLogError(
-                    f"from_position: the log ends at position {last}, you ask for {position}: was a backup restored?"
+                    f"from_position: the log ends at position {last}, but {position} was requested; a "
+                    "backup may have been restored"
                 )
 
     def _check_leader(self, led_at: float) -> float:
@@ -127,7 +131,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         if self._consensus.status().leader_id:
             return now
         if now - led_at >= FEED_LEADERLESS_S:
-            raise NotAppliedError("this node knows no leader; follow another")
+            raise NotAppliedError("this node has no leader; subscribe at another node")
         return led_at
 
     def _response(self, page: Page) -> feed_pb2.FollowResponse:

@@ -60,7 +60,7 @@ def shard_of(message: feed_pb2.Shard) -> Shard:
     shard = Shard(message.index, message.count or 1)
     if not shard.index < shard.count <= OUTBOX_SHARDS_MAX:
         raise InvalidRequestError(
-            f"shard: the index must be below the count, and that at most {OUTBOX_SHARDS_MAX}; "
-            f"are {message.index} and {message.count}"
+            f"shard: the index must be below the count, and the count at most {OUTBOX_SHARDS_MAX}; got "
+            f"index {message.index} and count {message.count}"
         )
     return shard

@@ -97,14 +97,21 @@ class AirtimeRunner:
             packed = self._view.past.pack_end(stored, narrative, end, TransferCode.PROVIDER_END)
             applied = await self._admission.submit(transfers=packed)
         except ServiceError as error:
-            _log.warning("a purchase of airtime waits on: %s", type(error).__name__)
+            _log.warning(
+                "the result of an airtime purchase could not be logged and will be retried: %s", type(error).__name__
+            )
             heapq.heappush(self._waiting, one)
             return 0
         if int(applied.replies["status"][0]):
             if self._view.past.end(stored) == layout.ACTIVE:
                 heapq.heappush(self._waiting, one)  # The ledger refused for another reason, so retry with a new ID.
                 return 0
-            _log.error("airtime: payment %032x was %s, and its reservation had ended", id_of(stored), answer.name)
+            _log.error(
+                "airtime: the provider reported payment %032x as %s after its reservation had ended; "
+                "reconcile it with the provider",
+                id_of(stored),
+                answer.name,
+            )
         return 1
 
     async def _ask(self, stored: StoredPayment) -> TopUp:

@@ -30,7 +30,7 @@ class PresentBillKind(OrderKind):
         if before is None:
             _index(draft, bill, name, key.business)
         elif before.bill.customer.account_number != bill.customer.account_number:
-            raise RefusedError(REASON_WRONG_STATE, "reference", "another customer's bill has it")
+            raise RefusedError(REASON_WRONG_STATE, "reference", "another customer's bill already uses this reference")
         bill.create_time_ns, bill.update_time_ns = before.bill.create_time_ns if before else draft.now_ns, draft.now_ns
         draft.append(BILL, name, StoredBill(bill=bill))
         operation.state, operation.account_number = STATE_COMPLETED, bill.biller.account_number
@@ -42,7 +42,7 @@ class PresentBillKind(OrderKind):
         named = order.biller if order.biller.number else Party(kind="paybill")
         biller = account_lookup.own(self._view, key, named, order.currency, "biller")
         if biller.kind != "paybill":
-            raise RefusedError(REASON_INVALID, "biller", "it must be a paybill")
+            raise RefusedError(REASON_INVALID, "biller", "must be a paybill")
         currency = account_lookup.currency_of(self._view, biller.account_number)
         return Bill(
             biller=biller,
@@ -58,16 +58,18 @@ class PresentBillKind(OrderKind):
 
 def _check(order: PresentBill) -> None:
     if not order.customer.number:
-        raise RefusedError(REASON_INVALID, "customer", "it must be named")
+        raise RefusedError(REASON_INVALID, "customer", "is required")
     if not 0 < len(order.reference.strip().encode()) <= REFERENCE_BYTES_MAX or not order.reference.isprintable():
-        raise RefusedError(REASON_INVALID, "reference", f"it has 1 to {REFERENCE_BYTES_MAX} bytes, all printable")
+        raise RefusedError(
+            REASON_INVALID, "reference", f"must be 1 to {REFERENCE_BYTES_MAX} bytes of printable characters"
+        )
     if order.amount_minor < 0:
-        raise RefusedError(REASON_INVALID, "amount_minor", "it must not be negative")
+        raise RefusedError(REASON_INVALID, "amount_minor", "must not be negative")
     if not 0 <= order.minimum_minor <= order.amount_minor:
-        raise RefusedError(REASON_INVALID, "minimum_minor", "it must be from 0 to the amount")
+        raise RefusedError(REASON_INVALID, "minimum_minor", "must be between 0 and the bill's amount")
     if len(order.description) > BILL_DESCRIPTION_CHARACTERS_MAX:
         raise RefusedError(
-            REASON_INVALID, "description", f"it has at most {BILL_DESCRIPTION_CHARACTERS_MAX} characters"
+            REASON_INVALID, "description", f"must have at most {BILL_DESCRIPTION_CHARACTERS_MAX} characters"
         )
 
 

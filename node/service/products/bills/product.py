@@ -17,7 +17,7 @@ def _describe_biller(present: DocumentChanges, put: raft_pb2.PutDocument) -> Cha
     changes, (letters, handle, number) = present.of_table(put), put.key.split("/", 2)
     currency = CURRENCIES.get(letters)
     if currency is None or not present.store.account_by_handle(currency.number, handle, number):
-        changes.add(f"there is no {handle} {number} in {letters} yet, so nobody is meant by it")
+        changes.add(f"there is no {handle} {number} in {letters} yet, so this document has no effect")
     return changes
 
 

@@ -126,7 +126,7 @@ class Bills:
             )
         bill = next(filter(None, self._bills(key, request, _EVER)), None)
         if bill is None:
-            raise RefusedError(REASON_NOT_FOUND, "reference", "this key sees no such bill")
+            raise RefusedError(REASON_NOT_FOUND, "reference", "no bill with this reference is visible to this API key")
         reader = bill.biller if account_lookup.may_read(view, key, bill.biller.account_number) else bill.customer
         statement = Statement(view, key, reader.account_number)
         found = (statement.of_moves(moves_of(view, payment)) for payment in self._payments(bill, window))

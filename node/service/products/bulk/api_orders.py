@@ -105,12 +105,16 @@ class SubmitBatchKind(OrderKind):
 
 def _check(order: SubmitBatch, now_ns: int) -> None:
     if not 0 < len(order.rows) <= BULK_ROWS_MAX:
-        raise RefusedError(common.REASON_INVALID, "rows", f"it has 1 to {BULK_ROWS_MAX}")
+        raise RefusedError(common.REASON_INVALID, "rows", f"must have 1 to {BULK_ROWS_MAX} rows")
     if order.start_time_ns > now_ns + BATCH_START_DAYS_MAX * DAY_S * NS:
-        raise RefusedError(common.REASON_INVALID, "start_time_ns", f"it must be within {BATCH_START_DAYS_MAX} days")
+        raise RefusedError(
+            common.REASON_INVALID, "start_time_ns", f"must be within {BATCH_START_DAYS_MAX} days from now"
+        )
     for number, row in enumerate(order.rows, 1):
         if row.ByteSize() > BATCH_ROW_BYTES_MAX:
-            raise RefusedError(common.REASON_TOO_LARGE, "rows", f"row {number} has over {BATCH_ROW_BYTES_MAX} bytes")
+            raise RefusedError(
+                common.REASON_TOO_LARGE, "rows", f"row {number} is larger than {BATCH_ROW_BYTES_MAX} bytes"
+            )
 
 
 class DecideBatchKind(OrderKind):

@@ -24,7 +24,7 @@ def submitting(draft: Draft, key: Key, batch_id: str) -> Operation:
     """Return the operation that submitted the batch. Raise RefusedError if the key has no such batch."""
     operation = draft.operation(id_in(batch_id))
     if operation is None or not operation.order.HasField("submit_batch") or not parties.concerns(key, operation):
-        raise RefusedError(REASON_NOT_FOUND, "batch_id", "this key has no such batch")
+        raise RefusedError(REASON_NOT_FOUND, "batch_id", "this API key has no such batch")
     return operation
 
 

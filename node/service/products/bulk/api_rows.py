@@ -115,7 +115,7 @@ def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
         raise refused_by(status)
     row.payer.CopyFrom(account_lookup.own(view, key, row.payer, row.currency, "payer"))
     if payer not in (0, row.payer.account_number):
-        raise RefusedError(common.REASON_NOT_ALLOWED, "payer", "all rows of a batch have the same")
+        raise RefusedError(common.REASON_NOT_ALLOWED, "payer", "must be the same for all rows of a batch")
     row.payee.CopyFrom(parties.find(view, key, row.payee, row.currency))
     if not row.payee.account_number:
         raise refused_by(PaymentStatus.PAYEE_NOT_FOUND)

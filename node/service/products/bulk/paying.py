@@ -24,7 +24,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 
 _PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # These rows can fail only for lack of funds.
-_NOT_TRIED = "an earlier row has no outcome; ask again"
+_NOT_TRIED = "this row was not attempted, because an earlier row's outcome is unknown; request it again"
 
 
 class Paying:

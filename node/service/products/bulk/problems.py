@@ -28,9 +28,9 @@ def row_faults(amount_minor: int, reference: str) -> Iterator[tuple[str, str, Pa
     """Check a row from any front end. For each broken rule, yield the field, the rule and the matching status."""
     if not 0 < amount_minor <= AMOUNT_MINOR_MAX:
         status = PaymentStatus.AMOUNT_OUTSIDE_TARIFF if amount_minor > 0 else PaymentStatus.AMOUNT_MUST_BE_POSITIVE
-        yield "amount_minor", f"must be more than 0 and at most {AMOUNT_MINOR_MAX}, is {amount_minor}", status
+        yield "amount_minor", f"must be more than 0 and at most {AMOUNT_MINOR_MAX}, not {amount_minor}", status
     if len(reference) > BULK_REFERENCE_CHARACTERS_MAX or not reference.isprintable():
-        rule = f"at most {BULK_REFERENCE_CHARACTERS_MAX} characters that can be printed"
+        rule = f"must be at most {BULK_REFERENCE_CHARACTERS_MAX} printable characters"
         yield "reference", rule, PaymentStatus.REFERENCE_MALFORMED
 
 
@@ -55,33 +55,33 @@ async def of_page(
 
 def of_all_rows(rows: Sequence[StoredRow]) -> Iterator[Problem]:
     if sum(row.amount_minor for row in rows) > TOTAL_MINOR_MAX:
-        yield Problem(field="rows", rule="their sum is more than the ledger can hold")
+        yield Problem(field="rows", rule="the total amount is more than the ledger can hold")
     first: dict[str, int] = {}
     for number, row in enumerate(rows, 1):
         if row.corrects and first.setdefault(row.corrects, number) != number:
-            yield Problem(row=number, field="corrects", rule=f"row {first[row.corrects]} corrects that already")
+            yield Problem(row=number, field="corrects", rule=f"row {first[row.corrects]} already corrects the same row")
 
 
 def _of_batch(request: SubmitBatchRequest, rows_before: int) -> Iterator[Problem]:
     if not ID_FORM.fullmatch(request.batch_id):
-        yield Problem(field="batch_id", rule="1 to 32 small letters, digits and -")
+        yield Problem(field="batch_id", rule="must be 1 to 32 lowercase letters, digits and hyphens")
     key, _, value = request.payer.partition(":")
     if key not in TERMS.payer_keys or not value:
         yield Problem(field="payer", rule="must be till:NUMBER or paybill:NUMBER")
     if not 0 < len(request.rows) <= BULK_ROWS_MAX:
-        yield Problem(field="rows", rule=f"1 to {BULK_ROWS_MAX}, is {len(request.rows)}")
+        yield Problem(field="rows", rule=f"must have 1 to {BULK_ROWS_MAX} rows, not {len(request.rows)}")
     elif rows_before + len(request.rows) > BULK_BATCH_ROWS_MAX:
-        yield Problem(field="rows", rule=f"at most {BULK_BATCH_ROWS_MAX} in all pages")
+        yield Problem(field="rows", rule=f"must have at most {BULK_BATCH_ROWS_MAX} rows across all pages")
 
 
 def _of_rows(rows: Sequence[Row], currency: str, rows_before: int) -> Iterator[Problem]:
     for number, row in enumerate(rows, rows_before + 1):
         if row.row != number:
-            yield Problem(row=number, field="row", rule=f"must be {number}, is {row.row}")
+            yield Problem(row=number, field="row", rule=f"must be {number}, not {row.row}")
         try:
             read_phone(row.payee, currency)
         except MsisdnError as error:
-            yield Problem(row=number, field="payee", rule=f"must be a mobile number, is {row.payee[:20]!r}: {error}")
+            yield Problem(row=number, field="payee", rule=f"must be a mobile number, not {row.payee[:20]!r}: {error}")
         for field, rule, _ in row_faults(row.amount_minor, row.reference):
             yield Problem(row=number, field=field, rule=rule)
         if row.corrects and not _CORRECTS.fullmatch(row.corrects):
@@ -90,7 +90,7 @@ def _of_rows(rows: Sequence[Row], currency: str, rows_before: int) -> Iterator[P
 
 def _of_payer(view: LedgerView, bulk: Batches, request: SubmitBatchRequest) -> Iterator[Problem]:
     if not view.tariffs.ledger_of(request.currency):
-        yield Problem(field="currency", rule="must be one that there is a tariff for")
+        yield Problem(field="currency", rule="must be a currency that has a tariff")
     elif not bulk.payer_account(request):
         yield Problem(field="payer", rule="no account has this number")
 

@@ -151,7 +151,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
                 return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED)
             numbers = _numbers(request.first_row, request.count, stored, BULK_PAY_ROWS_MAX)
             if not numbers:
-                raise InvalidRequestError(f"first_row: 1 to {stored.batch.rows}, is {request.first_row}")
+                raise InvalidRequestError(f"first_row: must be 1 to {stored.batch.rows}, not {request.first_row}")
             await self._bulk.read_rows(stored, self._turns)
             return await self._paying.pay(stored, numbers)
 
@@ -179,5 +179,5 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
 def _numbers(first: int, count: int, stored: Stored, maximum: int) -> range:
     if count > maximum:
-        raise InvalidRequestError(f"count: at most {maximum}, is {count}")
+        raise InvalidRequestError(f"count: must be at most {maximum}, not {count}")
     return range(first, min(first + count, stored.batch.rows + 1)) if first else range(0)

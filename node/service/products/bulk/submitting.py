@@ -22,7 +22,7 @@ from node.service.products.bulk.time_slices import Turns
 from node.service.rpc.errors import InvalidRequestError
 
 _TOKEN = re.compile(r"([0-9]{1,6})-([0-9]{1,6})", re.ASCII)  # the number of parts and rows in earlier pages
-_NOT_OURS = "page_token: not one that this service gave to this person for this batch"
+_NOT_OURS = "page_token: must be the next_page_token that this person received for this batch"
 
 
 class Submissions:

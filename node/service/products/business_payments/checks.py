@@ -82,7 +82,7 @@ def _or_agent(party: common.Party) -> common.Party:
 
 
 def _foreign(field: str) -> RefusedError:
-    return RefusedError(common.REASON_FORBIDDEN, field, "it is none of this key's accounts")
+    return RefusedError(common.REASON_FORBIDDEN, field, "must be one of this API key's accounts")
 
 
 def _is_to_person(view: LedgerView, pay: pb.Pay, payee: common.Party) -> bool:
@@ -97,11 +97,11 @@ def _is_to_person(view: LedgerView, pay: pb.Pay, payee: common.Party) -> bool:
 
 def _check_form(view: LedgerView, pay: pb.Pay) -> None:
     if pay.purpose not in _PURPOSES:
-        raise RefusedError(common.REASON_INVALID, "purpose", "this node does not know it")
+        raise RefusedError(common.REASON_INVALID, "purpose", "is not a purpose that this node supports")
     if pay.amount_minor <= 0:
         raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
     if pay.expire_s > EXPIRE_S_MAX:
-        raise RefusedError(common.REASON_INVALID, "expire_s", f"it is at most {EXPIRE_S_MAX}")
+        raise RefusedError(common.REASON_INVALID, "expire_s", f"must be at most {EXPIRE_S_MAX}")
     check_currency(view, pay.currency)
 
 
@@ -130,11 +130,11 @@ def require_right(key: Key, pay: pb.Pay) -> None:
 def kind_of(pay: pb.Pay, transaction: pb.Transaction, *, is_asked: bool) -> PaymentKind:
     payer, payee, purpose = transaction.payer.kind, transaction.payee.kind, pay.purpose
     if purpose == pb.PURPOSE_WITHDRAWAL:
-        _allow(payee == "agent", "cash is withdrawn at an agent")
+        _allow(payee == "agent", "must be an agent for a cash withdrawal")
     elif purpose == pb.PURPOSE_MERCHANT_PAYMENT:
-        _allow(payee in MERCHANT_KEYS, "it must be a till or a paybill")
+        _allow(payee in MERCHANT_KEYS, "must be a till or a paybill")
     elif purpose:
-        _allow(payee not in BUSINESS_KEYS, "it must be a phone number")
+        _allow(payee not in BUSINESS_KEYS, "must be a phone number")
     if purpose in _OF_PURPOSE:
         return _OF_PURPOSE[purpose]
     if payee in MERCHANT_KEYS:

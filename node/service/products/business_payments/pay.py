@@ -68,7 +68,7 @@ class PayKind(OrderKind):
         payer, field = operation.transaction.payer, "code" if operation.order.pay.code else "consent_id"
         account = self._consents.take(draft, key, operation)
         if not account or payer.account_number not in (0, account):
-            raise RefusedError(common.REASON_NO_CONSENT, field, "it does not cover this payment")
+            raise RefusedError(common.REASON_NO_CONSENT, field, "does not authorise this payment")
         if not is_own:
             payer.CopyFrom(parties.party_of(self._view, account))
 
@@ -81,7 +81,9 @@ class PayKind(OrderKind):
         parties.require(key, RIGHT_PAY_OUT)
         requester = account_lookup.own(self._view, key, common.Party(), operation.transaction.currency, "payee")
         if self._view.store.columns[requester.account_number, Column.FLAGS] & SHUT:
-            raise RefusedError(common.REASON_FORBIDDEN, "payee", "a business that is frozen or closed asks nobody")
+            raise RefusedError(
+                common.REASON_FORBIDDEN, "payee", "a frozen or closed business account cannot request payments"
+            )
         operation.account_number = requester.account_number
         operation.transaction.requester.CopyFrom(requester)
 
@@ -89,7 +91,9 @@ class PayKind(OrderKind):
         if payer.kind != "msisdn":
             payer.kind, payer.number = "msisdn", self._view.parties.handle_of(payer.account_number, "msisdn")
             if not payer.number:
-                raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "payer", "it has no phone on which to ask")
+                raise RefusedError(
+                    common.REASON_PAYER_NOT_ACTIVE, "payer", "has no phone number on which to approve the payment"
+                )
 
     def advance(self, draft: Draft, operation: pb.Operation) -> Next | None:
         transaction = operation.transaction

@@ -64,7 +64,11 @@ def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction)
         transaction.quote, transaction.rate = found.transaction.quote, found.transaction.rate
         currency = currency or found.transaction.payee_currency
     if currency not in CURRENCIES or currency == pay.currency:
-        raise RefusedError(common.REASON_CURRENCY_NOT_SUPPORTED, "payee_currency", "it must be another country's")
+        raise RefusedError(
+            common.REASON_CURRENCY_NOT_SUPPORTED,
+            "payee_currency",
+            "must be a supported currency that differs from the payment's currency",
+        )
     transaction.payee_currency = currency
 
 
@@ -72,7 +76,7 @@ def use(draft: Draft, operation: pb.Operation) -> None:
     """Reserve the order's quotation, if it names one. Raise RefusedError if another payment has used it."""
     if quotation_id := operation.order.pay.quotation_id:
         if draft.read(USED, quotation_id):
-            sentence = "another payment has used this quotation; ask for a new one"
+            sentence = "another payment has used this quotation; request a new one"
             raise RefusedError(common.REASON_QUOTE_EXPIRED, "quotation_id", sentence)
         draft.put(USED, quotation_id, operation.operation_id)
 

@@ -36,7 +36,11 @@ class ReverseKind(OrderKind):
         giver = parties.own_account(key, paid.payee.account_number)
         own = giver or parties.own_account(key, paid.payer.account_number)
         if own is None or (reverse.is_refund and giver is None):
-            raise RefusedError(common.REASON_NOT_ALLOWED, "original", "none of this key's accounts was paid by it")
+            raise RefusedError(
+                common.REASON_NOT_ALLOWED,
+                "original",
+                "the original payment was not made to one of this API key's accounts",
+            )
         if operation.short_code not in ("", own.number):
             sentence = f"the original payment belongs to {own.number}"
             raise RefusedError(common.REASON_NOT_ALLOWED, "short_code", sentence)

@@ -56,28 +56,38 @@ class Change:
     def _check(self) -> None:
         order, customer = self._order, self._subject.customer
         if not self._subject.is_looked_after_by(self._key):
-            raise RefusedError(REASON_FORBIDDEN, "account", "it is not this key's, and its agent did not register it")
+            raise RefusedError(
+                REASON_FORBIDDEN,
+                "account",
+                "must be one of this API key's accounts, or have been registered by the key's agent",
+            )
         if customer is not None and not self._holders.notes(self._subject).operation_id:
             raise RefusedError(
-                REASON_FORBIDDEN, "account", "it was registered at a counter: only the operator changes it"
+                REASON_FORBIDDEN, "account", "was not registered through the API, so only the operator can change it"
             )
         if customer is not None and self._standings.column(customer.agent_account, Column.FLAGS) & SHUT:
-            raise RefusedError(REASON_FORBIDDEN, "account", "its agent is frozen or closed")
+            raise RefusedError(
+                REASON_FORBIDDEN, "account", "the agent that registered this account is frozen or closed"
+            )
         if self._flags & AccountFlag.CLOSED:
-            raise RefusedError(REASON_WRONG_STATE, "account", "it is closed")
+            raise RefusedError(REASON_WRONG_STATE, "account", "the account is closed")
         if not 0 <= order.status <= pb.ACCOUNT_STATUS_CLOSED:
-            raise RefusedError(REASON_INVALID, "status", "it must be open, frozen or closed")
+            raise RefusedError(REASON_INVALID, "status", "must be open, frozen or closed")
         if order.id_check not in pb.IdCheck.values():
-            raise RefusedError(REASON_INVALID, "id_check", "it must be verified, unverified or rejected")
+            raise RefusedError(REASON_INVALID, "id_check", "must be verified, unverified or rejected")
         if customer is None and (order.id_check or order.HasField("tier")):
-            raise RefusedError(REASON_FORBIDDEN, "id_check", "only the operator checks a business")
+            raise RefusedError(
+                REASON_FORBIDDEN,
+                "id_check",
+                "only the operator can change the ID check or tier of an account that is not a registered customer's",
+            )
 
     def _notes(self) -> Notes:
         order, notes = self._order, self._holders.notes(self._subject)
         texts = {field.name: value for field, value in order.ListFields() if isinstance(value, str)}
         for field, text in texts.items():
             if len(text) > ACCOUNT_NOTE_CHARACTERS_MAX:
-                raise RefusedError(REASON_INVALID, field, f"it has at most {ACCOUNT_NOTE_CHARACTERS_MAX} characters")
+                raise RefusedError(REASON_INVALID, field, f"must have at most {ACCOUNT_NOTE_CHARACTERS_MAX} characters")
         return replace(notes, id_check=order.id_check or notes.id_check, **texts)
 
     def _tier(self, customer: Customer, notes: Notes) -> int:
@@ -90,9 +100,15 @@ class Change:
             offered.append(settings.tier_by_id.get(customer.identity.id_kind, 0))
         tier = order.tier if order.HasField("tier") else offered[-1]
         if not tier or tier not in offered:
-            raise RefusedError(REASON_FORBIDDEN, "tier", "the operator offers no such tier for this ID and its check")
+            raise RefusedError(
+                REASON_FORBIDDEN,
+                "tier",
+                "the operator does not offer this tier for this kind of ID and verification status",
+            )
         if self._holders.tier(self._subject) not in (tier, notes.tier or customer.tier):
-            raise RefusedError(REASON_FORBIDDEN, "tier", "the operator has chosen this account's tier")
+            raise RefusedError(
+                REASON_FORBIDDEN, "tier", "the operator has set this account's tier, so only the operator can change it"
+            )
         return tier
 
     def _of_registration(self, waiting: Registration, tier: int) -> Decision:
@@ -100,7 +116,11 @@ class Change:
         if order.status == pb.ACCOUNT_STATUS_CLOSED or order.id_check == pb.ID_CHECK_REJECTED:
             waiting = replace(waiting, expire_time_ns=0)
         elif order.status:
-            raise RefusedError(REASON_WRONG_STATE, "status", "it opens when its phone has chosen a PIN")
+            raise RefusedError(
+                REASON_WRONG_STATE,
+                "status",
+                "the registration is pending; the account opens when the customer sets a PIN on the phone",
+            )
         phone = self._standings.phone(self._subject.currency, customer.msisdn)
         waiting = replace(waiting, customer=replace(customer, tier=tier or customer.tier))
         return Decision(Answer(OK), [REGISTRATION.command(phone.key, waiting)])
@@ -108,9 +128,11 @@ class Change:
     def _of_account(self, notes: Notes) -> Decision:
         order, is_frozen = self._order, self._flags & AccountFlag.FROZEN
         if order.status == pb.ACCOUNT_STATUS_CLOSED:
-            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator closes an account")
+            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can close an account")
         if order.status == pb.ACCOUNT_STATUS_OPEN and notes.id_check == pb.ID_CHECK_REJECTED:
-            raise RefusedError(REASON_WRONG_STATE, "status", "its holder's ID is rejected")
+            raise RefusedError(
+                REASON_WRONG_STATE, "status", "the account cannot be opened while its holder's ID is rejected"
+            )
         if order.status == pb.ACCOUNT_STATUS_FROZEN or order.id_check == pb.ID_CHECK_REJECTED:
             return self._freeze_again() if is_frozen else self._freeze()
         return self._thaw() if order.status and is_frozen else _NOTHING
@@ -139,7 +161,7 @@ class Change:
     def _thaw(self) -> Decision:
         account, suspension = self._subject.account, self._suspension()
         if suspension.business != self._key.business:
-            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can open it again")
+            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can unfreeze this account")
         if set(suspension.key_ids) - {self._key.key_id} and RIGHT_APPROVE not in self._key.rights:
             sentence = "another key froze this account, so unfreezing it needs the right to approve"
             raise RefusedError(REASON_FORBIDDEN, "status", sentence)

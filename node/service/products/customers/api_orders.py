@@ -80,7 +80,9 @@ class RegisterCustomerKind(_AccountKind):
         parties.require(key, RIGHT_COLLECT)
         order, agents = operation.order.register_customer, [own for own in key.accounts if own.kind == "agent"]
         if not agents:
-            raise RefusedError(common.REASON_FORBIDDEN, "agent", "only a key with an agent's account registers")
+            raise RefusedError(
+                common.REASON_FORBIDDEN, "agent", "registering a customer requires an API key with an agent account"
+            )
         local = (own for own in agents if country_of(normalised(order.msisdn, own.currency)) == region_of(own.currency))
         agent = next(local, agents[0])
         request = RegisterRequest(

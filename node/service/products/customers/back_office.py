@@ -33,7 +33,7 @@ class BackOffice:
     def registration(self, request: customers_pb2.GetRegistrationRequest) -> customers_pb2.GetRegistrationResponse:
         standings, account = self._standings, request.account_number
         if bool(account) == bool(request.msisdn):
-            raise InvalidRequestError("account_number: either it or msisdn, and not both")
+            raise InvalidRequestError("account_number: give either account_number or msisdn, but not both")
         phone = self._phone_of(account) if account else standings.phone(request.currency, request.msisdn)
         waiting = standings.registration(phone)
         customer = waiting.customer if waiting is not None else standings.customer(phone.account)
@@ -95,12 +95,16 @@ class BackOffice:
             raise InvalidRequestError(f"identity.id_kind: must be one of {', '.join(ID_KINDS)}")
         if not (number := read_id_number(shown.id_number)):
             raise InvalidRequestError(
-                f"identity.id_number: {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
+                f"identity.id_number: must be {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
             )
         if not (settings := self._standings.settings(currency)).has_id_form(kind, number):
-            raise InvalidRequestError(f"identity.id_number: must match {settings.id_forms[kind]}, the form of {kind}")
+            raise InvalidRequestError(
+                f"identity.id_number: must match {settings.id_forms[kind]}, the pattern for {kind}"
+            )
         if (born := read_birth_date(shown.birth_date, self._standings.today(currency))) is None:
-            raise InvalidRequestError(f"identity.birth_date: a day of the last {AGE_YEARS_MAX} years, as 1990-12-31")
+            raise InvalidRequestError(
+                f"identity.birth_date: must be a date within the last {AGE_YEARS_MAX} years, such as 1990-12-31"
+            )
         return Identity(kind, number, born.isoformat())
 
 

@@ -84,7 +84,9 @@ class DecisionLog:
             command.request_id = command.request_id or keyed_hash(self._view.pin_key, seed, b"command %d" % number)
         subjects = {_subject(command) for command in commands} - {0}
         if any(_subject(other) in subjects for other in self._admission.commands_on_their_way()):
-            raise self._guard.queue_full("pin", "another request about this customer waits; nothing was applied")
+            raise self._guard.queue_full(
+                "pin", "another request about this customer is in progress; nothing was applied, so try again"
+            )
         await self._admission.submit(commands=commands)
 
 

@@ -31,7 +31,7 @@ _KEY = re.compile(r"[0-9a-f]{32}", re.ASCII)
 def check_document(key: str, body: bytes) -> str:
     """Validate a `fraud_label` document and return its key. Raise ValueError if it is invalid."""
     if not _KEY.fullmatch(key):
-        raise ValueError(f"key: must be a payment's id, 32 hexadecimal digits, is {key[:40]!r}")
+        raise ValueError(f"key: must be a payment ID of 32 hexadecimal digits, not {key[:40]!r}")
     _parse(body)
     return key
 
@@ -39,14 +39,14 @@ def check_document(key: str, body: bytes) -> str:
 def _parse(body: bytes) -> tuple[bool, str]:
     table = parse_toml(body)
     if set(table) - {"label", "source", "comment"}:
-        raise ValueError("body: may have label, source and comment, and nothing else")
+        raise ValueError("body: may contain only label, source and comment")
     label, source, comment = table.get("label"), table.get("source"), table.get("comment", "")
     if label not in _LABELS:
-        raise ValueError(f"label: must be fraud or honest, is {label!r}")
+        raise ValueError(f"label: must be fraud or honest, not {label!r}")
     if source not in SOURCES:
-        raise ValueError(f"source: must be one of {', '.join(SOURCES)}, is {source!r}")
+        raise ValueError(f"source: must be one of {', '.join(SOURCES)}, not {source!r}")
     if not isinstance(comment, str) or len(comment) > COMMENT_LETTERS_MAX:
-        raise ValueError(f"comment: must be a text of at most {COMMENT_LETTERS_MAX} letters")
+        raise ValueError(f"comment: must be a string of at most {COMMENT_LETTERS_MAX} characters")
     return _LABELS[label], source
 
 
@@ -63,7 +63,7 @@ class Labels:
         """
         kind, colon, after = token.partition(":")
         if token and (kind not in _KINDS or not colon or not _KEY.fullmatch(after)):
-            raise ValueError("page_token: is not one of this call")
+            raise ValueError("page_token: must be the next_page_token of an earlier response")
         kind = kind or KIND
         documents = self._store.documents(kind, after, size)
         labels = [

@@ -15,7 +15,7 @@ from node.service.settings.changes import DocumentChanges
 def _describe_label(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
     changes = present.of_table(put)
     if present.store.lookup_payment(int(put.key, 16)) is None:
-        changes.add("no payment has this id, so the label counts for nothing")
+        changes.add("no payment has this ID, so the label has no effect")
     return changes
 
 

@@ -61,7 +61,10 @@ class Verdicts:
         If the payment no longer `waits`, no opinion is stored and the ledger replies with the first verdict.
         """
         if waits and opinion.verdict == RELEASE and self._is_for_the_counter(stored):
-            raise InvalidRequestError("verdict: must be refuse: nobody handed anything over while this payment waited")
+            raise InvalidRequestError(
+                "verdict: must be refuse, because this payment was for cash, goods or airtime that the "
+                "customer did not receive while it was held"
+            )
         if waits:
             needed = self._thresholds().analysts_needed(held_minor(stored))
             agreeing = [
@@ -97,14 +100,16 @@ class Verdicts:
                 return OPINIONS.read(self._store, payment_id) or []
             if status != CommandStatus.DOCUMENT_VERSION_DIFFERS:
                 raise InvalidRequestError(f"comment: {CommandStatus(status).name.lower()}")
-        raise NotAppliedError("others decide about this payment at the same moment; ask again")
+        raise NotAppliedError(
+            "other analysts are deciding this payment at the same time; nothing was applied, so try again"
+        )
 
 
 def command_for(payment_id: int, opinions: list[Opinion], version: int, opinion: Opinion) -> raft_pb2.Command:
     """Return the command that adds an opinion or replaces the analyst's earlier one. Raises InvalidRequestError."""
     kept = [one for one in opinions if not is_same_person(one.analyst, opinion.analyst)]
     if len(kept) >= OPINIONS_MAX:
-        raise InvalidRequestError(f"analyst: at most {OPINIONS_MAX} analysts speak about one payment")
+        raise InvalidRequestError(f"analyst: at most {OPINIONS_MAX} analysts may give an opinion on one payment")
     return OPINIONS.put(payment_id, [*kept, opinion], author=opinion.analyst, replaces_version=version)
 
 

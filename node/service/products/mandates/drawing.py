@@ -31,7 +31,7 @@ _HOUR_S = 3_600
 
 class _WrongCodeError(RefusedError):
     def __init__(self, tally_key: str) -> None:
-        super().__init__(REASON_NO_CONSENT, "code", "this payer has no such code")
+        super().__init__(REASON_NO_CONSENT, "code", "this payer has no such one-time code")
         self._tally_key = tally_key
 
     def record(self, draft: Draft) -> None:
@@ -96,7 +96,7 @@ class Drawing:
 def _mandate_or_link(book: ConsentBook, key: Key, consent_id: str, field: str) -> StoredConsent:
     stored = book.find(consent_id)
     if stored is None or not is_held_by(key, stored) or stored.consent.kind == pb.CONSENT_KIND_CODE:
-        raise RefusedError(REASON_NO_CONSENT, field, "this key has no such mandate or link")
+        raise RefusedError(REASON_NO_CONSENT, field, "this API key has no such mandate or link")
     return stored
 
 
@@ -109,7 +109,12 @@ def _by_code(book: ConsentBook, key: Key, code: str, payer: int) -> StoredConsen
     hour, second = divmod(book.draft.now_ns // NS, _HOUR_S)
     tally_key = f"{key.business}/{payer}/{hour}"
     if book.draft.version(_WRONG_CODES, tally_key) >= WRONG_CODES_HOUR_MAX:
-        raise RefusedError(REASON_RATE_LIMITED, "code", "too many were wrong", retry_after_s=_HOUR_S - second)
+        raise RefusedError(
+            REASON_RATE_LIMITED,
+            "code",
+            "too many wrong codes were sent in this hour; try again later",
+            retry_after_s=_HOUR_S - second,
+        )
     stored = book.by_code(code)
     if stored is None or payer not in (0, stored.consent.account.account_number):
         raise _WrongCodeError(tally_key)
@@ -118,24 +123,27 @@ def _by_code(book: ConsentBook, key: Key, code: str, payer: int) -> StoredConsen
 
 def _not_pushed(link: StoredConsent, pay: Pay) -> str:
     if (pay.payee_currency or pay.currency) != link.consent.currency:
-        return f"it is for {link.consent.currency}"
-    return "" if link.consent.terms.may_push else "it does not allow to pay into the account"
+        return f"the consent is for {link.consent.currency}"
+    return "" if link.consent.terms.may_push else "the consent does not allow payments into the account"
 
 
 def _not_covered(key: Key, stored: StoredConsent, transaction: Transaction) -> str:
     consent, terms = stored.consent, stored.consent.terms
     if not terms.may_pull:
-        return "it does not allow to take money"
+        return "the consent does not allow debiting the account"
     # No PIN backs this consent, so it must not bypass the right to pay out or maker-checker approval.
     if stored.is_own and parties.own_account(key, transaction.payer.account_number) is None:
-        return "it is of a business's own account, which its key must name as the payer"
+        return (
+            "the consent is for one of the business's own accounts, so the payer must be named and be an "
+            "account of this API key"
+        )
     if transaction.currency != consent.currency:
-        return f"it is for {consent.currency}"
+        return f"the consent is for {consent.currency}"
     if not _is_for(key, stored, transaction.payee):
-        return "it is for another payee"
+        return "the consent is for another payee"
     if terms.is_amount_exact and transaction.amount_minor != terms.amount_max_minor:
-        return "it is for another amount"
-    return "the amount is above its limit" if 0 < terms.amount_max_minor < transaction.amount_minor else ""
+        return "the consent is for a different, exact amount"
+    return ("the amount is above the consent's limit") if 0 < terms.amount_max_minor < transaction.amount_minor else ""
 
 
 def _is_for(key: Key, stored: StoredConsent, payee: Party) -> bool:
@@ -155,6 +163,6 @@ def _not_due(book: ConsentBook, stored: StoredConsent) -> str:
         return ""
     due = last_due_day(terms, book.today(currency))
     if due is None:
-        return "its first payment is not due yet"
+        return "the mandate's first payment is not due yet"
     is_drawn = stored.last_draw_time_ns >= clock_of(currency).start_ns(due)
-    return f"the payment that was due on {due} has been taken" if is_drawn else ""
+    return f"the payment that was due on {due} has already been collected" if is_drawn else ""

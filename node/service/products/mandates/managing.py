@@ -39,7 +39,7 @@ class BusinessConsents:
             parties.require(key, RIGHT_READ, RIGHT_COLLECT)
         business = request.business if key is None else key.business
         if not BUSINESS_FORM.fullmatch(business):
-            raise RefusedError(REASON_INVALID, "business", "must be 2 to 32 small letters, digits and -")
+            raise RefusedError(REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens")
         book, response = ConsentBook(self._view), pb.ListBusinessConsentsResponse()
         entries = list(islice(_entries(self._view.store, business, request.page_token), PAGE_CONSENTS_MAX))
         async for entry in paging.paced(entries):

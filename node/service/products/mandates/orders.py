@@ -48,14 +48,18 @@ class _ConsentKind(OrderKind):
         if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(
             account, "msisdn"
         ):
-            raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "it is frozen or closed, or has no phone")
+            raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "is frozen or closed, or has no phone number")
         if self._view.store.columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
-            raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "it is frozen or closed")
+            raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "is frozen or closed")
         others = [one for one in book.open_of(account) if one.consent.consent_id != stored.consent.consent_id]
         if len(others) >= CONSENTS_OPEN_MAX:
-            raise RefusedError(common.REASON_PAYER_BUSY, "account", f"it has {CONSENTS_OPEN_MAX} consents already")
+            raise RefusedError(
+                common.REASON_PAYER_BUSY,
+                "account",
+                f"already has the maximum of {CONSENTS_OPEN_MAX} pending or active consents",
+            )
         if sum(book.waits(one) and one.business == stored.business for one in others) >= CONSENTS_WAITING_MAX:
-            sentence = f"{CONSENTS_WAITING_MAX} requests of this business wait for it already"
+            sentence = f"already has {CONSENTS_WAITING_MAX} pending consent requests from this business"
             raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
 
     def advance(self, draft: Draft, operation: Operation) -> Next | None:
@@ -65,11 +69,13 @@ class _ConsentKind(OrderKind):
             _complete(book, stored, operation)
             return None
         if stored.declined_operation_id == operation_id:
-            raise RefusedError(common.REASON_DECLINED, "", "the customer declined it")
+            raise RefusedError(common.REASON_DECLINED, "", "the customer declined the consent")
         if stored.request.operation_id != operation_id:
-            raise RefusedError(common.REASON_CANCELLED, "", "it was cancelled, or other terms took its place")
+            raise RefusedError(
+                common.REASON_CANCELLED, "", "the consent request was cancelled, or replaced by one with other terms"
+            )
         if not book.waits(stored):
-            raise RefusedError(common.REASON_EXPIRED, "", "the customer did not approve it in time")
+            raise RefusedError(common.REASON_EXPIRED, "", "the customer did not approve the consent in time")
         return Next(operation.expire_time_ns)
 
     def may_cancel(self, operation: Operation) -> bool:
@@ -108,11 +114,11 @@ class AskConsentKind(_ConsentKind):
 
     def _new(self, book: ConsentBook, key: Key, order: AskConsent) -> Consent:
         if not order.kind or order.kind not in pb.ConsentKind.values():
-            raise RefusedError(common.REASON_INVALID, "kind", "it must be a mandate, a link or a code")
+            raise RefusedError(common.REASON_INVALID, "kind", "must be a mandate, a link or a code")
         require_rights(key, order.kind, order.terms)
         redeemers_max = CODE_REDEEMERS_MAX if order.kind == pb.CONSENT_KIND_CODE else 0
         if len(order.redeemers) > redeemers_max:
-            raise RefusedError(common.REASON_INVALID, "redeemers", f"it may have at most {redeemers_max}")
+            raise RefusedError(common.REASON_INVALID, "redeemers", f"must have at most {redeemers_max} entries")
         account = account_lookup.needed(self._view, key, order.account, order.currency)
         currency = account_lookup.currency_of(self._view, account.account_number)
         return Consent(
@@ -158,11 +164,11 @@ def _change(book: ConsentBook, stored: StoredConsent, order: ChangeConsent) -> p
     """Apply the change and return None, or return the new terms if the customer must approve them first."""
     consent = stored.consent
     if order.state and order.state not in IN_FORCE:
-        raise RefusedError(common.REASON_INVALID, "state", "it must be active, paused or cancelled")
+        raise RefusedError(common.REASON_INVALID, "state", "must be active, paused or cancelled")
     if order.state:
         stored.is_paused = order.state == pb.CONSENT_STATE_PAUSED
     if order.changed_terms and consent.kind == pb.CONSENT_KIND_CODE:
-        raise RefusedError(common.REASON_INVALID, "terms", "those of a code never change")
+        raise RefusedError(common.REASON_INVALID, "terms", "the terms of a one-time code cannot be changed")
     changed = rules.changed(consent.terms, order.terms, order.changed_terms)
     terms = rules.completed(consent.kind, changed, book.today(consent.currency))
     if terms != consent.terms and consent.state == pb.CONSENT_STATE_WAITING:

@@ -59,7 +59,7 @@ def named_consent(
     if account.number and not names_itself:
         named = needed(view, key, account, stored.consent.currency)
         if named.account_number != stored.consent.account.account_number:
-            raise RefusedError(REASON_NOT_FOUND, "account", "it has no such consent")
+            raise RefusedError(REASON_NOT_FOUND, "account", "this account has no such consent")
     return stored
 
 

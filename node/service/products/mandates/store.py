@@ -85,7 +85,7 @@ class ConsentBook:
         """
         stored = self.by_code(code) if code else self.find(consent_id)
         if stored is None or not is_held_by(key, stored):
-            raise RefusedError(REASON_NOT_FOUND, "code" if code else "consent_id", "this key has no such consent")
+            raise RefusedError(REASON_NOT_FOUND, "code" if code else "consent_id", "this API key has no such consent")
         return stored
 
     def open_of(self, account: int) -> list[StoredConsent]:
@@ -119,11 +119,13 @@ class ConsentBook:
         """Return why the consent cannot be used now, or "" if it can."""
         consent, state = stored.consent, self.state(stored)
         if state != pb.CONSENT_STATE_ACTIVE:
-            return "it is " + pb.ConsentState.Name(state).removeprefix("CONSENT_STATE_").lower().replace("_", " ")
+            return ("the consent is ") + pb.ConsentState.Name(state).removeprefix("CONSENT_STATE_").lower().replace(
+                "_", " "
+            )
         if self.today(consent.currency).isoformat() < consent.terms.start_date:
-            return f"it starts on {consent.terms.start_date}"
+            return f"the consent starts on {consent.terms.start_date}"
         if not stored.is_own and not self._view.parties.handle_of(consent.account.account_number, "msisdn"):
-            return "its account has no phone on which it could be cancelled"
+            return "the consent cannot be used, because its account has no phone on which the customer could cancel it"
         return ""
 
     def today(self, currency: str) -> date:

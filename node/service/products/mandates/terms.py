@@ -36,7 +36,7 @@ def completed(kind: int, given: Terms, today: date) -> Terms:
 def changed(old: Terms, new: Terms, names: Collection[str]) -> Terms:
     fields = Terms.DESCRIPTOR.fields_by_name
     if not all(name in fields for name in names):
-        raise RefusedError(REASON_INVALID, "changed_terms", f"must be of {', '.join(fields)}")
+        raise RefusedError(REASON_INVALID, "changed_terms", f"may contain only {', '.join(fields)}")
     return Terms(**{name: getattr(new if name in names else old, name) for name in fields})
 
 
@@ -45,16 +45,22 @@ def _check(terms: Terms, today: date) -> None:
     if terms.amount_max_minor < 0 or (terms.is_amount_exact and not terms.amount_max_minor):
         raise RefusedError(REASON_INVALID, "amount_max_minor", "must be more than 0")
     if terms.end_date and terms.end_date < max(terms.start_date, today.isoformat()):
-        raise RefusedError(REASON_INVALID, "end_date", "must be neither before the start nor past")
+        raise RefusedError(REASON_INVALID, "end_date", "must not be in the past or before the start date")
     if terms.lifetime_s > CONSENT_LIFETIME_S_MAX:
         raise RefusedError(REASON_INVALID, "lifetime_s", f"must be at most {CONSENT_LIFETIME_S_MAX} seconds")
     if every.days > EVERY_DAYS_MAX or every.months > EVERY_MONTHS_MAX or (every.days and every.months):
         rule = f"must be at most {EVERY_DAYS_MAX} days or at most {EVERY_MONTHS_MAX} months"
         raise RefusedError(REASON_INVALID, "frequency", rule)
     if every.due_day not in pb.DueDay.values() or (every.due_day and not every.months):
-        raise RefusedError(REASON_INVALID, "frequency", "its due day must be a known one, and needs months")
+        raise RefusedError(
+            REASON_INVALID,
+            "frequency",
+            "a due day must be one of the supported values, and requires a frequency in months",
+        )
     if not (terms.may_pull or terms.may_push or terms.may_read):
-        raise RefusedError(REASON_INVALID, "terms", "must allow to pull, to push or to read")
+        raise RefusedError(
+            REASON_INVALID, "terms", "must allow at least one of debiting, crediting and reading the account"
+        )
 
 
 def allows_more(new: Terms, old: Terms) -> bool:

@@ -16,7 +16,7 @@ from node.service.products.pay_requests.requests import OPEN, OPEN_REQUESTS_MAX,
 def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
     account = operation.transaction.payer.account_number
     if not draft.claim(list_claim(account)):
-        sentence = "another request to this customer is being written; nothing was applied"
+        sentence = "another request to this customer is being stored; nothing was applied, so try again"
         raise RefusedError(REASON_UNAVAILABLE, "payer", sentence, retry_after_s=1)
     before = draft.read(OPEN, account)
     askers = _others(draft, requests, before, operation) if before is not None else {}
@@ -43,7 +43,7 @@ def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, operat
     by_phone = (requests.find(request_id) for request_id, asker in askers.items() if not asker)
     own = [one for one in by_phone if one is not None and requests.merchant_account(one) == operation.account_number]
     if not _has_room(askers | {one.pay_request_id: business for one in own}, business):
-        raise RefusedError(REASON_PAYER_BUSY, "payer", "too many requests wait for this customer's answer")
+        raise RefusedError(REASON_PAYER_BUSY, "payer", "this customer has too many unanswered payment requests")
     return askers
 
 

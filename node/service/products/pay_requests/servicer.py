@@ -54,7 +54,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         async with self._guard.call("RequestPayment", context, leader_only=True):
             id_from_bytes(request.pay_request_id, "pay_request_id")
             if request.expire_s and not EXPIRE_S_MIN <= request.expire_s <= EXPIRE_S_MAX:
-                raise InvalidRequestError(f"expire_s: {EXPIRE_S_MIN} to {EXPIRE_S_MAX}, is {request.expire_s}")
+                raise InvalidRequestError(f"expire_s: must be {EXPIRE_S_MIN} to {EXPIRE_S_MAX}, not {request.expire_s}")
             await self._barrier()
             return await self._ask(request, needs_pin=role_of(context.auth_context()) != "operator")
 
@@ -92,7 +92,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
                 return _response(PaymentStatus.OK, before, state=state, duplicate=True)
         if list_claim(account) in self._pipeline.claims:
             raise self._guard.queue_full(
-                "pay_requests", "another request to this customer is being written; nothing was applied"
+                "pay_requests", "another request to this customer is being stored; nothing was applied, so try again"
             )
         merchants = [self._requests.merchant_account(one) for one in self._requests.open_of(account)]
         if merchants.count(self._requests.merchant_account(new)) >= REQUESTS_OF_BUSINESS_MAX:
@@ -111,7 +111,9 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             self._pipeline.claims.discard(list_claim(account))
         if stored.status not in _APPLIED or listed.status not in _APPLIED:
             # Another leader's request intervened. A retry finds whatever was stored of this one, and lists it.
-            raise NotAppliedError("another request to this customer came between; ask again with the same id")
+            raise NotAppliedError(
+                "another request to this customer was stored at the same time; retry with the same ID"
+            )
         return _response(PaymentStatus.OK, new, position=stored.position)
 
     async def DeclinePayRequest(

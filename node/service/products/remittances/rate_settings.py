@@ -24,14 +24,16 @@ def check_document(key: str, body: bytes) -> str:
 def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
     rate = parse_rate(tomllib.loads(put.body.decode()))
     if rate.age_s_max and present.store.rules < RETURNS_AND_NUMBERS:
-        raise ValueError("age_s_max: some node still runs an older release, which cannot read it: upgrade it first")
+        raise ValueError(
+            "age_s_max: a node still runs an older release that cannot read this field; upgrade all nodes first"
+        )
     changes = present.of_table(put)
     opposite = "/".join(reversed(put.key.split("/")))
     last, turned = _rate(present, put.key), _rate(present, opposite)
     if last is not None and rate.is_far_from(last):
-        changes.add(f"rate: more than {PERCENT_UNUSUAL} % from the last one, {last.text}", unusual=True)
+        changes.add(f"rate: differs by more than {PERCENT_UNUSUAL} % from the previous rate, {last.text}", unusual=True)
     elif last is None and turned is not None and rate.is_far_from(turned.turned_round()):
-        changes.add(f"rate: does not fit that of {opposite}, {turned.text}", unusual=True)
+        changes.add(f"rate: is inconsistent with the rate for {opposite}, {turned.text}", unusual=True)
     return changes
 
 

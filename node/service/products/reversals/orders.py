@@ -177,7 +177,9 @@ def propose_reversal(
     legs = _legs(view, order, original, taken, b"maker:" + maker, RESERVED_S)
     if return_fee:
         if returned_fees.setting(view, original) is FeeReturn.NEVER and view.past.payment(payment_id) is None:
-            raise InvalidRequestError("return_fee: the document reversal_fees says never for this kind of payment")
+            raise InvalidRequestError(
+                "return_fee: the reversal_fees setting does not allow returning the fee for this kind of payment"
+            )
         if taken.sum_minor or amount_minor not in (0, view.past.received(original).amount_minor):
             order = order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
         legs += returned_fees.legs(view, order, original, taken.number, RESERVED_S)

@@ -94,9 +94,11 @@ class ReversalDecisions:
         pending = [one for one in reserved if past.end(one) == layout.ACTIVE]
         if len(pending) > 1:
             receipts = ", ".join(receipt_text(self._store, one) for one in pending)
-            raise InvalidRequestError(f"payment_id: several reversals of this payment wait; name one of {receipts}")
+            raise InvalidRequestError(f"payment_id: this payment has several pending reversals; name one of {receipts}")
         if not reserved:
-            raise InvalidRequestError("payment_id: no reversal that reserved money has this id, or is of this payment")
+            raise InvalidRequestError(
+                "payment_id: must be the ID of a reversal that reserved money, or of a payment that has such a reversal"
+            )
         return (pending or reserved)[-1]
 
     async def decide(self, stored: StoredPayment, decision: Decision) -> Records | None:

@@ -15,9 +15,11 @@ from node.service.settings.changes import DocumentChanges
 def _describe_interest(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
     agreed, currency = interest.interest_from(put.body), CURRENCIES[put.key.partition("/")[0]]
     if agreed.last_day >= currency.clock.date_of(max(present.time_ns(), present.store.last_timestamp_ns)):
-        raise ValueError("last_day: must be over")  # A mistyped year would otherwise block those days permanently.
+        raise ValueError(
+            "last_day: must be in the past"
+        )  # A mistyped year would otherwise block those days permanently.
     if other := interest.paying_key(present.store, put.key, agreed):
-        raise ValueError(f"key: {other} pays for some of the same days")
+        raise ValueError(f"key: {other} already pays interest for some of these days")
     total = currency.plain(sum(total for _, total in agreed.pages))
     return Changes([f"{total} to {agreed.holders:,} holders, up to {agreed.last_day}"])
 

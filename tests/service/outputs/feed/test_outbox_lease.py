@@ -85,7 +85,7 @@ async def test_the_most_texts_fit_and_bad_requests_change_nothing(books: Books, 
     assert WAITING_MAX + 2 * FEED_EVENTS_IN_PAGE_MAX <= OUTBOX_WAITING_MAX
     ids = [f"{(1 << 47) - number}.16000.payer" for number in range(OUTBOX_WAITING_MAX + 1)]
     await ask(A, progress=OutboxProgress(waiting_ids=ids[1:]))
-    for wrong, rule in ((ids, "at most"), (["0712000001"], "each must be")):
+    for wrong, rule in ((ids, "must have at most"), (["0712000001"], "each ID must have")):
         with pytest.raises(InvalidRequestError, match=f"waiting_ids: {rule}"):
             await ask(A, progress=OutboxProgress(waiting_ids=wrong))
     async with books.client("edge") as edge:

@@ -94,7 +94,7 @@ async def test_who_is_ahead_of_the_log_is_told(books: Books) -> None:
     last = books.node.store.applied_position
     async with books.client("auditor") as client:
         for wanted in ({}, {"only_stored": True}):
-            with pytest.raises(AheadOfLogError, match=f"log ends at position {last}, you ask for {last + 2}") as told:
+            with pytest.raises(AheadOfLogError, match=f"log ends at position {last}, but {last + 2}") as told:
                 await anext(client.feed(last + 2, **wanted))
             assert not told.value.next_position
     books.node.is_leader = False
@@ -115,7 +115,7 @@ async def test_after_a_restore_readers_go_on_where_the_backup_ended(books: Books
             assert [event.position for event in told][-1] == second.position
             assert len(told) == 1 + (position == behind)
         for place in ((behind + 1, 1), (behind + 2, 0), (restored.position - 1, 0)):  # what there was since is gone
-            with pytest.raises(AheadOfLogError, match="not in the books; go on from") as ahead:
+            with pytest.raises(AheadOfLogError, match="no longer in the ledger; resume from") as ahead:
                 await stored(client, *place)
             assert ahead.value.next_position == behind + 1
     async with books.client() as client:
@@ -256,7 +256,7 @@ async def test_a_node_without_a_leader_sends_its_readers_away(books: Books, monk
     async with books.client() as client:
         stub = client.pages()._stubs
         call = next(stub).Follow(feed_pb2.FollowRequest(from_position=books.node.store.applied_position + 1))
-        with pytest.raises(grpc.aio.AioRpcError, match="knows no leader"):
+        with pytest.raises(grpc.aio.AioRpcError, match="has no leader"):
             await call.read()
 
 

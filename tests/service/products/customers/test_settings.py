@@ -19,7 +19,7 @@ from tests.service.products.customers.counter import SETTINGS
         (b"wait_h", b"wait_s", "pin_reset_wait_s: unknown"),
         (b"passport = 2", b"passport = 0", "tier_by_id.passport: must be 1 to 63"),
         (b"passport = 2", b"pasport = 2", "tier_by_id.pasport: unknown"),
-        (b"national_id = 1\npassport = 2", b"", "self_registration_tier: needs a kind of ID"),
+        (b"national_id = 1\npassport = 2", b"", "self_registration_tier: requires at least one kind of ID"),
         (b"tier = 2", b"tier = 1", "self_registration_tier: must be the lowest"),
     ],
 )

@@ -19,7 +19,7 @@ FEE_MINOR = 700
 
 async def test_the_originals_receipt_names_the_one_reversal_that_waits(street: Street) -> None:
     sent = (await street.pay()).receipt
-    with pytest.raises(AbortedError, match="no reversal"):
+    with pytest.raises(AbortedError, match="must be the ID of a reversal"):
         await street.decide(sent)
     first, second = [(await street.propose(sent, amount_minor=minor)).receipt for minor in (10_000, 20_000)]
     with pytest.raises(AbortedError, match=f"name one of {first}, {second}"):

@@ -284,19 +284,19 @@ async def test_labels_are_verdicts_and_what_was_said_later(office: Office) -> No
     assert await office.labels(until_ns=START_NS + 10**12) == expected
     assert await office.labels(until_ns=START_NS - 1) == []
     for token in ("nonsense", "tariff:" + "0" * 32, "review:0"):
-        with pytest.raises(grpc.aio.AioRpcError, match="page_token: is not one of this call"):
+        with pytest.raises(grpc.aio.AioRpcError, match="page_token: must be the next_page_token"):
             await office.stub.ListLabels(review_pb2.ListLabelsRequest(page_token=token), timeout=10)
 
 
 @pytest.mark.parametrize(
     ("key", "body", "complaint"),
     [
-        ("short", b"", "key: must be a payment's id"),
+        ("short", b"", "key: must be a payment ID"),
         ("0" * 32, b"label = 1", "label: must be fraud or honest"),
         ("0" * 32, b'label = "fraud"', "source: must be one of"),
         ("0" * 32, b'label = "fraud"\nsource = "rumour"', "source: must be one of"),
-        ("0" * 32, b'label = "fraud"\nsource = "confirmed"\nmore = 1', "nothing else"),
-        ("0" * 32, b'label = "fraud"\nsource = "confirmed"\ncomment = 1', "comment: must be a text"),
+        ("0" * 32, b'label = "fraud"\nsource = "confirmed"\nmore = 1', "may contain only"),
+        ("0" * 32, b'label = "fraud"\nsource = "confirmed"\ncomment = 1', "comment: must be a string"),
         ("0" * 32, b"\xff", "body: must be TOML"),
     ],
 )
@@ -348,7 +348,7 @@ async def test_the_story_of_both_accounts(office: Office) -> None:
     ("payment_id", "verdict", "analyst", "complaint"),
     [
         (b"short", RELEASE, "amina", "payment_id: must be 16 bytes"),
-        (b"\x01" * 16, RELEASE, "amina", "payment_id: no held payment has this id"),
+        (b"\x01" * 16, RELEASE, "amina", "payment_id: no held payment has this ID"),
         (b"\x01" * 16, 0, "amina", "verdict: must be release or refuse"),
         (b"\x01" * 16, RELEASE, "", "analyst: must be 1 to 20 printable bytes"),
         (b"\x01" * 16, RELEASE, "x" * 21, "analyst: must be 1 to 20 printable bytes"),
@@ -363,7 +363,7 @@ async def test_a_bad_verdict_names_its_field(
         await office.decide(payment_id, verdict, analyst)
     assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT
     assert complaint in str(caught.value.details())
-    with pytest.raises(grpc.aio.AioRpcError, match="page_size: at most 500"):
+    with pytest.raises(grpc.aio.AioRpcError, match="page_size: must be at most 500"):
         await office.queue(501)
     assert office.node.proposed == proposed
 

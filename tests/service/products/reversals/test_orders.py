@@ -338,7 +338,7 @@ async def test_the_fee_goes_back_once_revenue_has_it_again(office: Office) -> No
         ("propose", {"original_payment_id": b"1"}, "original_payment_id: must be 16 bytes"),
         ("decide", {"approver": "\n"}, "approver: must be 1 to 20 printable bytes"),
         ("decide", {"verdict": 0}, "verdict: must be release or refuse"),
-        ("decide", {"payment_id": raw(99)}, "payment_id: no reversal that reserved money has this id"),
+        ("decide", {"payment_id": raw(99)}, "payment_id: must be the ID of a reversal that reserved money"),
     ],
 )
 async def test_bad_input_names_the_field(office: Office, call: str, changes: dict[str, Any], complaint: str) -> None:
@@ -423,7 +423,7 @@ async def test_an_unknown_outcome_is_found_under_its_id(office: Office) -> None:
     while not office.node.waiting:
         await asyncio.sleep(0)
     office.node.lose_next(but_apply=True)
-    with pytest.raises(Exception, match="ask again"):
+    with pytest.raises(Exception, match="retry with the same ID"):
         await asked
     office.node.immediate = True
     again = await office.take_back(2, 1, WANJIKU)

@@ -42,7 +42,7 @@ async def pay(desk: Desk, page: Page, key: str = KEY) -> tuple[int, dict[int, st
 async def test_it_is_paid_once_two_have_agreed_and_once_only(desk: Desk) -> None:
     page = [(desk.me.account, 70), (desk.shop.account, 20)]
     proposal_id = (await desk.put("interest", KEY, body_of(page))).proposal_id
-    with pytest.raises(AbortedError, match="no such interest"):
+    with pytest.raises(AbortedError, match="no approved interest"):
         await pay(desk, page)
     await desk.second(proposal_id)
     assert await asyncio.gather(pay(desk, page), pay(desk, page)) == [(90, {})] * 2
@@ -115,9 +115,9 @@ async def test_days_that_are_paid_for_or_not_over_cannot_be_proposed(desk: Desk)
         ("07-09", "07-09"),
         ("01-01", "09-30"),
     ):
-        with pytest.raises(AbortedError, match=f"{KEY} pays for some of the same days"):
+        with pytest.raises(AbortedError, match=f"{KEY} already pays interest for some of these days"):
             await agree(desk, page, key=f"KES/2026-{first}", last_day=f"2026-{last}")
-    with pytest.raises(AbortedError, match="last_day: must be over"):
+    with pytest.raises(AbortedError, match="last_day: must be in the past"):
         await agree(desk, page, key="KES/2026-08-01", last_day="2026-11-24")  # today
     for first, last in (("06-01", "06-30"), ("08-01", "11-23")):
         await agree(desk, page, key=f"KES/2026-{first}", last_day=f"2026-{last}")
@@ -134,7 +134,7 @@ async def test_of_two_that_waited_for_the_same_days_one_pays(desk: Desk, at_once
     else:
         for proposal_id in waiting:
             await desk.second(proposal_id)
-    with pytest.raises(AbortedError, match=f"{KEY} pays for some of the same days"):
+    with pytest.raises(AbortedError, match=f"{KEY} already pays interest for some of these days"):
         await pay(desk, page, late)
     await agree(desk, page, key="KES/2026-08-01", last_day="2026-08-31")
     assert [await pay(desk, page, key) for key in (KEY, "KES/2026-08-01")] == [(70, {})] * 2

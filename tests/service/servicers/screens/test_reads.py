@@ -182,6 +182,6 @@ async def test_a_follower_lets_an_edge_read_more_phones_only_if_their_payments_f
     if pays:
         await serve_all()
     else:
-        with pytest.raises(AbortedError, match="asked about too many phones") as refusal:
+        with pytest.raises(AbortedError, match="looked up too many phone numbers") as refusal:
             await serve_all()
         assert refusal.value.args[0] is grpc.StatusCode.PERMISSION_DENIED
