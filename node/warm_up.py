@@ -1,6 +1,6 @@
 """Loads every compiled kernel before the node serves, so that no payment or heartbeat waits for the compiler.
 
-The nodes of one installation share compiled kernels. If there are none yet, one node compiles them under a lock and the
+The nodes of one installation share compiled kernels. If none exist yet, one node compiles them under a lock and the
 others load the result, because three concurrent compilers on a small machine take three times as long.
 """
 

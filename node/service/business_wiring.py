@@ -26,6 +26,8 @@ from node.service.servicers.business_accounts import AccountsServicer
 
 
 class Business:
+    """The node's part of the business API: keys, operations, callbacks and the products' services."""
+
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:

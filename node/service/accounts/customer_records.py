@@ -9,6 +9,8 @@ from node.service.records.record_type import RecordType
 
 
 class Identity(Struct, frozen=True):
+    """The identity document that a customer registered with."""
+
     id_kind: str
     id_number: str
     birth_date: str  # in ISO format, such as 1990-12-31

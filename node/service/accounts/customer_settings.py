@@ -25,6 +25,8 @@ _LIMITS = ("payment_maximum_minor", "day_minor", "week_minor", "month_minor", "b
 
 
 class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
+    """One currency's rules for registration and PIN reset."""
+
     currency: Annotated[str, one_of(CURRENCIES)]
     tier_by_id: dict[str, Annotated[int, between(1, TIERS_MAX - 1)]] = msgspec.field(default_factory=dict)
     age_years_min: Annotated[int, between(0, 25)] = 18

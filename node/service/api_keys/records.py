@@ -11,6 +11,8 @@ from node.service.records.record_type import RecordType
 
 
 class BoundAccount(Struct, frozen=True):
+    """An account that an API key may use, by its short code and its account number."""
+
     kind: str
     number: str
     currency: str

@@ -32,6 +32,8 @@ FLOAT, REVERSAL, BULK = NAMES = "float", "reversal", "bulk"
 
 
 class Use(NamedTuple):
+    """An amount that a person wants to move under a daily allowance."""
+
     allowance: str  # one of NAMES
     ledger: int
     amount_minor: int
@@ -62,6 +64,8 @@ def check_document(key: str, body: bytes) -> str:
 
 
 class Allowances:
+    """Checks and records each console user's use of the daily allowances."""
+
     def __init__(self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int]) -> None:
         self._store, self._admission, self._time_ns = store, admission, time_ns
 

@@ -47,6 +47,8 @@ class Objection(Flag):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
+    """A request for approval, in the form that all policies share."""
+
     request_id: str
     summary: str  # one line for the pending list
     maker: str  # empty if a customer or the fraud check made the request
@@ -66,6 +68,8 @@ class Request:
 
 
 class Decision(NamedTuple):
+    """A person's approval or rejection of a request."""
+
     person: str
     role: str
     approve: bool
@@ -126,6 +130,8 @@ def approvers_missing(needed: int, names: Iterable[str]) -> int:
 
 
 class MakerChecker:
+    """Checks decisions against the maker-checker rules and the daily allowances."""
+
     def __init__(self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int]) -> None:
         self._time_ns = time_ns
         self._allowances = Allowances(store, admission, time_ns)

@@ -39,6 +39,8 @@ _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 @dataclass(frozen=True, slots=True)
 class TwoPersons:
+    """The parsed `two_persons` setting: the actions that need a second approver."""
+
     documents: frozenset[str] = frozenset()
     accounts: frozenset[str] = frozenset()
     transfers: frozenset[str] = frozenset()

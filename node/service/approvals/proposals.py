@@ -65,6 +65,8 @@ _ERRORS = {  # in order of precedence
 
 @dataclass(frozen=True, slots=True)
 class Stored:
+    """A proposal as it is stored, with its decision if it has one."""
+
     header: RecordVersion[bytes]
     proposed: raft_pb2.Proposed
     decision: RecordVersion[bytes] | None
@@ -112,6 +114,8 @@ BUILT_IN = CONFIGURATION, FLOAT, TRANSFERS = [  # configuration includes changes
 
 
 class Proposals:
+    """Creates, decides and lists proposals."""
+
     def __init__(
         self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = time.time_ns,
         policies: Sequence[Policy] = (),

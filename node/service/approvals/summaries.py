@@ -20,6 +20,8 @@ from node.storage.books.ledger_store import LedgerStore
 
 @dataclass(frozen=True, slots=True)
 class Texts:
+    """What a checker is shown of a proposal: a summary, the current value and the proposed value."""
+
     what: str  # a one-line summary
     now: str = ""  # the current value of what would change
     proposed: str = ""

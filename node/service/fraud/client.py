@@ -45,6 +45,8 @@ SCORED_STEPS: ContextVar[Sequence[Step]] = ContextVar("scored_steps", default=()
 
 @dataclass(frozen=True, slots=True)
 class Scores:
+    """The fraud sidecar's results for a batch of payments, with one row for each payment."""
+
     probabilities: npt.NDArray[np.float32]  # shape (rows,), from 0 to 1
     reasons: npt.NDArray[np.uint8]  # shape (rows, 3); a feature's number plus 1, or 0 for no reason
     decisions: npt.NDArray[np.uint8]  # shape (rows,); FraudDecision values

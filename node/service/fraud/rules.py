@@ -56,6 +56,8 @@ class RulesError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Listed:
+    """One phone number on the allow-list, the hold-list or the refuse-list."""
+
     msisdn: str  # E.164 digits without +
     verdict: Rule
     until_ns: int  # midnight in the phone number's country
@@ -67,6 +69,8 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class FraudRules:
+    """The operator's cool-downs, amount cap and lists of phone numbers."""
+
     pin_cool_down_h: int = 24  # MTN Uganda similarly blocks payments for a day after a SIM swap.
     pin_cool_down_from_minor: int = 1_000_000  # smaller amounts are exempt
     sim_cool_down_h: int = 24  # counted from the SIM swap that an operator has recorded

@@ -30,6 +30,8 @@ LATER_FIELDS = ("fraud_share", "pin_cool_down", SPARES)  # release 0.1.0 ignores
 
 @dataclass(frozen=True, slots=True)
 class Thresholds:
+    """The fraud check's current costs, thresholds and mode."""
+
     version: int = 0  # 0 if there is no document; the sidecar then decides with the model card's costs
     costs: Costs = field(default_factory=Costs)
     two_person_above_minor: int = TWO_PERSON_ABOVE_MINOR  # Two analysts must agree on a held payment above this amount.

@@ -27,6 +27,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 _AWAITING = RecordType("operations-awaiting-approval", TEXT_KEY, BYTES)  # operation IDs, by business
 _RETRY_S = 60
+# This sentence is stored in operations and compared below, so its wording must not change.
 NOT_DECIDED_IN_TIME = "no second person decided in time"
 
 

@@ -40,6 +40,8 @@ class Round(Draft):
 
 
 class Life:
+    """Creates, advances and decides operations, by calling the `OrderKind` of each."""
+
     def __init__(self, kinds: Mapping[str, OrderKind]) -> None:
         self._kinds = kinds
 

@@ -40,6 +40,8 @@ _FAULT = common.Refusal(reason=common.REASON_UNAVAILABLE, sentence="internal err
 
 
 class Operations:
+    """The entry point for submitting and deciding API operations."""
+
     def __init__(
         self, view: LedgerView, keys: Keys, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:

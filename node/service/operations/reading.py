@@ -65,7 +65,7 @@ class Reading:
         return None
 
     def page(self, key: Key | None, request: pb.ListOperationsRequest) -> tuple[list[pb.Operation], int]:
-        """Return a page of operations, newest first, and their total count. `key` is None for an operator."""
+        """Return a page of operations, newest first, and their total count. An operator passes no key."""
         if request.count > OPERATIONS_PAGE_MAX:
             raise RefusedError(common.REASON_INVALID, "count", f"must be at most {OPERATIONS_PAGE_MAX}")
         business = request.business if key is None else key.business

@@ -11,6 +11,8 @@ from node.service.operations.draft import Draft
 
 
 class RefusedError(Exception):
+    """An API request is refused for a business reason. `refusal` is returned to the caller."""
+
     def __init__(self, reason: Reason.ValueType, field: str, sentence: str, *, retry_after_s: int = 0) -> None:
         super().__init__(sentence)
         self.refusal = Refusal(reason=reason, field=field, sentence=sentence, retry_after_s=retry_after_s)

@@ -37,6 +37,8 @@ T = TypeVar("T")
 
 
 class Rounds(Writer[Round]):
+    """Commits changes to operations in batches, and advances the operations that are due."""
+
     def __init__(
         self, view: LedgerView, life: Life, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:

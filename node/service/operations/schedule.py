@@ -18,6 +18,8 @@ _STALE_TIMES_MIN = 1_024
 
 
 class Agenda:
+    """The times, conditions and running tasks for which the open operations wait."""
+
     def __init__(self, on_due: Callable[[], None], on_error: Callable[[Exception], None]) -> None:
         self.backlog: Counter[str] = Counter()  # the number of running tasks, by business
         self.working: dict[bytes, asyncio.Task[None]] = {}

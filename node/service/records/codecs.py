@@ -25,6 +25,8 @@ BYTES_KEY: Callable[[bytes], str] = bytes.hex
 
 @dataclass(frozen=True, slots=True)
 class Codec(Generic[V]):
+    """The functions that encode and decode a record's body."""
+
     encode: Callable[[V], bytes]
     decode: Callable[[bytes], V]
     empty: Callable[[], V]  # makes the value that stands for a missing record

@@ -36,6 +36,8 @@ class QueuedCall:
 
 
 class Writer(Generic[T]):
+    """The base of a single writer, which queues callers' changes and logs them in batches."""
+
     def __init__(self, admission: Admission, term: int) -> None:
         self._admission, self._term = admission, term
         self._calls: deque[QueuedCall] = deque()  # a call stays here until all of its changes are applied

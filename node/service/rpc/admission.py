@@ -122,6 +122,8 @@ class _Item:
 
 
 class Admission:
+    """Queues submissions from all callers, and proposes them to Raft in shared log entries."""
+
     def __init__(
         self,
         consensus: Consensus,

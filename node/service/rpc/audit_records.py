@@ -63,6 +63,8 @@ def _text_bytes(actor: Actor) -> int:
 
 
 class AuditWriter:
+    """Adds audit records, and versions of their index, to the log entries that this leader proposes."""
+
     def __init__(self, ready_term: Callable[[], int]) -> None:
         self._ready_term = ready_term
         self._latest_ns = 0  # the ledger's time after the last entry; it never goes backwards

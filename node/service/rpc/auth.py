@@ -221,7 +221,7 @@ def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
 
 
 def _reason_of(context: Any) -> str | None:
-    """Return the audit reason from the call's metadata: "" if there is none, or None if it is invalid."""
+    """Return the audit reason from the call's metadata: "" if it is absent, or None if it is invalid."""
     for key, value in context.invocation_metadata() or ():
         if key == reasons.REASON_KEY:
             text: str = value.decode(errors="surrogateescape")

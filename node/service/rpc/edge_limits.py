@@ -105,6 +105,8 @@ class _Window:
 
 
 class EdgeWatch:
+    """Counts each edge certificate's look-ups and wrong PINs, and refuses calls beyond its limits."""
+
     def __init__(
         self, limits: EdgeLimits | None = None, metrics: NodeMetrics | None = None,
         monotonic: Callable[[], float] = time.monotonic,

@@ -25,6 +25,8 @@ class ServiceError(Exception):
 
 
 class NotAppliedError(ServiceError):
+    """The request certainly had no effect, so it is safe to retry."""
+
     code = grpc.StatusCode.UNAVAILABLE
 
     def __init__(self, message: str, leader_address: str = "") -> None:
@@ -48,6 +50,8 @@ class QueueFullError(NotAppliedError):
 
 
 class UnknownOutcomeError(ServiceError):
+    """The request may or may not have been applied. The caller must retry with the same ID."""
+
     code = grpc.StatusCode.DEADLINE_EXCEEDED
 
 

@@ -25,6 +25,8 @@ READY_POLLS_MAX = 100
 
 
 class Guard:
+    """Provides the context manager that every gRPC handler runs in."""
+
     def __init__(self, consensus: Consensus, metrics: NodeMetrics, leader_address: Callable[[], str]) -> None:
         self._consensus = consensus
         self._metrics = metrics

@@ -14,6 +14,8 @@ _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 @dataclass(frozen=True, slots=True)
 class Move:
+    """One transfer in an account's history, with the payment that it belongs to, if any."""
+
     transfer: StoredTransfer
     leg: StoredTransfer  # the transfer itself or, for a post or void, the reservation, which records the purpose
     payment: StoredPayment | None

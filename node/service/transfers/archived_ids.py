@@ -23,6 +23,8 @@ _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 
 class Part(NamedTuple):
+    """Packed transfers that are submitted together, with the archived entries that they refer to."""
+
     packed: bytes
     positions: set[int]  # the archived log entries that it refers to
 

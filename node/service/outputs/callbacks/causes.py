@@ -37,6 +37,8 @@ _LINKED = int(TransferFlag.LINKED)
 
 
 class Cause(NamedTuple):
+    """An event in a log entry, with the callback delivery that it causes."""
+
     offset: int  # payments first, then transfers, then commands
     business: str
     delivery: Delivery

@@ -44,6 +44,8 @@ class Surroundings:
 
 
 class Dispatch:
+    """Hands due callbacks to edges and records their results, for one leadership term."""
+
     def __init__(self, around: Surroundings, term: int) -> None:
         self._around, self._view, self._store = around, around.view, around.view.store
         self._term = term

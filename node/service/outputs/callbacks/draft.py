@@ -44,6 +44,8 @@ def shortened(attempt: pb.Attempt) -> pb.Attempt:
 
 
 class Draft(Transaction):
+    """A transaction over callback deliveries and their queues."""
+
     COMMAND_BYTES = 256  # a generous share of an entry, which also covers pages and outboxes
 
     def __init__(self, store: LedgerStore, now_ns: int) -> None:

@@ -17,7 +17,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 class History:
     def __init__(self, store: LedgerStore, business: str, key: Key | None) -> None:
-        """`key` is None for an operator, who may see all deliveries."""
+        """An operator passes no key, and may see all deliveries."""
         self._store, self._business, self._key = store, business, key
         self._accounts = {one.account_number for one in key.accounts} if key and RIGHT_READ in key.rights else set()
 

@@ -92,6 +92,8 @@ class Receiver:
 
 
 class Outbox:
+    """One business's callback queues and counters."""
+
     def __init__(self, business: str, record: callbacks_pb2.Outbox) -> None:
         self.business = business
         self.deliveries, self.pending, self.queue_time_ns = record.deliveries, record.pending, record.queue_time_ns

@@ -43,6 +43,8 @@ class _Question:
 
 
 class Validations:
+    """Sends validation requests to payees through the edges, and awaits their verdicts."""
+
     def __init__(
         self, around: Surroundings, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
         dispatch: Callable[[], Dispatch],

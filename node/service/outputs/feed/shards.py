@@ -20,6 +20,8 @@ _ENDS_ABROAD = np.isin(np.arange(1 << 16), [kind for kind, terms in KINDS.items(
 
 @dataclass(frozen=True, slots=True, order=True)
 class Shard:
+    """The accounts whose number leaves the remainder `index` when divided by `count`."""
+
     index: int
     count: int
 

@@ -45,6 +45,8 @@ _LISTED_AT_ONCE = 32
 
 @dataclass(frozen=True, slots=True)
 class Stored:
+    """A stored batch's header and decision, without its rows."""
+
     batch: bulk_pb2.Batch
     payer: str  # the till or paybill number
     parts: int

@@ -75,6 +75,8 @@ Prepare = Callable[[Sequence[int]], Awaitable[Mapping[int, Order | Result]]]
 
 
 class Plain(NamedTuple):
+    """The rows of a batch that the fast path has validated."""
+
     batch: FastBatch
     numbers: Sequence[int]  # the row number of each entry of `batch`
     ids: dict[int, int]  # the payment IDs of the rows that are new and valid, by their index in `batch`

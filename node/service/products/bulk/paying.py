@@ -28,6 +28,8 @@ _NOT_TRIED = "this row was not attempted, because an earlier row's outcome is un
 
 
 class Paying:
+    """Pays the requested rows of an approved CLI or console batch."""
+
     def __init__(
         self, bulk: Batches, view: LedgerView, engine: Engine, admission: Admission, time_ns: Callable[[], int]
     ) -> None:

@@ -46,6 +46,8 @@ def _origins(operation_id: bytes) -> Origins:
 
 
 class Paying:
+    """Makes the payments that API keys have authorised, and follows them to their end."""
+
     def __init__(self, view: LedgerView, pipeline: PaymentPipeline, keys: Keys) -> None:
         self._view, self._pipeline, self._keys = view, pipeline, keys
         self._transactions = Transactions(view)

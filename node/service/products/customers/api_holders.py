@@ -32,6 +32,8 @@ NOTES = RecordType("account_notes", TEXT_KEY, versioned_json(Notes))
 
 
 class Subject(Struct, frozen=True):
+    """The account, or the pending registration, that an API request is about."""
+
     party: Party
     currency: str
     customer: Customer | None

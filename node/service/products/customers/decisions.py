@@ -29,6 +29,8 @@ ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
 
 
 class Decision(Struct, frozen=True):
+    """The response to a customer's request, with the records and commands to log for it."""
+
     answer: Answer
     records: Sequence[raft_pb2.Command] = ()  # from RecordType.command; logged after the other commands
     commands: Sequence[raft_pb2.Command] = ()  # Commands without a request ID are given one.
@@ -52,6 +54,8 @@ def refused(status: int) -> Decision:
 
 
 class DecisionLog:
+    """Logs decisions about customers, and finds the original response for a retry."""
+
     def __init__(self, view: LedgerView, admission: Admission, guard: Guard) -> None:
         self._view, self._admission, self._guard = view, admission, guard
 

@@ -27,6 +27,8 @@ class Purpose(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Permit:
+    """A verified permit to set one PIN."""
+
     purpose: Purpose
     issue_time_ns: int
     tag: bytes

@@ -48,6 +48,8 @@ class Phone(Struct, frozen=True, gc=False):
 
 
 class Standings:
+    """Reads the account, registration and PIN state of phones from the ledger."""
+
     def __init__(self, view: LedgerView) -> None:
         self.view, self.store = view, view.store
         self.rows_at_hand: dict[int, list[int]] = {}  # rows that a caller has prefetched, by account

@@ -108,7 +108,7 @@ class PayRequests:
         return self._parties.handle_of(account, *MERCHANT_KEYS)
 
     def numbered(self, account: int, number: int) -> bytes:
-        """Return the ID of the customer's request with this number, or b"" if there is none.
+        """Return the ID of the customer's request with this number, or b"" if it does not exist.
 
         Version N of the customer's list ends with request N, and all versions are kept.
         """

@@ -65,7 +65,7 @@ def check_document(key: str, body: bytes) -> str:
 
 
 def paying_key(store: LedgerStore, key: str, interest: Interest) -> str:
-    """Return the key of a document that pays interest for any day of this period, or "" if there is none.
+    """Return the key of a document that pays interest for any day of this period, or "" if none does.
 
     Two overlapping documents may have been pending together, and both been approved. The later one then pays nothing,
     and does not block another document for its remaining days.
