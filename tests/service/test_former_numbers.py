@@ -54,5 +54,5 @@ def test_while_older_nodes_are_there_they_get_what_they_know() -> None:
     old = known_to_all(command, FIRST, flags_now)
     assert old.set_flags == raft_pb2.SetFlags(account_number=7, flags=AccountFlag.FROZEN | AccountFlag.PIN_LOCKED)
     command.remove_handle.CopyFrom(raft_pb2.RemoveHandle(account_number=7))
-    with pytest.raises(InvalidRequestError, match="every node"):
+    with pytest.raises(InvalidRequestError, match="upgrade all nodes"):
         known_to_all(command, FIRST, 0)

@@ -119,7 +119,7 @@ async def test_no_account_is_proposed_that_is_more_than_the_second_person_sees(d
         {"overdraft_limit_minor": 1}, {"handles": []}, {"handles": [phone]}, {"kind": AccountKind.AGENT},
         {"handles": [*TILL["handles"], {"key": "system", "value": "GHS/issuance"}]}, {"name": "A\nKES"}, {"ledger": 1},
     ):  # fmt: skip
-        with pytest.raises(AbortedError, match=r"^(accounts|handles|name|ledger): must be"):
+        with pytest.raises(AbortedError, match=r"^(accounts|handles|name|ledger): must "):
             await create(desk, **change)
     assert (await create(desk, handles=[*TILL["handles"], phone])).status_name == WAITS
 
@@ -148,7 +148,7 @@ async def test_other_documents_are_neither_read_nor_put(desk: Desk) -> None:
     assert set(staff_rules.DOCUMENTS) <= set(KINDS)
     for kind in (*others, "allowance_uses", staff_rules.CHANGES.name, "proposal", ""):
         for method in ("PutDocument", "PreviewDocument", "GetDocument", "ListDocuments"):
-            with pytest.raises(AbortedError, match="the role finance has only"):
+            with pytest.raises(AbortedError, match="the role finance may use only"):
                 await desk.call(method, FINANCE, kind=kind)
 
 
@@ -157,6 +157,6 @@ async def test_only_an_operator_agrees_that_one_person_may_do_more(desk: Desk) -
     looser = await desk.put("two_persons", "all", "accounts = []", "operator/wafula")
     assert looser.status_name == WAITS
     for who in (FINANCE, OPERATIONS):
-        with pytest.raises(AbortedError, match="has only tariff"):
+        with pytest.raises(AbortedError, match="may use only tariff"):
             await desk.second(looser.proposal_id, who)
     assert (await desk.second(looser.proposal_id, "operator/achieng")).checker == "achieng"

@@ -82,7 +82,7 @@ GOOD = {"msisdn": "254712000001", "verdict": "hold", "until": date(2027, 1, 1)}
     ("table", "complaint"),
     [
         ({"cap": 1}, "fraud.rules.cap: unknown setting; must be one of cap_minor"),
-        ({"cap_minor": -1}, "fraud.rules.cap_minor: must be a whole number from 0"),
+        ({"cap_minor": -1}, "fraud.rules.cap_minor: must be a whole number of 0 or more"),
         ({"cap_minor": 1.5}, "fraud.rules.cap_minor: must be a whole number"),
         ({"cap_minor": True}, "fraud.rules.cap_minor: must be a whole number"),
         ({"lists": {}}, "fraud.rules.lists: must be a list of at most 1000"),

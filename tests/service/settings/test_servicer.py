@@ -91,7 +91,7 @@ async def test_lists_are_paged(served: Served) -> None:
     ("fields", "reason"),
     [
         ({"request_id": b"short"}, "request_id: must be 16 bytes, not 5"),
-        ({"kind": "tarif"}, "kind: must be one of .*, is 'tarif'"),
+        ({"kind": "tarif"}, "kind: must be one of .*, not 'tarif'"),
         ({"body": bytes(65_537)}, "body: must be at most 65536 bytes, not 65537"),
         ({"body": b"currency ="}, "Invalid value"),
         ({"body": b"\xff"}, "utf-8"),

@@ -154,7 +154,7 @@ def test_a_slip_in_the_operators_choice_is_named() -> None:
     assert check_document("", b'issuer = "%s"' % longest) == "all"
     for key, body, complaint in (
         ("", b'issuer = "%sx"' % longest, "issuer: must be 1 to 60 characters"),
-        ("", b"shorten_number = true", "unknown field `shorten_number`; there are issuer, shorten_numbers"),
+        ("", b"shorten_number = true", "unknown field `shorten_number`; the fields are issuer, shorten_numbers"),
         ("", b'shorten_names = "yes"', "Expected `bool`.*shorten_names"),
         ("", b"\xff", "body: must be TOML"),
         ("KES", b"", "key: must be all"),

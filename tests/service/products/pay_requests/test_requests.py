@@ -315,8 +315,8 @@ async def test_what_cannot_be_asked_is_not_written(shop: Shop, status: str, chan
     ("changes", "complaint"),
     [
         ({"pay_request_id": b"1"}, "pay_request_id: must be 16 bytes"),
-        ({"expire_s": 59}, "expire_s: 60 to 604800"),
-        ({"expire_s": 604_801}, "expire_s: 60 to 604800"),
+        ({"expire_s": 59}, "expire_s: must be 60 to 604800"),
+        ({"expire_s": 604_801}, "expire_s: must be 60 to 604800"),
     ],
 )
 async def test_bad_input_names_the_field(shop: Shop, changes: dict[str, Any], complaint: str) -> None:
