@@ -15,9 +15,10 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 from catboost import CatBoostClassifier, Pool, sum_models
+from scipy.stats import loguniform, uniform
+from sklearn.model_selection import ParameterSampler
 
 from fraud.evaluate import average_precision, platt
-from fraud.tuning import TRIALS_MAX, Setting, drawn
 
 THREADS = 2  # fixed for reproducibility: another thread count may add floats in another order
 SLICE = 0.2  # the last share of the training period, used for early stopping
@@ -25,6 +26,14 @@ PATIENCE = 80
 ROWS_FOR_A_SEARCH_MAX = 120_000
 PLAIN_SETTINGS_MAX = 3  # more settings than this means that a search was requested
 FRAUDS_TO_STOP_MIN = 10  # with fewer frauds, early stopping is unreliable
+TRIALS_MAX = 1_000
+Setting = tuple[int, float, float, float]  # depth, learning rate, L2, share of features per tree
+_RANGES = {
+    "depth": [4, 5, 6, 7, 8],
+    "rate": loguniform(0.03, 0.2),
+    "l2": loguniform(1.0, 30.0),
+    "share": uniform(0.3, 0.6),  # start and width: 0.3 to 0.9
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,3 +182,15 @@ def log_odds(classifier: Any, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.f
 def probabilities(classifier: Any, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float64]:
     """Return fraud probabilities. The sigmoid is applied here, because a summed CatBoost model has no class output."""
     return platt(log_odds(classifier, rows), 1.0, 0.0)
+
+
+def drawn(trials: int, seed: int) -> tuple[Setting, ...]:
+    """Draw hyperparameter settings for a random search.
+
+    The same seed and number of trials give the same settings in the same order, so a search is reproducible. A time
+    limit only ends it early, and the model card records how many settings were tried.
+    """
+    return tuple(
+        (int(one["depth"]), round(float(one["rate"]), 4), round(float(one["l2"]), 3), round(float(one["share"]), 3))
+        for one in ParameterSampler(_RANGES, n_iter=trials, random_state=seed)
+    )

@@ -4,9 +4,11 @@ result.
 
 from __future__ import annotations
 
+import hmac
 import logging
 import time
-from collections.abc import Sequence
+from base64 import b64encode
+from collections.abc import Iterable, Sequence
 from contextlib import aclosing, suppress
 
 from kibubu.business.v1.callbacks_pb2 import Attempt, Event, Parcel, Report, Verdict
@@ -15,7 +17,6 @@ from prometheus_client import CollectorRegistry, Counter
 from api_edge.callbacks.connection import Answer
 from api_edge.callbacks.courier import Courier
 from api_edge.callbacks.sender import Sender
-from api_edge.callbacks.signatures import signed_headers
 from api_edge.dialect_interface import Dialect
 from api_edge.refusals import RefusedError
 from api_edge.request import Edge
@@ -101,3 +102,13 @@ def _verdict(dialect: Dialect, event: Event, answer: Answer) -> Verdict | None:
 def _masked(code: bytes, body: bytes) -> bytes:
     """Mask an authorisation code in a request or response body. The code can be spent, so it must not reach the log."""
     return body.replace(code, b"*" * len(code)) if code else body
+
+
+def signed_headers(keys: Iterable[bytes], event_id: str, time_s: int, body: bytes) -> dict[str, str]:
+    """Return the signature headers of the Standard Webhooks convention.
+
+    Return the webhook headers with one signature for each key. A receiver needs to verify only one of them.
+    """
+    content = f"{event_id}.{time_s}.".encode() + body
+    signatures = " ".join("v1," + b64encode(hmac.digest(key, content, "sha256")).decode() for key in keys)
+    return {"webhook-id": event_id, "webhook-timestamp": str(time_s), "webhook-signature": signatures}

@@ -8,8 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from fraud.fitting import QUICK, ROWS_FOR_A_SEARCH_MAX, Budget, Fitted, fit
-from fraud.tuning import TRIALS_MAX, drawn
+from fraud.fitting import QUICK, ROWS_FOR_A_SEARCH_MAX, TRIALS_MAX, Budget, Fitted, drawn, fit
 
 
 def test_the_same_seed_draws_the_same_settings_and_more_trials_only_add() -> None:

@@ -12,6 +12,7 @@ import msgspec
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest, Window
 from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Right
 from kibubu.business.v1.operations_pb2 import Operation, Order
 
 from api_edge.dialect_interface import Response, json_bytes, json_response
@@ -19,7 +20,6 @@ from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of
 from api_edge.dialects.gsma.errors import malformed, unknown
 from api_edge.dialects.gsma.interface import NAME, GsmaEndpoint, Json
 from api_edge.dialects.gsma.readers import Reader
-from api_edge.dialects.gsma.rights import rights_for
 from api_edge.dialects.gsma.states import initial_state
 from api_edge.dialects.gsma.times import MILLISECOND_NS, time_ns_of
 from api_edge.dialects.gsma.values import Identifiers, operation_id_of, party_of
@@ -165,3 +165,29 @@ class Counted(Protocol):
 def list_response(items: list[Json], page: Counted) -> Response:
     counts = {"X-Records-Available-Count": str(page.available), "X-Records-Returned-Count": str(len(items))}
     return json_response(200, items, counts | ({COUNT_IS_CUT: "true"} if page.is_count_cut else {}))
+
+
+def rights_for(context: GsmaContext) -> tuple[Right.ValueType, ...]:
+    """Return the rights that a request needs, from its route and body alone.
+
+    A request that cannot be translated is still stored as a failed operation with a signed callback. The nodes
+    cannot see what such a request was for, so the edge passes these rights along.
+
+    Return the rights that allow this request. The key needs at least one of them.
+    """
+    match context.resource, context.echo.get("type"):
+        case "batch", _:
+            return (RIGHT_APPROVE,) if context.is_patch else (RIGHT_PAY_OUT,)
+        case "account", _:
+            return (RIGHT_PAY_OUT, RIGHT_APPROVE) if context.is_patch else (RIGHT_COLLECT,)
+        case "mandate" | "code", _:
+            return (RIGHT_COLLECT,)
+        case "transaction", "reversal":
+            return (RIGHT_REVERSE,)
+        case "transaction", "adjustment" if "originalTransactionReference" in context.echo:
+            return (RIGHT_REVERSE,)
+        case "transaction" | "quotation", "disbursement" | "deposit" | "adjustment":
+            return (RIGHT_PAY_OUT,)
+        case "transaction", "inttransfer":  # a quotation for a customer's transfer needs only the right to collect
+            return (RIGHT_PAY_OUT,)
+    return RIGHT_COLLECT, RIGHT_PAY_OUT

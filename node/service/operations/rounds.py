@@ -9,31 +9,41 @@ from __future__ import annotations
 import asyncio
 import logging
 import traceback
-from collections.abc import Callable, Sequence
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TypeVar
+
+from kibubu.business.v1.operations_pb2 import OpenOperationsPage
 
 from node.ledger.tiers import NS
 from node.service import background
 from node.service.operations import listing, stored
+from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next
 from node.service.operations.lifecycle import Life, Round
-from node.service.operations.open_operations import OpenOperations
 from node.service.operations.operation_limits import QUEUED_CHANGES_MAX, ROUND_BYTES_MAX, ROUND_CHANGES_MAX
 from node.service.operations.refusals import RefusedError
 from node.service.operations.schedule import Agenda
 from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
+from node.service.records.codecs import TEXT_KEY, plain_proto
+from node.service.records.record_type import RecordType
 from node.service.records.writer import QueuedCall, Writer
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError, ServiceError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
+from node.storage.books.ledger_store import LedgerStore
 from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 LOOK_S = 0.1
 _AFTER_FAULT_S = 10
 T = TypeVar("T")
+_PAGES = RecordType("operations-open", TEXT_KEY, plain_proto(OpenOperationsPage))
+KEY = "all"
+SPAN_FACTOR, SPAN_MIN = 4, 1_024  # the pages to read hold about this many IDs per open operation, plus this many
+_PAGES_READ_AT_ONCE = 256
 
 
 class Rounds(Writer[Round]):
@@ -189,3 +199,58 @@ class Rounds(Writer[Round]):
             self._guard.on_storage_failure(error)
         where = "".join(traceback.format_tb(error.__traceback__))
         _log.error("an operation could not go on: %s\n%s", type(error).__name__, where)
+
+
+class OpenOperations:
+    """Tracks the open operations, so that a new leader finds them without reading the whole history.
+
+    Each batch appends a page that lists what it opened and ended. A long-lived operation is listed again in a later
+    page, so the pages that a new leader must read hold only a small multiple of the open operations.
+    """
+
+    def __init__(self) -> None:
+        # For each open operation, oldest first: the last page that lists it, and the total IDs in all pages up to then.
+        self._named: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
+        self._version = self._ids_total = 0
+
+    @classmethod
+    def load(cls, store: LedgerStore) -> OpenOperations:
+        loaded, newest = cls(), _PAGES.newest(store, KEY)
+        if newest is not None:
+            loaded._version = newest.value.first_version - 1
+            while count := min(newest.version - loaded._version, _PAGES_READ_AT_ONCE):
+                for page in reversed(_PAGES.versions(store, KEY, loaded._version + count + 1, count)):
+                    loaded.apply(page.value)
+        return loaded
+
+    def __contains__(self, operation_id: object) -> bool:
+        return operation_id in self._named
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._named)
+
+    def write(self, draft: Draft, opened: Sequence[bytes], ended: Collection[bytes]) -> OpenOperationsPage:
+        """Write and return the next page. Pass it to `apply` once it has been logged."""
+        page = OpenOperationsPage(opened_ids=opened, ended_ids=ended, first_version=self._version + 1)
+        stale_before = self._ids_total - SPAN_FACTOR * len(self._named) - SPAN_MIN
+        room = len(opened) + len(ended)
+        for operation_id, (version, ids_total) in self._named.items():
+            if operation_id in ended:
+                continue
+            if ids_total >= stale_before or not room:
+                page.first_version = version
+                break
+            page.opened_ids.append(operation_id)
+            room -= 1
+        draft.put(_PAGES, KEY, page)
+        return page
+
+    def apply(self, page: OpenOperationsPage) -> None:
+        self._version += 1
+        self._ids_total += len(page.opened_ids) + len(page.ended_ids)
+        place = self._version, self._ids_total
+        for operation_id in page.opened_ids:
+            self._named[operation_id] = place
+            self._named.move_to_end(operation_id)
+        for operation_id in page.ended_ids:
+            self._named.pop(operation_id, None)

@@ -11,7 +11,7 @@ import pytest
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import STATE_PENDING
 
-from node.service.outputs.callbacks import intake, limits, records, writer
+from node.service.outputs.callbacks import dispatch, limits, records, writer
 from tests.service.outputs.callbacks.office import URL, Office
 
 DEAD = "https://dead.example/paid"
@@ -179,7 +179,7 @@ async def test_the_log_is_read_no_faster_than_it_is_written(office: Office, monk
 async def test_a_long_run_without_callbacks_is_marked(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:
     office.end_operations()
     await office.catch_up()  # its own entry is the first without a cause
-    monkeypatch.setattr(intake, "UNMARKED_ENTRIES_MAX", 3)
+    monkeypatch.setattr(dispatch, "UNMARKED_ENTRIES_MAX", 3)
     marks = []
     for _ in range(4):
         office.end_operations(url="")
