@@ -7,14 +7,7 @@ from pathlib import Path
 from typing import Annotated
 
 from kibubu_process.config import Table, reading
-from kibubu_process.settings import (
-    Address,
-    FilePath,
-    Listen,
-    Log,
-    TlsPaths,
-    Traces,
-)
+from kibubu_process.settings import Address, FilePath, Listen, Log, TlsPaths, Traces
 
 
 class FraudListen(Listen, frozen=True):

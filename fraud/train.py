@@ -15,11 +15,7 @@ import numpy.typing as npt
 
 from fraud import drift
 from fraud.card import Card, write_card
-from fraud.evaluate import (
-    fit_platt,
-    platt,
-    prior_shift,
-)
+from fraud.evaluate import fit_platt, platt, prior_shift
 from fraud.fitting import Budget, Fitted, fit
 from fraud.holdout import report
 from fraud.leaks import AUPRC_MAX, leaky_features

@@ -16,13 +16,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from kibubu_admin.access.certificates import TlsPaths, tls_paths
 from kibubu_admin.layout import OPERATOR, Layout, LayoutError
-from kibubu_client.attempts import (
-    MAYBE_HAPPENED,
-    Attempts,
-    Ending,
-    Route,
-    failure_of,
-)
+from kibubu_client.attempts import MAYBE_HAPPENED, Attempts, Ending, Route, failure_of
 from kibubu_client.channels import COMMAND_TO_NODE, Callee, TlsIdentity
 from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.reasons import METADATA

@@ -6,13 +6,7 @@ The client finds the leader, retries calls with the same ID, and combines concur
 import importlib.util
 from typing import TYPE_CHECKING
 
-from kibubu_client.errors import (
-    AheadOfLogError,
-    InvalidRequestError,
-    KibubuError,
-    NotAppliedError,
-    UnknownOutcomeError,
-)
+from kibubu_client.errors import AheadOfLogError, InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.ids import id_bytes, new_id
 from kibubu_client.reasons import reason
 

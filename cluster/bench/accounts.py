@@ -11,15 +11,7 @@ from typing import TypeVar
 import uvloop
 
 from cluster.bench.load import Payers
-from cluster.bench.memory import (
-    ACCOUNTS_MIN,
-    Footprint,
-    account_line,
-    footprint,
-    largest,
-    node_memory,
-    settled_memory,
-)
+from cluster.bench.memory import ACCOUNTS_MIN, Footprint, account_line, footprint, largest, node_memory, settled_memory
 from cluster.bench.population import Population, create_population
 from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.bench.workloads import ACCOUNTS, API_ROWS, BULK, CUSTOMERS, PAYMENTS, USSD, USSD_SESSIONS, Workload

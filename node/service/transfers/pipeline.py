@@ -35,12 +35,7 @@ from node.service.fraud.in_flight import InFlight
 from node.service.fraud.policy import decisions_without_score
 from node.service.fraud.rules import NO_LISTS, RULE_REASON_FIRST, FraudRules, Listed
 from node.service.fraud.thresholds import Thresholds
-from node.service.limits import (
-    OUTCOME_WAIT_S,
-    QUEUED_TRANSFERS_MAX,
-    SCORED_ROUNDS_IN_FLIGHT_MAX,
-    SCORING_ROUNDS_MAX,
-)
+from node.service.limits import OUTCOME_WAIT_S, QUEUED_TRANSFERS_MAX, SCORED_ROUNDS_IN_FLIGHT_MAX, SCORING_ROUNDS_MAX
 from node.service.rpc.actors import Actor, by_transfers, current_actor, write_for
 from node.service.rpc.admission import Admission
 from node.service.rpc.codec import whole_chains

@@ -17,13 +17,7 @@ from node.payments.plan import content_hash, derived_id
 from node.service.operations import payment_orders, stored
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
 from node.service.payments.view import LedgerView
-from node.service.products.pay_requests.requests import (
-    REFUSED,
-    PayRequests,
-    payment_hash,
-    problem_of,
-    request_of,
-)
+from node.service.products.pay_requests.requests import REFUSED, PayRequests, payment_hash, problem_of, request_of
 
 _NO_TRY = frozenset({
     PaymentStatus.PAYMENT_CHALLENGED, PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE, PaymentStatus.PRICE_HAS_CHANGED,
