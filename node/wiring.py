@@ -42,7 +42,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError
 from node.replica import build_engine, die
 from node.service import background
-from node.service.business_wiring import Business
+from node.service.business_wiring import BusinessApi
 from node.service.config import NodeConfig
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
@@ -73,7 +73,7 @@ from node.service.products.fraud_review.verdicts import Verdicts
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, server_options
-from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.guard import Guard
 from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
@@ -89,7 +89,7 @@ from node.service.servicers.review import ReviewServicer
 from node.service.servicers.screens.servicer import ScreenReadsServicer
 from node.service.servicers.staff import StaffServicer
 from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
-from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyRunner, PinKeyWatch
+from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
@@ -140,7 +140,7 @@ class Node:
         )
         data = open_data_folder(config.data_dir, store_config, alone=not config.peers)
         self._store, self._journal, self._snapshots = data.store, data.log, data.snapshots
-        self._key_watch = PinKeyWatch(data.store, self._pin_key, config.pin_key_file)
+        self._key_watch = PinKeyCheck(data.store, self._pin_key, config.pin_key_file)
         self._key_watch.check()
         self._settings = PeerSettings(settings_of(config, files, self._key_watch.own))
         self._tariffs = TariffsInForce(self._store, files)
@@ -257,7 +257,7 @@ class Node:
         )  # fmt: skip
         self._runners = self._leaders_work(view, pipeline, admission)
         server = grpc.aio.server(options=server_options())
-        edges = EdgeWatch(config.edge_limits, metrics)
+        edges = EdgeLimiter(config.edge_limits, metrics)
         is_withdrawn, distrusts = RefusedCertificates(self._store), self._tls.distrusts
         services: Any = RoleChecks(server, lambda caller: is_withdrawn(caller) or distrusts(caller), edges)
         ledger_pb2_grpc.add_LedgerServiceServicer_to_server(
@@ -318,7 +318,7 @@ class Node:
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
             PaymentsServicer(view, pipeline, barrier, guard, admission, self._pin_key), services
         )
-        business = Business(view, pipeline, admission, barrier, guard)
+        business = BusinessApi(view, pipeline, admission, barrier, guard)
         business.add_to(services)
         self._runners += business.runners()
         for product in PRODUCTS.values():

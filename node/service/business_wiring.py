@@ -10,13 +10,13 @@ from kibubu.business.v1 import accounts_pb2_grpc, keys_pb2_grpc, operations_pb2_
 from node.service.api_keys.keys import Keys
 from node.service.installed import PRODUCTS
 from node.service.operations.operations import Operations
-from node.service.operations.reading import Reading
+from node.service.operations.reading import OperationReader
 from node.service.operations.servicer import OperationsServicer
 from node.service.outputs.callbacks.wiring import Callbacks
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.mandates.managing import BusinessConsents
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
@@ -25,7 +25,7 @@ from node.service.servicers.api_keys import CredentialsServicer, KeysServicer
 from node.service.servicers.business_accounts import AccountsServicer
 
 
-class Business:
+class BusinessApi:
     """The node's part of the business API: keys, operations, callbacks and the products' services."""
 
     def __init__(
@@ -40,8 +40,8 @@ class Business:
             one.add_to_server: one.build(parts) for product in PRODUCTS.values() for one in product.services
         }
         consents = BusinessConsents(view, self.operations)
-        self.accounts = AccountsServicer(Standings(view), self.keys, consents, barrier, guard)
-        self.servicer = OperationsServicer(self.operations, Reading(view), self.keys, barrier, guard)
+        self.accounts = AccountsServicer(CustomerStates(view), self.keys, consents, barrier, guard)
+        self.servicer = OperationsServicer(self.operations, OperationReader(view), self.keys, barrier, guard)
         self._credentials = CredentialsServicer(self.keys, barrier, guard)
         self._key_changes = KeysServicer(self.keys, view.store, admission, barrier, guard, view.time_ns)
         self.callbacks = Callbacks(view, admission, barrier, guard, self.keys, self.operations.show)

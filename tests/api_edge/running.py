@@ -26,7 +26,7 @@ from api_edge.wiring import build_app
 from kibubu_client import Client, TlsFiles
 from kibubu_process.http import TimedHttpProtocol
 from node.ledger.columns import AccountKind
-from node.service.business_wiring import Business
+from node.service.business_wiring import BusinessApi
 from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc.auth import RoleChecks, server_options
 from node.service.rpc.guard import Guard
@@ -93,7 +93,7 @@ class Api:
         guard, barrier = Guard(node, self.leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
         server = grpc.aio.server(options=server_options())
         services: Any = RoleChecks(server)
-        self.business = Business(view, pipeline, admission, barrier, guard)
+        self.business = BusinessApi(view, pipeline, admission, barrier, guard)
         self.business.add_to(services)
         payments = PaymentsServicer(view, pipeline, barrier, guard, admission, PIN_KEY)
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(payments, services)

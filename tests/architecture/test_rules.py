@@ -125,9 +125,7 @@ def repeated_class_names(files: dict[str, str]) -> dict[str, list[str]]:
 
 def test_no_two_classes_of_a_package_share_a_name() -> None:
     files = {path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8") for path in sources()}
-    assert (
-        repeated_class_names({path: text for path, text in files.items() if not path.startswith("node/service/")}) == {}
-    )
+    assert repeated_class_names(files) == {}
 
 
 def test_a_planted_second_class_name_is_found() -> None:

@@ -30,7 +30,7 @@ from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import RoleChecks, server_options
-from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
@@ -73,7 +73,7 @@ class Books:
         node.signal = AppliedSignal(lambda: node.store.applied_position)
         self.feed = FeedServicer(node.store, FeedReader(node.store, self.view), node.signal, node, guard)
         self.server = grpc.aio.server(options=server_options())
-        self.edges = EdgeWatch()
+        self.edges = EdgeLimiter()
         checked: Any = RoleChecks(self.server, RefusedCertificates(node.store), self.edges)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self.feed, checked)
         self.monotonic_s = 0.0

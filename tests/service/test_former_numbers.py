@@ -8,7 +8,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.ruleset import FIRST, RETURNS_AND_NUMBERS
 from node.service.rpc.errors import InvalidRequestError
-from node.service.transfers.accounts import known_to_all
+from node.service.transfers.accounts import for_older_nodes
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, OneNode
 
@@ -50,9 +50,9 @@ def test_while_older_nodes_are_there_they_get_what_they_know() -> None:
     command = raft_pb2.Command(request_id=b"1" * 16)
     command.change_flags.CopyFrom(raft_pb2.ChangeFlags(account_number=7, add=AccountFlag.FROZEN, remove=1))
     flags_now = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.PIN_LOCKED | AccountFlag.PIN_TEMPORARY)
-    assert known_to_all(command, RETURNS_AND_NUMBERS, flags_now) == command
-    old = known_to_all(command, FIRST, flags_now)
+    assert for_older_nodes(command, RETURNS_AND_NUMBERS, flags_now) == command
+    old = for_older_nodes(command, FIRST, flags_now)
     assert old.set_flags == raft_pb2.SetFlags(account_number=7, flags=AccountFlag.FROZEN | AccountFlag.PIN_LOCKED)
     command.remove_handle.CopyFrom(raft_pb2.RemoveHandle(account_number=7))
     with pytest.raises(InvalidRequestError, match="upgrade all nodes"):
-        known_to_all(command, FIRST, 0)
+        for_older_nodes(command, FIRST, 0)

@@ -21,7 +21,7 @@ from node.service.payments.stop_window_job import StopWindowJob
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.mandates.servicer import ConsentsServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
-from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.payments import PaymentsServicer
@@ -91,7 +91,7 @@ class DirectClient:
             PayRequestsServicer(node.store, leader.view, leader.pipeline, leader.admission, barrier, guard),
             CustomersServicer(leader.view, leader.pipeline, barrier, guard, leader.admission),
         )
-        self.screens = ScreenReadsServicer(leader.view, node, guard, EdgeWatch())
+        self.screens = ScreenReadsServicer(leader.view, node, guard, EdgeLimiter())
         self.screen_reads = DirectReads(lambda method, request: self._call(method, request))
         self.calls: list[str] = []
 

@@ -8,7 +8,7 @@ from itertools import islice
 from kibubu.config.v1 import config_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
-from node.service.approvals.maker_checker import Policy, Request, State, approvers_missing
+from node.service.approvals.maker_checker import ApprovalRequest, Policy, State, approvers_missing
 from node.service.limits import PROPOSALS_SHOWN_MAX
 from node.service.records.record_type import RecordVersion
 from node.service.rpc.auth import is_same_person
@@ -42,7 +42,7 @@ def find_approval(
     return pb.GetApprovalResponse(approvals=[_approval(store, policy, one, now_ns) for policy, one in found if one])
 
 
-def _approval(store: LedgerStore, policy: Policy, request: Request, now_ns: int) -> pb.Approval:
+def _approval(store: LedgerStore, policy: Policy, request: ApprovalRequest, now_ns: int) -> pb.Approval:
     state, missing = request.state_at(now_ns), approvers_missing(request.approvers_needed, request.approvers)
     return pb.Approval(
         policy=policy.name, request_id=request.request_id, state=STATES[state], summary=request.summary,
@@ -52,7 +52,7 @@ def _approval(store: LedgerStore, policy: Policy, request: Request, now_ns: int)
     )  # fmt: skip
 
 
-def rejection_reason(store: LedgerStore, request: Request) -> str:
+def rejection_reason(store: LedgerStore, request: ApprovalRequest) -> str:
     """Return the reason that the checker sent with the rejecting call, or else the checker's comment.
 
     The reason is stored in the audit record of the log entry that holds the decision.

@@ -1,6 +1,6 @@
 """The maker-checker rules, which are the same for every kind of approval.
 
-A `Policy` presents its stored requests as `Request` objects. Its servicer calls `MakerChecker.check`, turns any
+A `Policy` presents its stored requests as `ApprovalRequest` objects. Its servicer calls `MakerChecker.check`, turns any
 objection into its own response, and otherwise writes the decision. The first decision wins because of how it is
 written: with `write_once`, by ending a reservation (reservations.py), or by the only writer of the record.
 
@@ -46,7 +46,7 @@ class Objection(Flag):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class ApprovalRequest:
     """A request for approval, in the form that all policies share."""
 
     request_id: str
@@ -88,15 +88,15 @@ class Policy(ABC):
     maker_may_reject = False
 
     @abstractmethod
-    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
         """Return a request in any state, or None if this policy has none with that ID."""
 
     @abstractmethod
-    def pending(self, store: LedgerStore, now_ns: int) -> Iterable[Request]:
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterable[ApprovalRequest]:
         """Return at least all pending requests. The caller drops those that are decided or expired."""
 
 
-def objections(policy: Policy, request: Request, decision: Decision, now_ns: int) -> Objection:
+def objections(policy: Policy, request: ApprovalRequest, decision: Decision, now_ns: int) -> Objection:
     """Return every rule that the decision breaks, without considering allowances."""
     found, state = Objection.NONE, request.state_at(now_ns)
     if state is not State.PENDING:
@@ -114,7 +114,7 @@ def objections(policy: Policy, request: Request, decision: Decision, now_ns: int
     return found
 
 
-def _maker_may(policy: Policy, request: Request, decision: Decision) -> bool:
+def _maker_may(policy: Policy, request: ApprovalRequest, decision: Decision) -> bool:
     """Return whether the maker may make this decision about their own request.
 
     A maker who approved within an allowance may repeat that call on any later day, and gets the same result.
@@ -136,7 +136,9 @@ class MakerChecker:
         self._time_ns = time_ns
         self._allowances = Allowances(store, admission, time_ns)
 
-    async def check(self, policy: Policy, request: Request, decision: Decision, *, dry_run: bool = False) -> Objection:
+    async def check(
+        self, policy: Policy, request: ApprovalRequest, decision: Decision, *, dry_run: bool = False
+    ) -> Objection:
         """Return the objections to a decision. Raises a ServiceError.
 
         If only a second approver is missing, the checker's allowance may replace that person. The allowance is used,

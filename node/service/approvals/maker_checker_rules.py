@@ -38,20 +38,20 @@ _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 
 @dataclass(frozen=True, slots=True)
-class TwoPersons:
+class MakerCheckerSetting:
     """The parsed `two_persons` setting: the actions that need a second approver."""
 
     documents: frozenset[str] = frozenset()
     accounts: frozenset[str] = frozenset()
     transfers: frozenset[str] = frozenset()
 
-    def asks_less_than(self, other: TwoPersons) -> bool:
+    def asks_less_than(self, other: MakerCheckerSetting) -> bool:
         return not (
             self.documents >= other.documents and self.accounts >= other.accounts and self.transfers >= other.transfers
         )
 
 
-def two_persons_from(body: bytes) -> TwoPersons:
+def parse_setting(body: bytes) -> MakerCheckerSetting:
     """Parse a `two_persons` document. Raise ValueError, naming the field and the rule, if it is invalid."""
     table = parse_toml(body)
     found = {}
@@ -66,19 +66,19 @@ def two_persons_from(body: bytes) -> TwoPersons:
             if name == "documents" and not KIND_FORM.fullmatch(value):
                 raise ValueError(f"documents: must list kinds of document, not {value[:40]!r}")
         found[name] = frozenset(values)
-    return TwoPersons(**found)
+    return MakerCheckerSetting(**found)
 
 
 def check_document(key: str, body: bytes, kinds: frozenset[str]) -> str:
     """Validate a `two_persons` document against the known document kinds, and return its key. Raises ValueError."""
     check_only_key(key, KEY)
-    unknown = two_persons_from(body).documents - kinds
+    unknown = parse_setting(body).documents - kinds
     if unknown:
         raise ValueError(f"documents: may contain only {', '.join(sorted(kinds))}, not {min(unknown)!r}")
     return KEY
 
 
-class TwoPersonRules:
+class MakerCheckerRules:
     """Says whether an action needs a second approver.
 
     The leader checks this, on the applied state, before proposing.
@@ -86,12 +86,12 @@ class TwoPersonRules:
 
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
-        self._in_force = InForce(store, KIND, KEY, lambda one: two_persons_from(one.body), TwoPersons())
+        self._in_force = InForce(store, KIND, KEY, lambda one: parse_setting(one.body), MakerCheckerSetting())
         self._thresholds = thresholds_in_force(store)
 
     def of_document(self, put: raft_pb2.PutDocument) -> bool:
         if put.kind == KIND:
-            return two_persons_from(put.body).asks_less_than(self._in_force())
+            return parse_setting(put.body).asks_less_than(self._in_force())
         if put.kind in self._in_force().documents:
             return True
         if put.kind in _MOVE_MONEY:
@@ -107,7 +107,7 @@ class TwoPersonRules:
 
         Keys move a business's money. They have no entry in the setting, because older nodes would refuse to read one.
         """
-        return self._in_force() != TwoPersons()
+        return self._in_force() != MakerCheckerSetting()
 
     def of_new_account(self, new: ledger_pb2.NewAccount) -> bool:
         may_owe = new.overdraft_limit_minor > 0 or not new.flags & _BOUNDED

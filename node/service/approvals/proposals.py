@@ -30,16 +30,16 @@ from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import STATES, rejection_reason
 from node.service.approvals.maker_checker import (
+    ApprovalRequest,
     Decision,
     Objection,
     Policy,
-    Request,
     State,
     derived_request_id,
     objections,
     write_once,
 )
-from node.service.approvals.summaries import Texts, texts_of
+from node.service.approvals.summaries import Summary, texts_of
 from node.service.limits import PROPOSALS_SHOWN_MAX
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType, RecordVersion
@@ -64,7 +64,7 @@ _ERRORS = {  # in order of precedence
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class StoredProposal:
     """A proposal as it is stored, with its decision if it has one."""
 
     header: RecordVersion[bytes]
@@ -84,22 +84,22 @@ class ProposalPolicy(Policy):
     """A policy whose requests are created with `Proposals.propose` and decided with the call DecideProposal."""
 
     name: str
-    summarise: Callable[[LedgerStore, raft_pb2.Proposed], Texts]
+    summarise: Callable[[LedgerStore, raft_pb2.Proposed], Summary]
     roles: frozenset[str] = frozenset()  # any of care, finance and operations
     maker_may_reject = True
 
-    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
         stored = _find(store, request_id)
         return self.request_of(store, stored) if stored is not None and stored.policy_name == self.name else None
 
-    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
         undecided = (one for one in _recent(store, now_ns) if one.decision is None)
         return (self.request_of(store, one) for one in undecided if one.policy_name == self.name)
 
-    def request_of(self, store: LedgerStore, stored: Stored, texts: Texts | None = None) -> Request:
+    def request_of(self, store: LedgerStore, stored: StoredProposal, texts: Summary | None = None) -> ApprovalRequest:
         header, decision, texts = stored.header, stored.decision, texts or self.summarise(store, stored.proposed)
         shown = "\x1f".join((header.author, texts.what, texts.now, texts.proposed)).encode()
-        return Request(
+        return ApprovalRequest(
             request_id=header.key, summary=texts.what, maker=header.author, create_time_ns=header.timestamp_ns,
             expire_time_ns=header.timestamp_ns + EXPIRY_DAYS * _DAY_NS,
             state=State.PENDING if decision is None else _DECIDED[decision.body],
@@ -129,7 +129,7 @@ class Proposals:
 
     async def propose(
         self, policy: ProposalPolicy, maker: str, commands: Sequence[raft_pb2.Command] = (), transfers: bytes = b""
-    ) -> Request:
+    ) -> ApprovalRequest:
         """Store a product's proposal, and return it in its current state. Raises a ServiceError."""
         proposal_id, command = self.proposing(maker, commands, transfers, policy.name)
         if self.find(proposal_id) is None:
@@ -197,7 +197,7 @@ class Proposals:
         result.status, result.status_name, result.proposal_id = status, CommandStatus(status).name.lower(), proposal_id
         return number
 
-    async def decide(self, stored: Stored, decision: Decision) -> config_pb2.Proposal:
+    async def decide(self, stored: StoredProposal, decision: Decision) -> config_pb2.Proposal:
         """Apply a decision, and return the proposal with the decision that came first. Raises a ServiceError."""
         request = (policy := self._policy_of(stored)).request_of(self._store, stored)
         _check_role(policy, stored, decision)
@@ -213,16 +213,16 @@ class Proposals:
             verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], _ids_used_up(transfers)
         written = write_once(PROPOSAL, key, verdict, decision.person, PROPOSAL.name)
         await self._admission.submit(commands=[written, *effects], transfers=transfers)
-        return self.described(Stored(stored.header, stored.proposed, PROPOSAL.newest(self._store, key)))
+        return self.described(StoredProposal(stored.header, stored.proposed, PROPOSAL.newest(self._store, key)))
 
-    def _policy_of(self, stored: Stored) -> ProposalPolicy:
+    def _policy_of(self, stored: StoredProposal) -> ProposalPolicy:
         if (policy := self._policies.get(stored.policy_name)) is None:
             raise InvalidRequestError(
                 f"proposal_id: this node does not know the policy {stored.policy_name}; upgrade it"
             )
         return policy
 
-    def find(self, proposal_id: str) -> Stored | None:
+    def find(self, proposal_id: str) -> StoredProposal | None:
         return _find(self._store, proposal_id)
 
     def listed(self, *, decided: bool) -> list[config_pb2.Proposal]:
@@ -231,7 +231,7 @@ class Proposals:
         shown = (self.described(one, in_full=False) for one in known if decided or one.decision is None)
         return [*islice((one for one in shown if decided or one.state == STATES[State.PENDING]), PROPOSALS_SHOWN_MAX)]
 
-    def described(self, stored: Stored, *, in_full: bool = True) -> config_pb2.Proposal:
+    def described(self, stored: StoredProposal, *, in_full: bool = True) -> config_pb2.Proposal:
         texts = (policy := self._policy_of(stored)).summarise(self._store, stored.proposed)
         request = policy.request_of(self._store, stored, texts)
         shown = config_pb2.Proposal(
@@ -258,24 +258,24 @@ class Proposals:
         return "ok"
 
 
-def _check_role(policy: ProposalPolicy, stored: Stored, decision: Decision) -> None:
+def _check_role(policy: ProposalPolicy, stored: StoredProposal, decision: Decision) -> None:
     """Raise InvalidRequestError unless a console user has one of the policy's roles or is the proposal's maker."""
     if decision.role in STAFF - policy.roles and not is_same_person(decision.person, stored.header.author):
         who = "customer care" if decision.role == CARE else f"the role {decision.role}"
         raise InvalidRequestError(f"proposal_id: {who} may only withdraw its own proposals")
     if not stored.proposed.policy:
-        staff_rules.check_second_person(decision.role, stored.proposed)
+        staff_rules.check_approver(decision.role, stored.proposed)
 
 
-def _find(store: LedgerStore, proposal_id: str) -> Stored | None:
+def _find(store: LedgerStore, proposal_id: str) -> StoredProposal | None:
     header = PROPOSAL.newest(store, proposal_id) if _ID.fullmatch(proposal_id) else None
     if header is None:
         return None
     proposed = raft_pb2.Proposed.FromString(zlib.decompress(header.body))
-    return Stored(header, proposed, PROPOSAL.newest(store, f"{proposal_id}/decision"))
+    return StoredProposal(header, proposed, PROPOSAL.newest(store, f"{proposal_id}/decision"))
 
 
-def _recent(store: LedgerStore, now_ns: int) -> Iterator[Stored]:
+def _recent(store: LedgerStore, now_ns: int) -> Iterator[StoredProposal]:
     """Yield the proposals of all days from which one could still be pending."""
     for page in PROPOSAL.pages(store, _day(now_ns - (EXPIRY_DAYS + 1) * _DAY_NS)):
         yield from filter(None, (_find(store, one.key) for one in page))

@@ -13,7 +13,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import RELATIONS
-from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.records.codecs import NUMBER_KEY, TEXT
 from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction
@@ -40,7 +40,7 @@ def check_document(role: str, kind: str) -> None:
         raise InvalidRequestError(f"kind: the role {role} may use only {', '.join(DOCUMENTS)}")
 
 
-def check_second_person(role: str, proposed: raft_pb2.Proposed) -> None:
+def check_approver(role: str, proposed: raft_pb2.Proposed) -> None:
     """Refuse a console user's decision on a document that only operators may change, such as the fraud rules."""
     for command in proposed.commands:
         if command.HasField("put_document") and command.put_document.kind not in _OF_KEYS:
@@ -59,7 +59,7 @@ def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate
         check_upgraded(store)
 
 
-def needs_two(two_persons: TwoPersonRules, update: ledger_pb2.AccountUpdate) -> bool:
+def needs_second_approver(two_persons: MakerCheckerRules, update: ledger_pb2.AccountUpdate) -> bool:
     """Return whether a console user's account change needs a second approver, even if an operator's would not.
 
     Unlocking counts even if the account is not locked now. Otherwise one person could block and unlock it repeatedly to
@@ -69,7 +69,7 @@ def needs_two(two_persons: TwoPersonRules, update: ledger_pb2.AccountUpdate) -> 
     return update.HasField("set_tier") or (unlocks and two_persons.of_later_pin(update.account_number))
 
 
-def signatures(
+def author_records(
     store: LedgerStore, updates: Iterable[ledger_pb2.AccountUpdate], person: str, now_ns: int
 ) -> list[raft_pb2.Command]:
     """Return commands that record who changed each account, to be logged in the same entry as the changes.

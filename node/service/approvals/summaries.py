@@ -19,7 +19,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 
 @dataclass(frozen=True, slots=True)
-class Texts:
+class Summary:
     """What a checker is shown of a proposal: a summary, the current value and the proposed value."""
 
     what: str  # a one-line summary
@@ -27,7 +27,7 @@ class Texts:
     proposed: str = ""
 
 
-def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
+def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     if proposed.transfers:
         return _of_transfers(store, np.frombuffer(proposed.transfers, TRANSFER))
     (command,) = proposed.commands
@@ -38,7 +38,7 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
     if kind == "create_account":
         currency = BY_NUMBER[action.ledger].letters if action.ledger in BY_NUMBER else str(action.ledger)
         lines = [action.name, currency, f"tier {action.tier}", *(f"{one.key}:{one.value}" for one in action.handles)]
-        return Texts(f"{action.name}: a new account", "", "".join(f"{line}\n" for line in lines))
+        return Summary(f"{action.name}: a new account", "", "".join(f"{line}\n" for line in lines))
     row = store.columns[action.account_number].copy()
     what = f"{account_text(store, action.account_number)}: "
     if kind == "set_overdraft_limit":
@@ -46,28 +46,28 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
             money_text(int(row[Column.LEDGER]), minor)
             for minor in (int(row[Column.OVERDRAFT_LIMIT]), action.overdraft_limit_minor)
         )
-        return Texts(f"{what}overdraft limit", f"{now}\n", f"{new}\n")
+        return Summary(f"{what}overdraft limit", f"{now}\n", f"{new}\n")
     if kind == "set_pin_verifier":
         how = "a PIN that its owner must change at once" if action.temporary else "another PIN"
         is_set = row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1].any()
-        return Texts(f"{what}PIN", "the PIN that its owner chose\n" if is_set else "no PIN\n", f"{how}\n")
+        return Summary(f"{what}PIN", "the PIN that its owner chose\n" if is_set else "no PIN\n", f"{how}\n")
     if kind == "set_tier":
-        return Texts(f"{what}limits", _tier(store, int(row[usage.TIER]) & usage.TIER_MASK), _tier(store, action.tier))
+        return Summary(f"{what}limits", _tier(store, int(row[usage.TIER]) & usage.TIER_MASK), _tier(store, action.tier))
     if kind == "remove_handle":
         named = f"{action.handle.key}:{action.handle.value}\n"
-        return Texts(f"{what}number", named, "free for somebody else\n")
+        return Summary(f"{what}number", named, "free for somebody else\n")
     flags = int(row[Column.FLAGS])
     new_flags = flags & ~action.remove | action.add if kind == "change_flags" else action.flags
-    return Texts(f"{what}flags", _flags(flags), _flags(new_flags))
+    return Summary(f"{what}flags", _flags(flags), _flags(new_flags))
 
 
-def _of_document(store: LedgerStore, put: raft_pb2.PutDocument) -> Texts:
+def _of_document(store: LedgerStore, put: raft_pb2.PutDocument) -> Summary:
     replaced = store.document_versions(put.kind, put.key, put.replaces_version + 1, 1) if put.replaces_version else []
     now = replaced[0].body.decode(errors="replace") if replaced else ""
-    return Texts(f"document {put.kind} {put.key}", now, put.body.decode(errors="replace"))
+    return Summary(f"document {put.kind} {put.key}", now, put.body.decode(errors="replace"))
 
 
-def _of_transfers(store: LedgerStore, transfers: Records) -> Texts:
+def _of_transfers(store: LedgerStore, transfers: Records) -> Summary:
     lines, sums = [], dict[int, int]()
     for one in transfers:
         ledger, minor = int(one["ledger"]), int(one["amount_minor"])
@@ -79,7 +79,7 @@ def _of_transfers(store: LedgerStore, transfers: Records) -> Texts:
         details = f"code {int(one['code'])}{f': {narrative}' if narrative else ''}"
         lines.append(f"{money_text(ledger, minor)}{how} from {debit} to {credit}, {details}\n")
     total = " and ".join(money_text(ledger, minor) for ledger, minor in sums.items())
-    return Texts(f"{len(lines)} transfer{'s' if len(lines) > 1 else ''} of {total}", "", "".join(lines))
+    return Summary(f"{len(lines)} transfer{'s' if len(lines) > 1 else ''} of {total}", "", "".join(lines))
 
 
 def payment_text(store: LedgerStore, ledger: int, amount_minor: int, payer: int, payee: int) -> str:

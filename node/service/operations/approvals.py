@@ -13,7 +13,7 @@ from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.api_keys.keys import Keys
 from node.service.approvals import maker_checker
-from node.service.approvals.maker_checker import Objection, Policy, Request, State, id_in, objections
+from node.service.approvals.maker_checker import ApprovalRequest, Objection, Policy, State, id_in, objections
 from node.service.approvals.summaries import account_text, money_text
 from node.service.operations.draft import Draft
 from node.service.operations.operation_limits import APPROVAL_S, AWAITING_APPROVAL_MAX
@@ -36,13 +36,13 @@ class PayoutPolicy(Policy):
 
     name = "payout"
 
-    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
         record = OPERATION.newest(store, id_in(request_id).to_bytes(ID_BYTES, "big"))
         if record is None or _state_of(operation := record.value) is None:
             return None
         return replace(_request_of(operation), summary=_summary_of(store, operation), decision=record)
 
-    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
         return filter(None, (self.find(store, one.hex()) for one in waiting(store, "")))
 
 
@@ -58,8 +58,8 @@ def _state_of(operation: Operation) -> State | None:
     return State.EXPIRED if operation.refusal.sentence == NOT_DECIDED_IN_TIME else None
 
 
-def _request_of(operation: Operation) -> Request:
-    return Request(
+def _request_of(operation: Operation) -> ApprovalRequest:
+    return ApprovalRequest(
         request_id=operation.operation_id.hex(), summary="", maker=operation.maker,
         create_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns,
         state=_state_of(operation) or State.APPROVED, checker=operation.canceller or operation.checker,

@@ -24,7 +24,7 @@ _PASSING = frozenset({common.REASON_RATE_LIMITED, common.REASON_UNAVAILABLE})
 _MALFORMED = frozenset({common.REASON_INVALID, common.REASON_MISSING, common.REASON_TOO_LARGE, common.REASON_FORBIDDEN})
 
 
-class Round(Draft):
+class OperationBatch(Draft):
     """The transaction of one batch, which also tracks the operations that the batch creates, opens and ends."""
 
     def __init__(self, store: LedgerStore, now_ns: int, claims: set[int], open_before: Container[bytes]) -> None:
@@ -39,7 +39,7 @@ class Round(Draft):
         return operation_id in self._open_before or operation_id in self.opened
 
 
-class Life:
+class Lifecycle:
     """Creates, advances and decides operations, by calling the `OrderKind` of each."""
 
     def __init__(self, kinds: Mapping[str, OrderKind]) -> None:
@@ -48,7 +48,7 @@ class Life:
     def kind_of(self, operation: Operation) -> OrderKind:
         return self._kinds[operation.order.WhichOneof("kind") or ""]
 
-    def create(self, draft: Round, key: Key, operation: Operation, *, keeps_refusals: bool) -> None:
+    def create(self, draft: OperationBatch, key: Key, operation: Operation, *, keeps_refusals: bool) -> None:
         """Create an operation.
 
         Raise RefusedError for refusals that are not stored, leaving the idempotency key unused.
@@ -73,7 +73,7 @@ class Life:
             draft.opened[operation_id] = None
             draft.steps[operation_id] = key.business, step
 
-    def _begin(self, draft: Round, key: Key, operation: Operation) -> Next:
+    def _begin(self, draft: OperationBatch, key: Key, operation: Operation) -> Next:
         kind = self.kind_of(operation)
         step = kind.begin(draft, key, operation)
         spends = operation.HasField("spending")
@@ -86,7 +86,7 @@ class Life:
             return Next(operation.expire_time_ns)
         return step or kind.advance(draft, operation) or _NOTHING
 
-    def advance(self, draft: Round, operation: Operation) -> None:
+    def advance(self, draft: OperationBatch, operation: Operation) -> None:
         """Advance a pending operation. Its payment must not be in flight."""
         savepoint, counted_minor = draft.savepoint(), operation.spending.amount_minor
         try:
@@ -102,7 +102,7 @@ class Life:
         else:
             _save(draft, operation, step, counted_minor)
 
-    def decide(self, draft: Round, operation: Operation, decision: pb.Decision.ValueType, person: str) -> None:
+    def decide(self, draft: OperationBatch, operation: Operation, decision: pb.Decision.ValueType, person: str) -> None:
         """Approve, reject or cancel a pending operation that has just been advanced. Do nothing if it is too late."""
         is_cancelled = decision == pb.DECISION_CANCEL
         if operation.wait != pb.WAIT_APPROVAL and not (is_cancelled and self.kind_of(operation).may_cancel(operation)):
@@ -121,7 +121,9 @@ class Life:
             return
         self._end_as_failed(draft, operation, error, operation.spending.amount_minor)
 
-    def _end_as_failed(self, draft: Round, operation: Operation, error: RefusedError, counted_minor: int) -> None:
+    def _end_as_failed(
+        self, draft: OperationBatch, operation: Operation, error: RefusedError, counted_minor: int
+    ) -> None:
         if operation.wait == pb.WAIT_APPROVAL:
             approvals.remove(draft, operation)
         self.kind_of(operation).release(draft, operation)
@@ -136,7 +138,7 @@ def _fail(operation: Operation, error: RefusedError) -> None:
         operation.spending.amount_minor = 0
 
 
-def _save(draft: Round, operation: Operation, step: Next, counted_minor: int) -> None:
+def _save(draft: OperationBatch, operation: Operation, step: Next, counted_minor: int) -> None:
     operation_id, is_final = operation.operation_id, stored.is_final(operation)
     if unspent_minor := counted_minor - operation.spending.amount_minor:
         spending.give_back(draft, operation, unspent_minor)

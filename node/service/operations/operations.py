@@ -18,12 +18,12 @@ from node.service.api_keys.keys import Keys
 from node.service.operations import approvals, parties, stored
 from node.service.operations import operation_limits as limits
 from node.service.operations.kinds import OrderKind
-from node.service.operations.lifecycle import Life, Round
+from node.service.operations.lifecycle import Lifecycle, OperationBatch
 from node.service.operations.operation_ids import OperationIds, has_secret
 from node.service.operations.parties import shown_to
 from node.service.operations.refusals import RefusedError
-from node.service.operations.rounds import Rounds
 from node.service.operations.stored import OPERATION
+from node.service.operations.writer import OperationWriter
 from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
@@ -50,8 +50,8 @@ class Operations:
         self, view: LedgerView, keys: Keys, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:
         self.kinds: dict[str, OrderKind] = {}  # by the name of their field in Order
-        self._life = Life(self.kinds)
-        self.rounds = Rounds(view, self._life, claims, admission, barrier, guard)
+        self._lifecycle = Lifecycle(self.kinds)
+        self.rounds = OperationWriter(view, self._lifecycle, claims, admission, barrier, guard)
         self._store, self._keys = view.store, keys
         self._key_ring, self._ids = view.key_ring, OperationIds(view.store)
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
@@ -60,7 +60,7 @@ class Operations:
         """Schedule the operation to be advanced, because something that it awaits may have happened."""
         self.rounds.agenda.wake(operation_id)
 
-    async def write(self, change: Callable[[Round], T]) -> T:
+    async def write(self, change: Callable[[OperationBatch], T]) -> T:
         """Run a change in the next batch. Return its result, or raise its error, once the batch is logged."""
         (result,) = await self.rounds.write_all([change])
         if isinstance(result, Exception):
@@ -81,7 +81,7 @@ class Operations:
     async def submit_all(self, submissions: Sequence[Submission]) -> list[Answer]:
         if self._ids.needs_secret():
             await self.write(self._ids.make_secret)
-        changes: list[Callable[[Round], tuple[Key, Answer]]] = []
+        changes: list[Callable[[OperationBatch], tuple[Key, Answer]]] = []
         is_keyed = self._ids.secret() is not None
         for submission in submissions:
             try:
@@ -123,7 +123,7 @@ class Operations:
 
         A refusal replaces the order, so that the usual rules decide if it is stored.
         """
-        prepare = self._life.kind_of(new).prepare
+        prepare = self._lifecycle.kind_of(new).prepare
         if prepare is not None and stored.read(self._store, new.operation_id) is None:
             try:
                 await prepare(key, new)
@@ -131,7 +131,7 @@ class Operations:
                 new.order.refused.CopyFrom(error.refusal)
 
     def _submit(
-        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, draft: Round
+        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, draft: OperationBatch
     ) -> tuple[Key, Answer]:
         new = answer.operation
         if (first := draft.operation(new.operation_id)) is not None:
@@ -152,7 +152,7 @@ class Operations:
         if self.rounds.agenda.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:
             sentence = "this business has too many queued payments; nothing was applied, so try again"
             raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
-        self._life.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
+        self._lifecycle.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
         return key, answer
 
     async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
@@ -160,13 +160,15 @@ class Operations:
         (result,) = await self.rounds.write_all([partial(self._decide, request, operator)])
         return self._answer(result)
 
-    def _decide(self, request: DecideOperationRequest, operator: str, draft: Round) -> tuple[Key | None, Answer]:
+    def _decide(
+        self, request: DecideOperationRequest, operator: str, draft: OperationBatch
+    ) -> tuple[Key | None, Answer]:
         key = None if operator else parties.key_of(self._keys, request.credential)
         person = operator if key is None else key.holder
         return key, self.decide_in(draft, request.operation_id, request.decision, person, key)
 
     def decide_in(
-        self, draft: Round, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
+        self, draft: OperationBatch, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
     ) -> Answer:
         if not decision or decision not in Decision.values():
             raise RefusedError(common.REASON_INVALID, "decision", "must be approve, reject or cancel")
@@ -177,9 +179,9 @@ class Operations:
         if operation.decision == decision:
             return Answer(operation=operation, duplicate=True)
         if not stored.is_final(operation) and not self.rounds.is_busy(draft, operation.operation_id):
-            self._life.advance(draft, operation)  # It may just have been paid, or have expired.
+            self._lifecycle.advance(draft, operation)  # It may just have been paid, or have expired.
             if not stored.is_final(operation):
-                self._life.decide(draft, operation, decision, person)
+                self._lifecycle.decide(draft, operation, decision, person)
         if operation.decision == decision:
             return Answer(operation=operation)
         error = RefusedError(
@@ -196,7 +198,7 @@ class Operations:
         return answer
 
 
-def _refuse(error: RefusedError, _: Round) -> tuple[Key, Answer]:
+def _refuse(error: RefusedError, _: OperationBatch) -> tuple[Key, Answer]:
     raise error
 
 

@@ -29,7 +29,7 @@ class Count(TypedDict):
     is_count_cut: bool
 
 
-async def cut(
+async def page_of(
     items: Iterable[T | None], window: Window, counted_max: int = WINDOW_COUNTED_MAX
 ) -> tuple[list[T], Count]:
     """Return the items in the window, and the total count. A None in `items` is a scanned item that did not match."""

@@ -22,7 +22,7 @@ from node.service.payments.view import LedgerView
 _FOR_EVER_NS = 1 << 63
 
 
-class Reading:
+class OperationReader:
     def __init__(self, view: LedgerView) -> None:
         self._view, self._store = view, view.store
         self._transactions, self._ids = Transactions(view), OperationIds(view.store)

@@ -17,7 +17,7 @@ from node.service.rpc.errors import ServiceError
 _STALE_TIMES_MIN = 1_024
 
 
-class Agenda:
+class OperationSchedule:
     """The times, conditions and running tasks for which the open operations wait."""
 
     def __init__(self, on_due: Callable[[], None], on_error: Callable[[Exception], None]) -> None:

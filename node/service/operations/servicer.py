@@ -11,7 +11,7 @@ from node.service.api_keys.keys import Keys
 from node.service.operations.operation_limits import LOOKUPS_IN_CALL_MAX, SUBMISSIONS_IN_CALL_MAX
 from node.service.operations.operations import Operations
 from node.service.operations.parties import key_of
-from node.service.operations.reading import Reading
+from node.service.operations.reading import OperationReader
 from node.service.operations.refusals import RefusedError
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import check_count
@@ -21,7 +21,7 @@ from node.service.rpc.read_barrier import ReadBarrier
 
 class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
     def __init__(
-        self, operations: Operations, reading: Reading, keys: Keys, barrier: ReadBarrier, guard: Guard
+        self, operations: Operations, reading: OperationReader, keys: Keys, barrier: ReadBarrier, guard: Guard
     ) -> None:
         self._operations, self._reading, self._keys = operations, reading, keys
         self._barrier, self._guard = barrier, guard

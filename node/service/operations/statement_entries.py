@@ -139,7 +139,7 @@ async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesReques
             return None
         return found if not request.kinds or statement.kind_of(found) in request.kinds else None
 
-    lines, count = await paging.cut(map(matching, statement.walk(request.window)), request.window)
+    lines, count = await paging.page_of(map(matching, statement.walk(request.window)), request.window)
     return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in paging.paced(lines)], **count)
 
 

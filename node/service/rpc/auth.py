@@ -23,7 +23,7 @@ from kibubu_client.streams import ACCEPTED_KEY
 from kibubu_process.memory import port_options
 from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
 from node.service.rpc.actors import Actor, write_for
-from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.errors import NOT_APPLIED_KEY
 from node.service.rpc.roles import BUSINESS, STAFF, roles_allowed
 
@@ -103,10 +103,10 @@ class RoleChecks:
 
     def __init__(
         self, server: grpc.aio.Server, is_refused: Callable[[AuthContext], bool] = lambda shown: False,
-        edges: EdgeWatch | None = None,
+        edges: EdgeLimiter | None = None,
     ) -> None:  # fmt: skip
         self._server = server
-        self._is_refused, self._edges = is_refused, edges or EdgeWatch()
+        self._is_refused, self._edges = is_refused, edges or EdgeLimiter()
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         checked = (_Checked(handler, self._is_refused, self._edges) for handler in handlers)
@@ -118,7 +118,7 @@ class RoleChecks:
 
 class _Checked(grpc.GenericRpcHandler):
     def __init__(
-        self, inner: grpc.GenericRpcHandler, is_refused: Callable[[AuthContext], bool], edges: EdgeWatch
+        self, inner: grpc.GenericRpcHandler, is_refused: Callable[[AuthContext], bool], edges: EdgeLimiter
     ) -> None:
         self._inner, self._is_refused, self._edges = inner, is_refused, edges
         self._wrapped: dict[str, Any] = {}
@@ -132,9 +132,9 @@ class _Checked(grpc.GenericRpcHandler):
             if handler is None:
                 return None  # This is another service's method. gRPC returns UNIMPLEMENTED if no service has it.
             allowed = roles_allowed(method)
-            door = _Door(method.lstrip("/"), allowed, self._is_refused)
-            wrapped = _with_check(handler, door, self._edges)
-            wrapped = self._wrapped[path] = wrapped if method == path else _repeated(wrapped, door)
+            access = _AccessCheck(method.lstrip("/"), allowed, self._is_refused)
+            wrapped = _with_check(handler, access, self._edges)
+            wrapped = self._wrapped[path] = wrapped if method == path else _repeated(wrapped, access)
         return wrapped
 
 
@@ -144,7 +144,7 @@ class _Details(grpc.HandlerCallDetails):
 
 
 @dataclass(frozen=True, slots=True)
-class _Door:
+class _AccessCheck:
     """The access check of one gRPC method: the certificate must have an allowed role and must not be revoked."""
 
     called: str
@@ -161,11 +161,11 @@ class _Door:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"{whom} may not call {self.called}")
 
 
-def _repeated(checked: Any, door: _Door) -> Any:
+def _repeated(checked: Any, access: _AccessCheck) -> Any:
     """Return a stream handler that passes each request in turn to a checked unary handler."""
 
     async def stream(_: Any, context: Any) -> None:
-        await door.check(context)
+        await access.check(context)
         await context.send_initial_metadata(((ACCEPTED_KEY, "1"),))
         while (request := await context.read()) is not grpc.aio.EOF:
             await context.write(await checked.unary_unary(request, context))
@@ -173,14 +173,14 @@ def _repeated(checked: Any, door: _Door) -> Any:
     return grpc.stream_stream_rpc_method_handler(stream, checked.request_deserializer, checked.response_serializer)
 
 
-def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
+def _with_check(handler: Any, access: _AccessCheck, edges: EdgeLimiter) -> Any:
     if handler.request_streaming:
         inner_stream = handler.stream_stream
 
         async def stream(requests: Any, context: Any) -> Any:
-            await door.check(context)
+            await access.check(context)
             async for response in inner_stream(requests, context):
-                await door.check(context)  # the certificate may have been revoked since the last response
+                await access.check(context)  # the certificate may have been revoked since the last response
                 yield response
 
         return grpc.stream_stream_rpc_method_handler(stream, handler.request_deserializer, handler.response_serializer)
@@ -188,23 +188,23 @@ def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
         inner_watch = handler.unary_stream
 
         async def watch(request: Any, context: Any) -> None:
-            await door.check(context)
+            await access.check(context)
             if not inspect.isasyncgenfunction(inner_watch):
                 await inner_watch(request, context)
                 return
             async for response in inner_watch(request, context):
-                await door.check(context)  # the certificate may have been revoked since the last response
+                await access.check(context)  # the certificate may have been revoked since the last response
                 await context.write(response)
 
         return grpc.unary_stream_rpc_method_handler(watch, handler.request_deserializer, handler.response_serializer)
-    inner, allowed, is_refused = handler.unary_unary, door.allowed, door.is_refused
-    method = door.called.rpartition("/")[2]
+    inner, allowed, is_refused = handler.unary_unary, access.allowed, access.is_refused
+    method = access.called.rpartition("/")[2]
 
     async def unary(request: Any, context: Any) -> Any:
         shown = context.auth_context()
         role = role_of(shown)
         if role not in allowed or is_refused(shown):
-            await door.check(context)
+            await access.check(context)
         if role == "edge":
             return await edges.answer(shown["peer_uri"][0], inner, request, context)
         if role in PERSONS:

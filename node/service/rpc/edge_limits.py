@@ -104,7 +104,7 @@ class _Window:
         self.is_logged = False
 
 
-class EdgeWatch:
+class EdgeLimiter:
     """Counts each edge certificate's look-ups and wrong PINs, and refuses calls beyond its limits."""
 
     def __init__(

@@ -65,7 +65,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._archiver = archiver or Archiver(store)
         self._proof = OneAtATime(self._verify, "kibubu-verify")
         node_ids = [config.node_id, *(peer.node_id for peer in config.peers)]
-        self._beginning = Beginning(node_ids, consensus, lambda: store.applied_position)
+        self._beginning = ClusterBootstrap(node_ids, consensus, lambda: store.applied_position)
 
     def close(self) -> None:
         """Stop verification and archiving. Call this before the store is closed."""
@@ -232,7 +232,7 @@ def _exported(batch: AppliedBatch) -> admin_pb2.ExportedEntry:
     )
 
 
-class Beginning:
+class ClusterBootstrap:
     """Bootstraps a new cluster, by allowing its empty nodes to vote.
 
     An empty data folder may belong to a node that lost its votes and acknowledgements. Voting is then safe only if

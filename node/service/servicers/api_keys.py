@@ -22,7 +22,7 @@ from node.service.api_keys.records import (
     SecretOwner,
     StoredKey,
 )
-from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.outputs.callbacks.records import REGISTRATION
 from node.service.outputs.callbacks.registrations import ONE_URL_FOR_BOTH, has_one_url
@@ -63,7 +63,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
     ) -> None:  # fmt: skip
         self._keys, self._store, self._admission = keys, store, admission
         self._barrier, self._guard = barrier, guard
-        self._two_persons = TwoPersonRules(store)
+        self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
 
     async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:
@@ -82,7 +82,10 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                     salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
                     await self._write([*salts, *self._claims(key_id, after, author)])
                 command = API_KEY.put(key_id, after, author=author, replaces_version=version)
-                needs_two = self._two_persons.of_api_key() or role_of(context.auth_context()) in (OPERATIONS, BUSINESS)
+                needs_two = self._approval_rules.of_api_key() or role_of(context.auth_context()) in (
+                    OPERATIONS,
+                    BUSINESS,
+                )
                 is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
                 widens = changes.widens_key(before, after) or (own is not None and is_faster)
                 proposal_id = await self._write_or_propose(command, waits=needs_two and widens)
@@ -137,7 +140,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                     await self._write(first_salts(self._store, self._keys.key_ring, after.business))
                 author = person_of(context.auth_context())
                 command = BUSINESS_ACCOUNT.put(account.account_number, after, author=author, replaces_version=version)
-                waits = self._two_persons.of_api_key() and changes.widens_account(before, after)
+                waits = self._approval_rules.of_api_key() and changes.widens_account(before, after)
                 proposal_id = await self._write_or_propose(command, waits=waits)
             return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
 

@@ -22,7 +22,7 @@ from node.service.operations.statement_entries import get_entry, list_entries
 from node.service.products.bills.reading import Bills
 from node.service.products.bulk.api_reading import get_batch
 from node.service.products.customers.api_holders import Holders
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.mandates.managing import BusinessConsents
 from node.service.products.mandates.reading import get_consent, list_consents
 from node.service.rpc.auth import role_of
@@ -34,11 +34,11 @@ R = TypeVar("R", bound=Message)
 
 class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
     def __init__(
-        self, standings: Standings, keys: Keys, consents: BusinessConsents, barrier: ReadBarrier, guard: Guard
+        self, states: CustomerStates, keys: Keys, consents: BusinessConsents, barrier: ReadBarrier, guard: Guard
     ) -> None:
         self._consents = consents
-        self._view, self._keys, self._barrier, self._guard = standings.view, keys, barrier, guard
-        self._holders, self._bills = Holders(standings), Bills(standings.view)
+        self._view, self._keys, self._barrier, self._guard = states.view, keys, barrier, guard
+        self._holders, self._bills = Holders(states), Bills(states.view)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def GetAccount(self, request: pb.GetAccountRequest, context: Any) -> pb.GetAccountResponse:

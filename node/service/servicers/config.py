@@ -22,7 +22,7 @@ from node.payments.tariffs import KIND_NAMES, Table, Tariff
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import find_approval, pending_approvals
 from node.service.approvals.maker_checker import Decision, Policy
-from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import BUILT_IN, Proposals
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
@@ -61,7 +61,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
-        self._two_persons = TwoPersonRules(store)
+        self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns, policies)
         self._policies = [*BUILT_IN, *policies]
         if len({one.name for one in self._policies}) < len(self._policies):
@@ -74,7 +74,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             command, proposal_id = self._as_first_requested(request, put), ""
             is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
             differs = put.HasField("replaces_version") and put.replaces_version != version
-            if (role in STAFF or self._two_persons.of_document(put)) and is_new:
+            if (role in STAFF or self._approval_rules.of_document(put)) and is_new:
                 if differs:
                     # Refuse here. Another version may be in flight, after which the ledger would apply this one without
                     # approval.

@@ -22,7 +22,7 @@ from node.ledger.usage import SIM_SHIFT
 from node.service.accounts.blocks import marks_for
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals import staff_rules
-from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import (
     ARCHIVED_ENTRIES_MAX,
@@ -55,7 +55,7 @@ from node.service.statements.pages import customer_page
 from node.service.statements.periods import balance_at, statement_page
 from node.service.statements.style import style_in_force
 from node.service.statements.trial_balance import first_page, next_page, parse_parts
-from node.service.transfers.accounts import changing, creating, known_to_all, pin_setting
+from node.service.transfers.accounts import changing, creating, for_older_nodes, pin_setting
 from node.service.transfers.pipeline import TransferPipeline
 from node.service.transfers.reservation_owners import may_be_refused
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
@@ -83,7 +83,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._guard = guard
         self._key_ring = KeyRing(store, pin_key)
         self._pipeline = pipeline
-        self._two_persons = TwoPersonRules(store)
+        self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
         self._statement_style = style_in_force(store)
         self._reports = reports or ReportThreads(guard.queue_full)
@@ -120,7 +120,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
 
     async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
         """Create the transfers. Return their replies, and the proposal's ID if some of them need a second approver."""
-        waiting = self._two_persons.of_transfers(packed)
+        waiting = self._approval_rules.of_transfers(packed)
         if waiting is None:
             return await self._pipeline.create(packed), ""
         transfers = np.frombuffer(packed, TRANSFER)
@@ -149,7 +149,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if role_of(context.auth_context()) in STAFF:
                 return await self._propose_accounts(request, commands, person_of(context.auth_context()))
             for i, account in enumerate(request.accounts):
-                if self._two_persons.of_new_account(account) and self._store.remembered(account.request_id) is None:
+                if self._approval_rules.of_new_account(account) and self._store.remembered(account.request_id) is None:
                     raise InvalidRequestError(
                         f"accounts[{i}]: an overdraft needs a second approver; open the account without "
                         "one, then change its flags or limit"
@@ -163,7 +163,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                     outcome.status == CommandStatus.OK
                     or (
                         outcome.status == CommandStatus.EXISTS
-                        and not self._two_persons.of_later_pin(outcome.account_number)
+                        and not self._approval_rules.of_later_pin(outcome.account_number)
                     )
                 )
             )
@@ -196,10 +196,10 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             proposals: dict[int, str] = {}
             role, person = role_of(context.auth_context()), person_of(context.auth_context())
             for i, update in enumerate(request.updates):
-                needs_two = self._two_persons.of_update(update)
+                needs_two = self._approval_rules.of_update(update)
                 if role in STAFF:
                     staff_rules.check_update(self._store, role, update)
-                    needs_two = needs_two or staff_rules.needs_two(self._two_persons, update)
+                    needs_two = needs_two or staff_rules.needs_second_approver(self._approval_rules, update)
                 if needs_two and self._store.remembered(update.request_id) is None:
                     proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
             beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
@@ -207,7 +207,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 # Proposals already record their maker.
                 at_once = (one for i, one in enumerate(request.updates) if i not in proposals)
                 new = (one for one in at_once if self._store.remembered(one.request_id) is None)
-                beside += staff_rules.signatures(self._store, new, person, self._time_ns())
+                beside += staff_rules.author_records(self._store, new, person, self._time_ns())
             applied = await self._admission.submit(commands=[*commands, *beside])
             results = _command_results(applied)[: len(commands)]
             for i, proposal_id in proposals.items():
@@ -218,7 +218,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
     def _known_to_all(self, command: raft_pb2.Command, number: int) -> raft_pb2.Command:
         store = self._store
         flags = int(store.columns[number, Column.FLAGS]) if 0 < number <= store.accounts_total else 0
-        return known_to_all(command, store.rules, flags)
+        return for_older_nodes(command, store.rules, flags)
 
     async def _set_pins(self, wanted: Any) -> None:
         """Set the PINs of new accounts in a second log entry, because a PIN verifier depends on the account number."""

@@ -24,7 +24,7 @@ from node.service.payments.repeats import REPEAT_RULE
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView, moment_ns
 from node.service.products.customers.profiles import profile_of
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.reversals import disputes
 from node.service.products.reversals.reversible_payments import PaymentReturns
 from node.service.rpc.admission import Admission
@@ -43,7 +43,7 @@ class HabitsServicer:
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
     ) -> None:
-        self._standings = Standings(view)
+        self._states = CustomerStates(view)
         self._view = view
         self._pipeline = pipeline
         self._barrier = barrier
@@ -59,8 +59,8 @@ class HabitsServicer:
         async with self._guard.call("GetProfiles", context, leader_only=True):
             check_count("phones", len(request.phones), PAYMENTS_IN_CALL_MAX)
             as_of_ns = moment_ns(self._view)
-            phones = [self._standings.phone(one.currency, one.msisdn) for one in request.phones]
-            profiles = [profile_of(self._standings, one, as_of_ns) for one in phones]
+            phones = [self._states.phone(one.currency, one.msisdn) for one in request.phones]
+            profiles = [profile_of(self._states, one, as_of_ns) for one in phones]
             return p.GetProfilesResponse(profiles=profiles)
 
     async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:

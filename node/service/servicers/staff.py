@@ -17,7 +17,7 @@ from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service.approvals import staff_rules
 from node.service.approvals.allowances import FLOAT, Allowances, Use
-from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import INTEREST_ATTEMPTS_MAX, TEXT_COPIES_MAX
 from node.service.outputs.feed.events import FeedReader
@@ -42,7 +42,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
     ) -> None:  # fmt: skip
         self._store, self._admission, self._barrier, self._guard = store, admission, barrier, guard
         self._pipeline, self._feed = pipeline, feed
-        self._two_persons = TwoPersonRules(store)
+        self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
         self._allowances = Allowances(store, admission, time_ns)
 
@@ -65,7 +65,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         """
         is_known = self._store.lookup_transfer(int.from_bytes(transfer.id, "big")) is not None
         proposal_id, _ = self._proposals.proposing(person_of(shown), transfers=packed)
-        if is_known or self._proposals.find(proposal_id) or self._two_persons.of_transfers(packed) is not None:
+        if is_known or self._proposals.find(proposal_id) or self._approval_rules.of_transfers(packed) is not None:
             return False
         use = Use(FLOAT, transfer.ledger, transfer.amount_minor, packed)
         return await self._allowances.take(person_of(shown), role_of(shown), use)

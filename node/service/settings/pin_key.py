@@ -75,7 +75,7 @@ class KeyFile:
             self._on_successor()
 
 
-class PinKeyWatch:
+class PinKeyCheck:
     """Checks that this node has the PIN key whose fingerprint is stored in the ledger."""
 
     def __init__(self, store: LedgerStore, keys: KeySource | bytes, path: Path) -> None:
@@ -136,7 +136,7 @@ class PinKeyRunner:
     """
 
     def __init__(
-        self, consensus: Consensus, store: LedgerStore, admission: Admission, watch: PinKeyWatch,
+        self, consensus: Consensus, store: LedgerStore, admission: Admission, watch: PinKeyCheck,
         all_same: Callable[[str], bool], is_proved: Callable[[], bool],
     ) -> None:  # fmt: skip
         self._consensus, self._store, self._admission, self._watch = consensus, store, admission, watch

@@ -27,7 +27,7 @@ _NOTHING: Int64s = np.zeros((0, 4), dtype=np.int64)
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class EntryRange:
     """A range of log entries that remains to be summed, with the factor (1, 0 or -1) for the balance and the period."""
 
     first: int
@@ -41,7 +41,7 @@ class Part:
         return f"{self.first}:{self.last}:{self.in_balance}:{self.in_span}:{minutes}"
 
 
-def parse_parts(store: LedgerStore, token: str, to_ns: int) -> list[Part] | None:
+def parse_parts(store: LedgerStore, token: str, to_ns: int) -> list[EntryRange] | None:
     """Parse a page token. Return None if this service did not issue it."""
     older = _OLDER.fullmatch(token)
     if older is not None:
@@ -54,17 +54,20 @@ def parse_parts(store: LedgerStore, token: str, to_ns: int) -> list[Part] | None
     return parts if parts and all(0 < store.stored_from(part.first) <= part.last for part in parts) else None
 
 
-def _part(found: re.Match[str]) -> Part:
+def _part(found: re.Match[str]) -> EntryRange:
     first, last, in_balance, in_span = map(int, found.groups()[:4])
-    return Part(first, last, in_balance, in_span, int(found[5]) * 60 if found[5] else None)
+    return EntryRange(first, last, in_balance, in_span, int(found[5]) * 60 if found[5] else None)
 
 
-def _as_parts(store: LedgerStore, first: int, last: int, to_ns: int) -> list[Part]:
+def _as_parts(store: LedgerStore, first: int, last: int, to_ns: int) -> list[EntryRange]:
     """Convert an older release's page token: later postings are subtracted, and those in the period are reported."""
     if not 0 < first <= last:
         return []
     end = store.position_at(to_ns) if to_ns else last + 1
-    parts = (Part(first, min(last, store.stored_up_to(end - 1)), 0, 1, None), Part(max(first, end), last, -1, 0, None))
+    parts = (
+        EntryRange(first, min(last, store.stored_up_to(end - 1)), 0, 1, None),
+        EntryRange(max(first, end), last, -1, 0, None),
+    )
     return [part for part in parts if part.first <= part.last]
 
 
@@ -106,17 +109,17 @@ def _nearest(known: Sequence[tuple[int, Int64s]], position: int) -> tuple[int, I
     return min(known, key=lambda one: abs(one[0] - position))
 
 
-def _between(known: int, wanted: int, in_balance: int, in_span: int, offset_s: int) -> list[Part]:
+def _between(known: int, wanted: int, in_balance: int, in_span: int, offset_s: int) -> list[EntryRange]:
     """Return the range of entries that converts the totals at position `known` into those at `wanted`."""
     if known == wanted:
         return []
     if known < wanted:
-        return [Part(known + 1, wanted, in_balance, in_span, offset_s)]
-    return [Part(wanted + 1, known, -in_balance, -in_span, offset_s)]
+        return [EntryRange(known + 1, wanted, in_balance, in_span, offset_s)]
+    return [EntryRange(wanted + 1, known, -in_balance, -in_span, offset_s)]
 
 
 def next_page(
-    store: LedgerStore, parts: Sequence[Part], ledgers: Sequence[int], is_over: Callable[[], bool]
+    store: LedgerStore, parts: Sequence[EntryRange], ledgers: Sequence[int], is_over: Callable[[], bool]
 ) -> ledger_pb2.GetTrialBalanceResponse:
     balance, span, left = [_NOTHING], [_NOTHING], list(parts)
     while left:
@@ -141,7 +144,7 @@ def _times(sums: Int64s, factor: int) -> Int64s:
 
 
 def _response(
-    balance: Int64s, span: Int64s, parts: Sequence[Part], position: int
+    balance: Int64s, span: Int64s, parts: Sequence[EntryRange], position: int
 ) -> ledger_pb2.GetTrialBalanceResponse:
     rows: dict[tuple[int, int], ledger_pb2.TrialBalanceRow] = {}
     for prefix, table in ("", balance), ("span_", span):

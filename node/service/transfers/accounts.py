@@ -105,7 +105,7 @@ def changing(update: ledger_pb2.AccountUpdate, field: str, pin_key: bytes) -> ra
     return command
 
 
-def known_to_all(command: raft_pb2.Command, rules: int, flags_now: int) -> raft_pb2.Command:
+def for_older_nodes(command: raft_pb2.Command, rules: int, flags_now: int) -> raft_pb2.Command:
     """Return the command in a form that older nodes can apply during an upgrade.
 
     `flags_now` are the account's flags.

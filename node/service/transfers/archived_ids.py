@@ -22,7 +22,7 @@ from node.storage.books.ledger_store import LedgerStore
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 
-class Part(NamedTuple):
+class TransferGroup(NamedTuple):
     """Packed transfers that are submitted together, with the archived entries that they refer to."""
 
     packed: bytes
@@ -34,7 +34,7 @@ class ArchivedIds:
         self._store, self._create = store, create
         self._turn = asyncio.Lock()  # Parts of several callers must not share an entry.
 
-    def parts_of(self, packed: bytes) -> list[Part]:
+    def parts_of(self, packed: bytes) -> list[TransferGroup]:
         """Split the transfers into parts that refer to few archived entries. Return [] if none refers to the archive.
 
         Raises InvalidRequestError if one linked chain refers to too many.
@@ -48,7 +48,7 @@ class ArchivedIds:
             positions[is_end, 1] = self._positions(transfers[is_end], "pending_id")
         return list(_cut(transfers, positions.tolist())) if positions.any() else []
 
-    async def create(self, parts: list[Part]) -> Records:
+    async def create(self, parts: list[TransferGroup]) -> Records:
         """Check and submit the parts one by one, and return all replies. Raises ArchiveError or a ServiceError."""
         replies: list[Records] = []
         try:
@@ -71,7 +71,7 @@ class ArchivedIds:
         return np.where(positions <= self._store.database.archived_position, positions, 0)
 
 
-def _cut(transfers: Records, positions: list[list[int]]) -> Iterator[Part]:
+def _cut(transfers: Records, positions: list[list[int]]) -> Iterator[TransferGroup]:
     """Split the transfers into parts, without splitting a linked chain."""
     chain_ends = [*(np.flatnonzero(transfers["flags"][:-1] & TransferFlag.LINKED == 0) + 1).tolist(), len(transfers)]
     first, of_part = 0, set[int]()
@@ -83,7 +83,7 @@ def _cut(transfers: Records, positions: list[list[int]]) -> Iterator[Part]:
                 f"entries, but the chain at index {begin} refers to {len(of_chain)}"
             )
         if len(of_part | of_chain) > ARCHIVED_ENTRIES_MAX:
-            yield Part(transfers[first:begin].tobytes(), of_part)
+            yield TransferGroup(transfers[first:begin].tobytes(), of_part)
             first, of_part = begin, set()
         of_part |= of_chain
-    yield Part(transfers[first:].tobytes(), of_part)
+    yield TransferGroup(transfers[first:].tobytes(), of_part)

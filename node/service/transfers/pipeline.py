@@ -42,7 +42,7 @@ from node.service.rpc.codec import whole_chains
 from node.service.rpc.errors import UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.transfers.archived_ids import ArchivedIds
-from node.service.transfers.reservation_owners import RawEnds, Statuses, may_be_refused
+from node.service.transfers.reservation_owners import ReservationOwnerCheck, Statuses, may_be_refused
 from node.storage.books.ledger_store import LedgerStore
 
 _SECOND_NS = 1_000_000_000
@@ -111,7 +111,7 @@ class TransferPipeline:
         self._policy = policy
         self._codes = np.array(policy.codes, dtype=np.int64)
         self._scored_codes = frozenset(policy.codes)
-        self._ends = RawEnds(store, admission.on_their_way)
+        self._ends = ReservationOwnerCheck(store, admission.on_their_way)
         self._archived = ArchivedIds(store, self._judge_and_create)
         self._in_flight = in_flight or InFlight()
         self._listed = listed

@@ -52,7 +52,7 @@ def may_be_refused(packed: bytes) -> bool:
     return int(codes.min()) < _CLIENTS_CODES_MIN and bool(_IS_THE_PLATFORMS[codes].any())
 
 
-class RawEnds:
+class ReservationOwnerCheck:
     """Checks that raw posts and voids do not end the platform's reservations.
 
     `on_their_way` returns this node's payment legs and scored transfers that are not applied yet.

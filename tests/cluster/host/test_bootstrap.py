@@ -23,9 +23,9 @@ from kibubu_admin.layout import OPERATOR, Layout
 from kibubu_admin.nodes.diagnosis import node_problems
 from kibubu_admin.remote_layout import RemoteLayout
 from kibubu_client.errors import KibubuError, NotAppliedError
-from node.service.approvals.maker_checker_rules import two_persons_from
+from node.service.approvals.maker_checker_rules import parse_setting
 from node.service.rpc.errors import InvalidRequestError
-from node.service.servicers.admin import Beginning
+from node.service.servicers.admin import ClusterBootstrap
 from tests.cluster.one_node import served
 from tests.consensus.harness import Cluster
 
@@ -41,7 +41,7 @@ class Nodes(Caller):
             local.home, 0, currency="UGX", nodes={one: one for one in IDS}, sidecars=(), certificate_folder=local.home
         )
         self.cluster, self.interrupted_at = Cluster(IDS), ""
-        self.halves: dict[str, Beginning] = {}
+        self.halves: dict[str, ClusterBootstrap] = {}
         self.lose(IDS)
 
     def lose(self, nodes: str) -> None:
@@ -49,7 +49,7 @@ class Nodes(Caller):
             self.cluster.crash(node)
             self.cluster.wipe(node)
             self.cluster.restart(node)
-            self.halves[node] = Beginning(IDS, self.cluster.engines[node], lambda: 0)
+            self.halves[node] = ClusterBootstrap(IDS, self.cluster.engines[node], lambda: 0)
 
     def voters(self) -> str:
         return "".join(node for node in IDS if self.cluster.logs[node].member.voter)
@@ -100,7 +100,7 @@ def test_a_beginning_that_broke_off_goes_on(nodes: Nodes, interrupted_at: str, v
     assert fraud_mode.read(nodes) == fraud_mode.WATCH
     wanted = config_pb2.GetDocumentRequest(kind="two_persons", key="all")
     rules = nodes.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, wanted).document
-    assert two_persons_from(rules.body).transfers == {"issue", "other"}
+    assert parse_setting(rules.body).transfers == {"issue", "other"}
 
 
 def test_lost_disks_get_no_vote_by_it(nodes: Nodes) -> None:

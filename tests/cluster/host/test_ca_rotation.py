@@ -23,7 +23,7 @@ from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, issu
 from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_process.certificates import note_certificate
 from kibubu_process.reloading import Reloader
-from node.service.settings.pin_key import KeyFile, PinKeyWatch
+from node.service.settings.pin_key import KeyFile, PinKeyCheck
 from tests.service.one_node import OneNode
 from tests.service.settings.test_key_ring import bring_into_force
 
@@ -58,7 +58,7 @@ class Site:
         (tls, keys), registry = self.nodes[host], CollectorRegistry()
         note_certificate(tls, registry)
         registry.register(Reloader(tls=tls))
-        registry.register(PinKeyWatch(self.ledger.store, keys, self.plan.pin_key_file))
+        registry.register(PinKeyCheck(self.ledger.store, keys, self.plan.pin_key_file))
         return generate_latest(registry).decode()
 
     def calls(self, cert: Path | bytes) -> bool:

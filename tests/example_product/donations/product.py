@@ -11,7 +11,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KindTerms, new_kind
 from node.service.approvals.proposals import ProposalPolicy, Proposals
-from node.service.approvals.summaries import Texts
+from node.service.approvals.summaries import Summary
 from node.service.payments import plain_orders
 from node.service.payments.order import Order, Request
 from node.service.payments.view import LedgerView
@@ -41,8 +41,8 @@ def make_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
 
 
 # 3. The approval: a second person must approve each new charity.
-def summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
-    return Texts(f"Register {CHARITY.written_by(proposed.commands[0])} as a charity")
+def summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
+    return Summary(f"Register {CHARITY.written_by(proposed.commands[0])} as a charity")
 
 
 NEW_CHARITY = ProposalPolicy("new-charity", summarise, roles=frozenset({FINANCE}))

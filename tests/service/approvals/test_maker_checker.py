@@ -13,8 +13,8 @@ from kibubu.config.v1 import config_pb2 as pb
 from kibubu.review.v1 import review_pb2
 
 from node.service.approvals.proposals import ProposalPolicy, Proposals
-from node.service.approvals.summaries import Texts
-from node.service.business_wiring import Business
+from node.service.approvals.summaries import Summary
+from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
 from node.service.records.codecs import TEXT, TEXT_KEY
@@ -38,7 +38,7 @@ PENDING, APPROVED, REJECTED, EXPIRED = (
 )  # fmt: skip
 MOTTO = RecordType("test-motto", TEXT_KEY, TEXT)
 PRODUCT_POLICY = ProposalPolicy(
-    "motto", lambda _, proposed: Texts(f"Motto: {MOTTO.written_by(proposed.commands[0])}"), frozenset({"care"})
+    "motto", lambda _, proposed: Summary(f"Motto: {MOTTO.written_by(proposed.commands[0])}"), frozenset({"care"})
 )
 SUMMARIES = {
     "configuration": "document rates KES/UGX",
@@ -60,7 +60,7 @@ class Bank(Desk):
         super().__init__(folder)
         leader, node = self.leader, self.town.node
         parts = leader.admission, ReadBarrier(node, str), Guard(node, leader.metrics, str)
-        self.business = Business(leader.view, leader.pipeline, *parts)
+        self.business = BusinessApi(leader.view, leader.pipeline, *parts)
         self._servicers[operations_pb2] = self.business.servicer
         self._servicers[pb] = ConfigServicer(
             self.store, *parts, TariffsInForce(self.store, self.town.tariffs), leader.view.time_ns,

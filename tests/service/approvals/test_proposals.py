@@ -16,7 +16,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import CommandStatus, Status
-from node.service.approvals.maker_checker_rules import two_persons_from
+from node.service.approvals.maker_checker_rules import parse_setting
 from node.service.approvals.proposals import EXPIRY_DAYS
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
@@ -196,7 +196,7 @@ async def test_only_two_persons_loosen_what_needs_two(office: Operators) -> None
 
 def test_the_sample_names_what_there_is() -> None:
     assert KINDS["two_persons"]("", SAMPLE.read_bytes()) == "all"
-    assert two_persons_from(SAMPLE.read_bytes()).transfers == {"issue", "other"}
+    assert parse_setting(SAMPLE.read_bytes()).transfers == {"issue", "other"}
 
 
 async def test_one_decision_counts_whoever_decides_at_once(office: Operators) -> None:

@@ -9,12 +9,12 @@ from kibubu.consents.v1.consents_pb2_grpc import add_ConsentsServiceServicer_to_
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.service.business_wiring import Business
+from node.service.business_wiring import BusinessApi
 from node.service.operations import operation_ids, stored
 from node.service.operations.operation_ids import IdSecret
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stored import StoredPayments
-from node.service.products.mandates.store import ConsentBook
+from node.service.products.mandates.store import ConsentStore
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from tests.service.api_keys.made import put_key
@@ -51,7 +51,7 @@ class KeyHolders:
             operation_ids.ID_SECRET.encode(IdSecret(ID_SECRET, has_unkeyed_ids=False)),
         )
         barrier, guard = ReadBarrier(town.node, str), Guard(town.node, leader.metrics, str)
-        self._business = Business(leader.view, leader.pipeline, leader.admission, barrier, guard)
+        self._business = BusinessApi(leader.view, leader.pipeline, leader.admission, barrier, guard)
 
     async def _run(self, holder: Party, number: int, order: pb.Order) -> pb.Operation:
         """The order itself is logged at once, so that what a test holds back is its payment."""
@@ -71,7 +71,7 @@ class KeyHolders:
         """For one payment, as the fields of its order; empty = it could not be given."""
         number = next(self._town.ids)
         consent = (await self._run(holder, number, asking(payer, kind, payments_max=1, lifetime_s=60))).consent
-        if (waiting := ConsentBook(self._view).find(consent.consent_id)) is None:
+        if (waiting := ConsentStore(self._view).find(consent.consent_id)) is None:
             return {}
         request = ApproveConsentRequest(
             request_id=raw(number), msisdn=payer.phone, currency=CURRENCY[payer.ledger], pin=PIN,

@@ -14,7 +14,7 @@ from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import AccountKind
-from node.service.business_wiring import Business
+from node.service.business_wiring import BusinessApi
 from node.service.operations import stored
 from node.service.payments.order import Order
 from node.service.products.pay_requests.servicer import PayRequestsServicer
@@ -115,7 +115,7 @@ class Shop:
         leader.now_ns = self.town.now_ns
         parts = leader.view, leader.pipeline, leader.admission, ReadBarrier(engine, str)
         guard = Guard(engine, leader.metrics, str)
-        self.business = Business(*parts, guard)
+        self.business = BusinessApi(*parts, guard)
         self.requests = PayRequestsServicer(self.store, *parts, guard)
 
     def led_by(self, engine: Any, fraud: Any) -> Shop:

@@ -19,7 +19,7 @@ from kibubu_client import Client, NotAppliedError, id_bytes, new_id
 from node.ledger.columns import Column
 from node.ledger.statuses import PaymentStatus
 from node.service.rpc import edge_limits
-from node.service.rpc.edge_limits import EdgeLimits, EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from tests.service.books import Books, open_books
 from tests.service.one_node import PIN
 from ussd_edge.readiness import probe
@@ -135,7 +135,7 @@ def paid(count: int, first: int, every: int, status: PaymentStatus) -> tuple[Any
 
 async def test_a_busy_edge_meets_no_limit() -> None:
     """Twenty thousand phones: one PIN in ten is wrong, one in two hundred locks its account."""
-    watch = EdgeWatch(monotonic=lambda: 0.0)
+    watch = EdgeLimiter(monotonic=lambda: 0.0)
     for call in range(40):
         for every, status in ((10, PaymentStatus.PIN_WRONG), (200, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)):
             request, response = paid(500, call * 500, every, status)
@@ -147,7 +147,7 @@ async def test_a_busy_edge_meets_no_limit() -> None:
 
 
 async def test_many_pins_at_once_wait_for_right_ones() -> None:
-    watch, gate = EdgeWatch(EdgeLimits(tries_at_once=500)), asyncio.Event()
+    watch, gate = EdgeLimiter(EdgeLimits(tries_at_once=500)), asyncio.Event()
     request, response = paid(400, 0, 1_000, PaymentStatus.PIN_WRONG)
 
     async def later(_: Any, __: Any) -> Any:
@@ -201,7 +201,7 @@ async def test_one_customer_who_mistypes_all_day_does_not_stop_the_edge(books: B
 
 
 async def test_a_phone_that_guesses_at_many_accounts_is_refused_instead_of_the_edge() -> None:
-    watch, compared = EdgeWatch(EdgeLimits(wrong_pins=edge_limits.GUESSES_PER_PHONE_MAX + 1)), []
+    watch, compared = EdgeLimiter(EdgeLimits(wrong_pins=edge_limits.GUESSES_PER_PHONE_MAX + 1)), []
 
     async def wrong(request: Any, _: Any) -> Any:
         compared.append(request.from_msisdn)

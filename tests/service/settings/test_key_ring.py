@@ -23,7 +23,7 @@ from node.service.outputs.callbacks.signing import next_salts, signing_keys
 from node.service.payments.view import LedgerView
 from node.service.products.vouchers.orders import secret_of
 from node.service.settings.key_ring import KEY, ON_ITS_WAY_S, PIN_KEY_FINGERPRINT
-from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyWatch
+from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyCheck
 from tests.service.api_keys import test_servicer as api_keys
 from tests.service.leader import Leader
 from tests.service.one_node import PIN_KEY, OneNode
@@ -78,7 +78,7 @@ async def test_a_successor_waits_for_all_nodes_and_then_ends_one_without_it(
 ) -> None:
     bring_into_force(node, PIN_KEY)  # as in a backup of before, too
     leader = Leader(node)
-    ahead, behind = (PinKeyWatch(node.store, keys, tmp_path / "pin.key") for keys in (key_file, PIN_KEY))
+    ahead, behind = (PinKeyCheck(node.store, keys, tmp_path / "pin.key") for keys in (key_file, PIN_KEY))
     assert not await runner(node, ahead, leader, all_same=False).look()
     ahead.check()
     behind.check()

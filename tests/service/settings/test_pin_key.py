@@ -16,8 +16,8 @@ from node.service.settings.pin_key import (
     KEY,
     REPLACES_LOST,
     KeyFileError,
+    PinKeyCheck,
     PinKeyRunner,
-    PinKeyWatch,
     fingerprint_of,
     read_keys,
 )
@@ -62,11 +62,11 @@ def test_a_missing_key_is_named(tmp_path: Path) -> None:
 OTHER_KEY = b"o" * 32
 
 
-def watch(node: OneNode, key: bytes, folder: Path) -> PinKeyWatch:
-    return PinKeyWatch(node.store, key, folder / "pin.key")
+def watch(node: OneNode, key: bytes, folder: Path) -> PinKeyCheck:
+    return PinKeyCheck(node.store, key, folder / "pin.key")
 
 
-def runner(node: OneNode, watched: PinKeyWatch, leader: Leader, *, all_same: bool = True) -> PinKeyRunner:
+def runner(node: OneNode, watched: PinKeyCheck, leader: Leader, *, all_same: bool = True) -> PinKeyRunner:
     return PinKeyRunner(
         node, node.store, leader.admission, watched, lambda _: all_same, lambda: leader.pipeline.processor.pin_was_right
     )

@@ -11,7 +11,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1 import callbacks_pb2_grpc
 
 from node.service.api_keys.limits import BUSINESS_FORM
-from node.service.outputs.callbacks.dispatch import Dispatch, Surroundings
+from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.service.outputs.callbacks.limits import CLAIM_WAIT_S
 from node.service.outputs.callbacks.validations import Validations
 from node.service.rpc.errors import InvalidRequestError
@@ -20,18 +20,18 @@ from node.service.rpc.guard import Guard
 
 class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
     def __init__(
-        self, around: Surroundings, guard: Guard, dispatch: Callable[[], Dispatch], validations: Validations
+        self, shared: CallbackContext, guard: Guard, dispatch: Callable[[], Dispatcher], validations: Validations
     ) -> None:
-        self._around, self._guard, self._dispatch, self._validations = around, guard, dispatch, validations
+        self._shared, self._guard, self._dispatch, self._validations = shared, guard, dispatch, validations
 
     async def ClaimParcels(self, request: pb.ClaimParcelsRequest, context: Any) -> pb.ClaimParcelsResponse:
         async with self._guard.call("ClaimParcels", context, leader_only=True):
-            self._around.metrics.claims.inc()
+            self._shared.metrics.claims.inc()
             with suppress(TimeoutError):
                 async with asyncio.timeout(CLAIM_WAIT_S):
                     while not (parcels := self._parcels(request)):
-                        self._around.has_news.clear()
-                        await self._around.has_news.wait()
+                        self._shared.has_news.clear()
+                        await self._shared.has_news.wait()
             return pb.ClaimParcelsResponse(parcels=parcels)
 
     def _parcels(self, request: pb.ClaimParcelsRequest) -> list[pb.Parcel]:

@@ -14,7 +14,7 @@ from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.operations import stored as operations
 from node.service.outputs.callbacks import records
 from node.service.outputs.callbacks.causes import Cause, Causes
-from node.service.outputs.callbacks.draft import Draft, is_skipped, is_success, waits_for
+from node.service.outputs.callbacks.draft import DeliveryDraft, is_skipped, is_success, waits_for
 from node.service.outputs.callbacks.limits import (
     ATTEMPT_S,
     CLAIM_BYTES_MAX,
@@ -42,8 +42,8 @@ GATHER_S = 0.02  # the polling interval for a busy log
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
-    """The dependencies of `Dispatch` that outlive a leadership term."""
+class CallbackContext:
+    """The dependencies of `Dispatcher` that outlive a leadership term."""
 
     view: LedgerView
     admission: Admission
@@ -54,18 +54,18 @@ class Surroundings:
     has_news: asyncio.Event  # wakes the waiting ClaimParcels calls
 
 
-class Dispatch:
+class Dispatcher:
     """Hands due callbacks to edges and records their results, for one leadership term."""
 
-    def __init__(self, around: Surroundings, term: int) -> None:
-        self._around, self._view, self._store = around, around.view, around.view.store
+    def __init__(self, shared: CallbackContext, term: int) -> None:
+        self._shared, self._view, self._store = shared, shared.view, shared.view.store
         self._term = term
         self.schedule = Schedule(self._store)
-        self.writer = DeliveryWriter(around.view, around.admission, term, self._on_written)
-        self._intake = Intake(self._store, around.causes, self.schedule, self.writer)
+        self.writer = DeliveryWriter(shared.view, shared.admission, term, self._on_written)
+        self._intake = Intake(self._store, shared.causes, self.schedule, self.writer)
 
     def leads(self) -> bool:
-        return self._around.admission.ready_term == self._term
+        return self._shared.admission.ready_term == self._term
 
     async def run(self) -> None:
         """Dispatch until the term ends, and then raise an ExceptionGroup of ServiceErrors."""
@@ -78,7 +78,7 @@ class Dispatch:
             for outbox in page:
                 if outbox.value.spans:
                     self.schedule.outbox(outbox.key)
-            self._around.has_news.set()
+            self._shared.has_news.set()
             await asyncio.sleep(0)
 
     async def _follow(self) -> None:
@@ -90,7 +90,7 @@ class Dispatch:
             is_catching_up = self._intake.position < self._store.applied_position and not self.writer.is_behind
             await asyncio.sleep(0 if is_catching_up else GATHER_S)
             if self._intake.position > self._store.applied_position:
-                await self._around.applied.wait(self._intake.position, IDLE_S)
+                await self._shared.applied.wait(self._intake.position, IDLE_S)
         raise NotAppliedError("this node's term as leader has ended")
 
     def look(self) -> None:
@@ -98,16 +98,16 @@ class Dispatch:
         self.schedule.pass_time(self._view.time_ns())
         self._announce()
 
-    def _on_written(self, draft: Draft) -> None:
+    def _on_written(self, draft: DeliveryDraft) -> None:
         for queue in draft.pages:
             queue.stored_end_page = queue.end_page
             self.schedule.line_up(queue.receiver)
-        self._around.metrics.count_ended(draft.ended)
+        self._shared.metrics.count_ended(draft.ended)
         self._announce()
 
     def _announce(self) -> None:
         if self.schedule.may_have_due:
-            self._around.has_news.set()
+            self._shared.has_news.set()
 
     def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
         now_ns, size, parcels = self._view.time_ns(), 0, []
@@ -116,7 +116,7 @@ class Dispatch:
             business = item.queue.receiver.outbox.business
             delivery = records.DELIVERY.read_or_empty(self._store, records.delivery_key(business, item.number))
             if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
-                self.writer.add(partial(Draft.withhold, item=item))
+                self.writer.add(partial(DeliveryDraft.withhold, item=item))
                 continue
             parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, keys_of(business))
             parcels.append(parcel)
@@ -129,7 +129,7 @@ class Dispatch:
         parcel.ticket.CopyFrom(ticket)  # Passing these to the constructor would serialise and parse them.
         parcel.event.CopyFrom(event)
         if event.HasField("operation") and (operation := operations.read(self._store, event.operation.operation_id)):
-            self._around.show(operation)
+            self._shared.show(operation)
             parcel.event.operation.CopyFrom(operation)
         return parcel
 
@@ -155,16 +155,16 @@ class Dispatch:
         if not is_slow:  # After a 410, send nothing more until the URL's deactivation is logged.
             self._announce()
 
-    def _note(self, report: pb.Report, item: Item | None, draft: Draft) -> None:
+    def _note(self, report: pb.Report, item: Item | None, draft: DeliveryDraft) -> None:
         draft.note_attempt(self.schedule.outbox(report.ticket.business), report.ticket, report.attempt)
         if item is not None:
             draft.settle(item)
 
     def resend(self, business: str, number: int, url: str) -> None:
-        self.writer.add(partial(Draft.resend, outbox=self.schedule.outbox(business), number=number, url=url))
+        self.writer.add(partial(DeliveryDraft.resend, outbox=self.schedule.outbox(business), number=number, url=url))
 
     def keep(self, business: str, delivery: pb.Delivery) -> None:
-        self.writer.add(partial(Draft.add, outbox=self.schedule.outbox(business), delivery=delivery))
+        self.writer.add(partial(DeliveryDraft.add, outbox=self.schedule.outbox(business), delivery=delivery))
 
 
 class Intake:
@@ -194,10 +194,10 @@ class Intake:
                     self._unmarked = 0
             self.position, self._offset = batch.position + 1, 0
         if self._unmarked > UNMARKED_ENTRIES_MAX:
-            self._writer.add(partial(Draft.mark, position=self.position))
+            self._writer.add(partial(DeliveryDraft.mark, position=self.position))
             self._unmarked = 0
 
-    def _queue(self, position: int, cause: Cause, draft: Draft) -> None:
+    def _queue(self, position: int, cause: Cause, draft: DeliveryDraft) -> None:
         draft.add(self._schedule.outbox(cause.business), cause.delivery)
         draft.mark(position, cause.offset + 1)
 

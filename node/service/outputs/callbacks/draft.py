@@ -43,7 +43,7 @@ def shortened(attempt: pb.Attempt) -> pb.Attempt:
     )  # fmt: skip
 
 
-class Draft(Transaction):
+class DeliveryDraft(Transaction):
     """A transaction over callback deliveries and their queues."""
 
     COMMAND_BYTES = 256  # a generous share of an entry, which also covers pages and outboxes

@@ -15,7 +15,7 @@ from node.service.outputs.callbacks.records import DELIVERY, OUTBOX, delivery_ke
 from node.storage.books.ledger_store import LedgerStore
 
 
-class History:
+class DeliveryHistory:
     def __init__(self, store: LedgerStore, business: str, key: Key | None) -> None:
         """An operator passes no key, and may see all deliveries."""
         self._store, self._business, self._key = store, business, key

@@ -18,8 +18,8 @@ from node.service.api_keys.limits import BUSINESS_FORM
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.outputs.callbacks import limits, records
-from node.service.outputs.callbacks.dispatch import Dispatch, Surroundings
-from node.service.outputs.callbacks.history import History
+from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
+from node.service.outputs.callbacks.history import DeliveryHistory
 from node.service.outputs.callbacks.registrations import MERCHANTS, ONE_URL_FOR_BOTH, Registrations, has_one_url
 from node.service.outputs.callbacks.signing import next_salts, signing_secrets
 from node.service.rpc.auth import person_of, role_of
@@ -39,10 +39,10 @@ class _Caller(NamedTuple):
 
 class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     def __init__(
-        self, around: Surroundings, keys: Keys, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
-        dispatch: Callable[[], Dispatch],
+        self, shared: CallbackContext, keys: Keys, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
+        dispatch: Callable[[], Dispatcher],
     ) -> None:  # fmt: skip
-        self._view, self._store, self._admission = around.view, around.view.store, around.admission
+        self._view, self._store, self._admission = shared.view, shared.view.store, shared.admission
         self._keys, self._registrations = keys, registrations
         self._barrier, self._guard, self._dispatch = barrier, guard, dispatch
 
@@ -169,8 +169,8 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         owned = self._keys.business_account(account)
         return owned.has_validation if owned is not None else False
 
-    def _history(self, caller: _Caller) -> History:
-        return History(self._store, caller.business, caller.key)
+    def _history(self, caller: _Caller) -> DeliveryHistory:
+        return DeliveryHistory(self._store, caller.business, caller.key)
 
     def _check_account(self, caller: _Caller, account: int) -> None:
         is_bound = caller.key is None or parties.own_account(caller.key, account) is not None

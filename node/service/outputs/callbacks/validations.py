@@ -21,7 +21,7 @@ from node.ledger.statuses import PaymentKind
 from node.service.operations import stored as operations
 from node.service.operations.payment_orders import content_hash_of
 from node.service.outputs.callbacks import limits, records
-from node.service.outputs.callbacks.dispatch import Dispatch, Surroundings
+from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.service.outputs.callbacks.draft import shortened
 from node.service.outputs.callbacks.registrations import MERCHANTS, RETURNS, Registrations, incoming_between
 from node.service.outputs.callbacks.signing import signing_keys
@@ -36,7 +36,7 @@ _REPORT_S = 0.25  # extra time for the edge to report a receiver's timeout
 
 
 @dataclass(frozen=True, slots=True)
-class _Question:
+class _PendingValidation:
     parcel: pb.Parcel
     report: asyncio.Future[pb.Report]
     end_s: float  # the deadline, by the event loop's clock
@@ -46,14 +46,14 @@ class Validations:
     """Sends validation requests to payees through the edges, and awaits their verdicts."""
 
     def __init__(
-        self, around: Surroundings, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
-        dispatch: Callable[[], Dispatch],
+        self, shared: CallbackContext, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
+        dispatch: Callable[[], Dispatcher],
     ) -> None:  # fmt: skip
-        self._around, self._view, self._registrations = around, around.view, registrations
+        self._shared, self._view, self._registrations = shared, shared.view, registrations
         self._barrier, self._guard, self._dispatch = barrier, guard, dispatch
         self._loop = asyncio.get_running_loop()
-        self._open: dict[bytes, _Question] = {}
-        self._unclaimed: dict[bytes, _Question] = {}
+        self._open: dict[bytes, _PendingValidation] = {}
+        self._unclaimed: dict[bytes, _PendingValidation] = {}
         self._open_of: Counter[str] = Counter()
 
     def may_ask(self, account: int) -> bool:
@@ -85,7 +85,7 @@ class Validations:
             return registration.accepts_by_default
         if report.verdict.accepted and report.verdict.payee_reference:
             kept = pb.Verdict(payee_reference=report.verdict.payee_reference[: limits.TEXT_KEPT_CHARACTERS_MAX])
-            await self._around.admission.submit(commands=[records.VERDICT.put(event.validation.payment_id, kept)])
+            await self._shared.admission.submit(commands=[records.VERDICT.put(event.validation.payment_id, kept)])
         return report.verdict.accepted
 
     def _event(self, order: Order, registration: pb.Registration) -> pb.Event:
@@ -120,10 +120,10 @@ class Validations:
             )
         ticket = pb.Ticket(business=business, validation_id=os.urandom(16))
         parcel = pb.Parcel(ticket=ticket, event=event, signing_keys=signing_keys(self._view, business))
-        question = _Question(parcel, self._loop.create_future(), self._loop.time() + limits.VALIDATION_S)
+        question = _PendingValidation(parcel, self._loop.create_future(), self._loop.time() + limits.VALIDATION_S)
         self._open[ticket.validation_id] = self._unclaimed[ticket.validation_id] = question
         self._open_of[business] += 1
-        self._around.has_news.set()
+        self._shared.has_news.set()
         try:
             await asyncio.wait([question.report], timeout=limits.VALIDATION_CLAIM_S)
             if ticket.validation_id not in self._unclaimed:
@@ -149,7 +149,7 @@ class Validations:
         delivery.last_attempt.CopyFrom(shortened(report.attempt))
         with suppress(NotAppliedError):  # A new leader accepts payments before it starts dispatching callbacks.
             self._dispatch().keep(business, delivery)
-        self._around.metrics.validations.labels(outcome).inc()
+        self._shared.metrics.validations.labels(outcome).inc()
 
     def parcels(self) -> list[pb.Parcel]:
         """Return the unclaimed validation requests, regardless of the edge's capacity, because payers are waiting."""

@@ -12,7 +12,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from node.service.api_keys.keys import Keys
 from node.service.outputs.callbacks.causes import Causes
 from node.service.outputs.callbacks.courier_servicer import CourierServicer
-from node.service.outputs.callbacks.dispatch import Dispatch, Surroundings
+from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.service.outputs.callbacks.metrics import CallbackMetrics
 from node.service.outputs.callbacks.registrations import Registrations
 from node.service.outputs.callbacks.servicer import CallbacksServicer
@@ -35,20 +35,20 @@ class Callbacks:
         self._guard = guard
         applied = AppliedSignal(lambda: view.store.applied_position)
         admission.on_applied = applied.wake
-        self._dispatch: Dispatch | None = None
+        self._dispatch: Dispatcher | None = None
         registrations, metrics = Registrations(view, keys), CallbackMetrics(guard.registry)
         metrics.pending.set_function(lambda: dispatch.schedule.pending if (dispatch := self._dispatch) else 0)
-        around = Surroundings(view, admission, applied, Causes(view, registrations), show, metrics, asyncio.Event())
-        self._around = around
-        self.validations = Validations(around, registrations, barrier, guard, self.dispatch)
-        self.courier = CourierServicer(around, guard, self.dispatch, self.validations)
-        self.servicer = CallbacksServicer(around, keys, registrations, barrier, guard, self.dispatch)
+        shared = CallbackContext(view, admission, applied, Causes(view, registrations), show, metrics, asyncio.Event())
+        self._shared = shared
+        self.validations = Validations(shared, registrations, barrier, guard, self.dispatch)
+        self.courier = CourierServicer(shared, guard, self.dispatch, self.validations)
+        self.servicer = CallbacksServicer(shared, keys, registrations, barrier, guard, self.dispatch)
 
     def add_to(self, server: Any) -> None:
         callbacks_pb2_grpc.add_CourierServiceServicer_to_server(self.courier, server)
         callbacks_pb2_grpc.add_CallbacksServiceServicer_to_server(self.servicer, server)
 
-    def dispatch(self) -> Dispatch:
+    def dispatch(self) -> Dispatcher:
         """Return the current term's dispatcher.
 
         Raise NotAppliedError if this node is not the leader or has none yet.
@@ -60,12 +60,12 @@ class Callbacks:
 
     async def run(self) -> None:
         while True:
-            if term := self._around.admission.ready_term:
+            if term := self._shared.admission.ready_term:
                 await self._lead(term)
             await asyncio.sleep(FOLLOWER_PAUSE_S)
 
     async def _lead(self, term: int) -> None:
-        self._dispatch = Dispatch(self._around, term)
+        self._dispatch = Dispatcher(self._shared, term)
         try:
             await self._dispatch.run()
         except ExceptionGroup as group:
@@ -74,4 +74,4 @@ class Callbacks:
                 raise others.exceptions[0] from None  # The node recognises damaged storage by the error's class.
         finally:
             self._dispatch = None
-            self._around.has_news.set()
+            self._shared.has_news.set()

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 from node.ledger.history import BrokenHistoryError
-from node.service.outputs.callbacks.draft import Draft
+from node.service.outputs.callbacks.draft import DeliveryDraft
 from node.service.outputs.callbacks.limits import PAGE_DELIVERIES_MAX, UNWRITTEN_CHANGES_MAX, WRITE_BYTES_MAX
 from node.service.payments.view import LedgerView
 from node.service.records.writer import Writer
@@ -21,8 +21,10 @@ FULL_PAUSE_S = 0.2
 LINGER_S = 0.05  # how long a change that is not urgent waits for others to share its log entry
 
 
-class DeliveryWriter(Writer[Draft]):
-    def __init__(self, view: LedgerView, admission: Admission, term: int, on_written: Callable[[Draft], None]) -> None:
+class DeliveryWriter(Writer[DeliveryDraft]):
+    def __init__(
+        self, view: LedgerView, admission: Admission, term: int, on_written: Callable[[DeliveryDraft], None]
+    ) -> None:
         super().__init__(admission, term)
         self._view, self._on_written = view, on_written
         self._waiting = 0  # the changes that no transaction has taken yet
@@ -33,7 +35,7 @@ class DeliveryWriter(Writer[Draft]):
     def is_behind(self) -> bool:
         return self._waiting >= UNWRITTEN_CHANGES_MAX
 
-    def add(self, change: Callable[[Draft], None], *, is_urgent: bool = True) -> None:
+    def add(self, change: Callable[[DeliveryDraft], None], *, is_urgent: bool = True) -> None:
         self._enqueue((change,))
         self._waiting += 1
         if is_urgent or self._waiting >= PAGE_DELIVERIES_MAX:
@@ -68,7 +70,7 @@ class DeliveryWriter(Writer[Draft]):
             self._has_progressed.set()
 
     async def _write(self) -> None:
-        draft = Draft(self._view.store, self._view.time_ns())
+        draft = DeliveryDraft(self._view.store, self._view.time_ns())
         taken = [call for call in self._run_queued(draft, WRITE_BYTES_MAX) if call.results]
         self._waiting -= len(taken)
         commands = draft.close()

@@ -21,9 +21,9 @@ from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, KINDS
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
-from node.service.outputs.feed import plain, whole
-from node.service.outputs.feed.allowance import can_send_minor
+from node.service.outputs.feed import brief_events, full_events
 from node.service.outputs.feed.notices import notices_in
+from node.service.outputs.feed.remaining_limit import can_send_minor
 from node.service.outputs.feed.shards import WHOLE, Shard
 from node.service.payments import manual_debits
 from node.service.payments.history import id_of
@@ -48,7 +48,7 @@ class Page:
     position: int
     offset: int
     events: list[feed_pb2.Event] = field(default_factory=list)
-    rows: list[whole.Row] = field(default_factory=list)
+    rows: list[full_events.Row] = field(default_factory=list)
 
     @property
     def room(self) -> int:
@@ -131,7 +131,9 @@ class FeedReader:
         if not offsets:
             return
         quick = (
-            plain.brief_payments(self._store, opened, offsets) if brief else whole.payments(self._view, opened, offsets)
+            brief_events.brief_payments(self._store, opened, offsets)
+            if brief
+            else full_events.payments(self._view, opened, offsets)
         )
         for offset, made in zip(offsets, quick, strict=True):
             event = made if made is not None else self._special_payment(opened, offset)
@@ -143,7 +145,7 @@ class FeedReader:
         offsets = shard.payments_in(opened.entry.payments, page.offset)[: page.room]
         if not offsets:
             return
-        for offset, row in zip(offsets, whole.rows(self._view, opened, offsets), strict=True):
+        for offset, row in zip(offsets, full_events.rows(self._view, opened, offsets), strict=True):
             if row is None:
                 page.events.append(self._special_payment(opened, offset))
             else:
@@ -164,7 +166,7 @@ class FeedReader:
     def _transfers(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
         base, kinds = len(opened.entry.payments), _kinds_of_legs(opened)
         begin = max(first - base, 0)
-        for offset, message in enumerate(plain.transfers(opened, begin), begin):
+        for offset, message in enumerate(brief_events.transfers(opened, begin), begin):
             kind = kinds.get(offset, 0)
             if message is None:
                 message, kind = self._special(stored_transfer(opened, offset), kind)

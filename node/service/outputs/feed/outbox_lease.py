@@ -46,7 +46,7 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         self._progress: dict[Shard, StoredProgress] = {}
         self._turn = asyncio.Lock()
         self._writing: asyncio.Task[Any] | None = None
-        self._term, self._shares = 0, Shares(monotonic())
+        self._term, self._shares = 0, ShardBalancer(monotonic())
         self._sequences: dict[Shard, int] = {}
 
     async def HoldLease(self, request: HoldLeaseRequest, context: Any) -> HoldLeaseResponse:
@@ -61,7 +61,7 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
             if term != self._barrier.term:
                 raise NotAppliedError("the leader has changed; nothing was applied")
             if term != self._term:
-                self._term, self._shares, self._sequences = term, Shares(self._monotonic()), {}
+                self._term, self._shares, self._sequences = term, ShardBalancer(self._monotonic()), {}
             name = person_of(context.auth_context()).encode()[:AUTHOR_BYTES_MAX].decode(errors="ignore")
             return await self._answer(request, shard, name)
 
@@ -154,13 +154,13 @@ def _check(request: HoldLeaseRequest) -> None:
 
 
 @dataclass(slots=True)
-class _Heard:
+class _LiveOutbox:
     count: int  # the outbox's configured number of shards
     first_s: float
     last_s: float
 
 
-class Shares:
+class ShardBalancer:
     """Tracks, in the leader's memory, when the SMS outbox leases expire and which outboxes are alive.
 
     The leader uses this to spread the shards evenly over the outboxes. It reads no clock; time is an argument.
@@ -169,12 +169,12 @@ class Shares:
     def __init__(self, began_s: float) -> None:
         self._first_ends_s = began_s + OUTBOX_LEASE_S  # the expiry of leases that this leader has not renewed
         self._ends_s: dict[Shard, float] = {}
-        self._heard: dict[bytes, _Heard] = {}
+        self._heard: dict[bytes, _LiveOutbox] = {}
 
     def hear(self, caller: bytes, count: int, now_s: float) -> None:
         known = self._heard.get(caller)
         self._heard = {one: heard for one, heard in self._heard.items() if now_s - heard.last_s <= OUTBOX_HEARD_S}
-        self._heard[caller] = _Heard(count, known.first_s if known else now_s, now_s)
+        self._heard[caller] = _LiveOutbox(count, known.first_s if known else now_s, now_s)
 
     def forget(self, caller: bytes) -> None:
         """Stop counting an outbox that may be shutting down, so that the others' share of shards grows at once."""

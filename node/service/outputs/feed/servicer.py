@@ -19,8 +19,8 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from node.consensus.contract import Consensus
 from node.service.limits import FEED_FOLLOWERS_MAX, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
 from node.service.outputs.feed.events import FeedReader, Page
+from node.service.outputs.feed.full_events import as_columns
 from node.service.outputs.feed.shards import shard_of
-from node.service.outputs.feed.whole import as_columns
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import role_of
 from node.service.rpc.errors import AheadOfLogError, NotAppliedError

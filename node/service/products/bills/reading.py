@@ -46,7 +46,7 @@ class Bills:
         else:
             accounts = await self._all_paybills()
         currencies = {own.currency for own in key.accounts}
-        billers, count = await paging.cut((self._biller(one, currencies) for one in accounts), request.window)
+        billers, count = await paging.page_of((self._biller(one, currencies) for one in accounts), request.window)
         return pb.ListBillersResponse(billers=billers, **count)
 
     async def _all_paybills(self) -> list[int]:
@@ -74,7 +74,7 @@ class Bills:
 
     async def list_bills(self, key: Key, request: pb.ListBillsRequest) -> pb.ListBillsResponse:
         parties.require(key, RIGHT_READ, RIGHT_COLLECT)
-        bills, count = await paging.cut(self._bills(key, request, request.window), request.window)
+        bills, count = await paging.page_of(self._bills(key, request, request.window), request.window)
         async for bill in paging.paced(bills):
             async for payment in paging.paced(self._payments(bill, _EVER)):
                 if self._view.past.moved(payment):
@@ -130,5 +130,5 @@ class Bills:
         reader = bill.biller if account_lookup.may_read(view, key, bill.biller.account_number) else bill.customer
         statement = Statement(view, key, reader.account_number)
         found = (statement.of_moves(moves_of(view, payment)) for payment in self._payments(bill, window))
-        lines, count = await paging.cut(found, window)
+        lines, count = await paging.page_of(found, window)
         return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in paging.paced(lines)], **count)

@@ -15,13 +15,13 @@ from node.service.limits import BATCH_ROW_BYTES_MAX, BATCH_START_DAYS_MAX, BULK_
 from node.service.operations import parties
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next, OrderKind
-from node.service.operations.lifecycle import Round
+from node.service.operations.lifecycle import OperationBatch
 from node.service.operations.operations import Operations
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.bulk import api_rows
 from node.service.products.bulk.api_paying import PartPayer, keep_references, progress_of
-from node.service.products.bulk.api_reading import described, submitting
+from node.service.products.bulk.api_reading import batch_operation, described
 from node.service.products.bulk.api_rows import API_BATCH, API_BATCH_PART
 from node.service.products.bulk.engine import Engine
 
@@ -64,7 +64,7 @@ class SubmitBatchKind(OrderKind):
         """
         part = api_rows.read_part(draft, operation, number)
         if part is None:
-            part = api_rows.judged(self._view, key, submitted, operation.account_number, repeated)
+            part = api_rows.validated_part(self._view, key, submitted, operation.account_number, repeated)
             draft.append(API_BATCH_PART, api_rows.part_key(operation, number), part)
         return part
 
@@ -130,16 +130,16 @@ class DecideBatchKind(OrderKind):
         if answer.HasField("refusal"):
             raise RefusedError(answer.refusal.reason, "batch_id", answer.refusal.sentence)
 
-    def _decide_in(self, key: Key, operation: pb.Operation, draft: Round) -> pb.Answer:
+    def _decide_in(self, key: Key, operation: pb.Operation, draft: OperationBatch) -> pb.Answer:
         order = operation.order.decide_batch
         decision = pb.DECISION_APPROVE if order.approve else pb.DECISION_REJECT
-        operation_id = submitting(draft, key, order.batch_id).operation_id
+        operation_id = batch_operation(draft, key, order.batch_id).operation_id
         try:
             return self._operations.decide_in(draft, operation_id, decision, key.holder, key)
         except RefusedError as error:
             raise RefusedError(error.refusal.reason, "batch_id", error.refusal.sentence) from None
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
-        decided = submitting(draft, key, operation.order.decide_batch.batch_id)
+        decided = batch_operation(draft, key, operation.order.decide_batch.batch_id)
         operation.state, operation.account_number = pb.STATE_COMPLETED, decided.account_number
         operation.batch.CopyFrom(described(draft, decided))

@@ -20,7 +20,7 @@ from node.service.products.bulk.batches import Batches
 from node.service.products.bulk.repeats import repeats_of
 
 
-def submitting(draft: Draft, key: Key, batch_id: str) -> Operation:
+def batch_operation(draft: Draft, key: Key, batch_id: str) -> Operation:
     """Return the operation that submitted the batch. Raise RefusedError if the key has no such batch."""
     operation = draft.operation(id_in(batch_id))
     if operation is None or not operation.order.HasField("submit_batch") or not parties.concerns(key, operation):
@@ -44,13 +44,13 @@ def described(draft: Draft, operation: Operation) -> pb.PayoutBatch:
 
 async def get_batch(view: LedgerView, key: Key, request: pb.GetPayoutBatchRequest) -> pb.GetPayoutBatchResponse:
     draft = Draft(view.store, view.time_ns())
-    operation = submitting(draft, key, request.batch_id)
+    operation = batch_operation(draft, key, request.batch_id)
     if operation.key_id != key.key_id:
         parties.require(key, RIGHT_READ, RIGHT_APPROVE)
     response = pb.GetPayoutBatchResponse(batch=described(draft, operation))
     if request.with_paid or request.with_rejected or request.with_waiting:
         wanted = (row if _is_wanted(request, row) else None for row in rows_of(draft, operation))
-        rows, count = await paging.cut(wanted, request.window, counted_max=operation.batch.rows)
+        rows, count = await paging.page_of(wanted, request.window, counted_max=operation.batch.rows)
         response.MergeFrom(pb.GetPayoutBatchResponse(rows=rows, **count))
     if request.with_repeats and response.batch.state == pb.PAYOUT_BATCH_STATE_SUBMITTED:
         for one in await asyncio.to_thread(repeats_of, view, Batches(view.store, view), operation):

@@ -93,7 +93,9 @@ def _likeness(row: BatchRow) -> tuple[int, int, str]:
     return row.payee.account_number, row.amount_minor, " ".join(row.reference.casefold().split())
 
 
-def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int, repeated: RepeatedRows) -> StoredBatchPart:
+def validated_part(
+    view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int, repeated: RepeatedRows
+) -> StoredBatchPart:
     """Validate one part's rows, and mark the invalid ones. `payer` is the account of earlier accepted rows, or 0."""
     part = StoredBatchPart(rows=rows)
     for index, row in enumerate(part.rows):

@@ -32,7 +32,7 @@ from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.documents import BATCH, StoredRow, part_key, rows_in
 from node.service.products.bulk.engine import TERMS, Payout, unused
-from node.service.products.bulk.time_slices import Turns
+from node.service.products.bulk.time_slices import TimeSlicer
 from node.service.records.record_type import RecordVersion
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
@@ -44,7 +44,7 @@ _LISTED_AT_ONCE = 32
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class BatchHeader:
     """A stored batch's header and decision, without its rows."""
 
     batch: bulk_pb2.Batch
@@ -53,12 +53,12 @@ class Stored:
     decision: RecordVersion[bytes] | None
 
 
-def find_batch(store: LedgerStore, batch_id: str) -> Stored | None:
+def find_batch(store: LedgerStore, batch_id: str) -> BatchHeader | None:
     header = BATCH.newest(store, batch_id) if ID_FORM.fullmatch(batch_id) else None
     return _stored(store, header) if header is not None else None
 
 
-def list_batches(store: LedgerStore, after: str = "") -> Iterator[Stored]:
+def list_batches(store: LedgerStore, after: str = "") -> Iterator[BatchHeader]:
     """Yield the batches in the order of their IDs."""
     while page := BATCH.page(store, after, _LISTED_AT_ONCE):
         yield from (_stored(store, one) for one in page if "/" not in one.key)
@@ -66,7 +66,7 @@ def list_batches(store: LedgerStore, after: str = "") -> Iterator[Stored]:
         after = f"{batch_id}/~" if is_part else batch_id  # skips the batch's remaining parts
 
 
-def _stored(store: LedgerStore, header: RecordVersion[bytes]) -> Stored:
+def _stored(store: LedgerStore, header: RecordVersion[bytes]) -> BatchHeader:
     body, decision = json.loads(header.body), BATCH.newest(store, f"{header.key}/decision")
     batch = bulk_pb2.Batch(
         batch_id=header.key, state=bulk_pb2.BATCH_STATE_SUBMITTED, payer=body["payer"], currency=body["currency"],
@@ -76,7 +76,7 @@ def _stored(store: LedgerStore, header: RecordVersion[bytes]) -> Stored:
     if decision is not None:  # the header is never replaced, so the decision is for this digest
         batch.state = _STATES[json.loads(decision.body)["decision"]]
         batch.checker, batch.decide_time_ns = decision.author, decision.timestamp_ns
-    return Stored(batch, body["payer"].partition(":")[2], body["parts"], decision)
+    return BatchHeader(batch, body["payer"].partition(":")[2], body["parts"], decision)
 
 
 def row_id(batch_id: str, row: int | str, refused: int = 0) -> int:
@@ -85,7 +85,7 @@ def row_id(batch_id: str, row: int | str, refused: int = 0) -> int:
     )
 
 
-class Tries(Struct, frozen=True, gc=False):
+class RowAttempts(Struct, frozen=True, gc=False):
     """The state of the attempts to pay one row."""
 
     payment_id: int  # the payment that paid the row, or else the ID of the next attempt
@@ -103,7 +103,7 @@ class Batches:
         self._payments = StoredPayments(view)
         self._rows: dict[str, list[StoredRow]] = {}  # a cache of recently used batches
 
-    def find(self, batch_id: str) -> Stored | None:
+    def find(self, batch_id: str) -> BatchHeader | None:
         return find_batch(self.store, batch_id)
 
     def payer_account(self, batch: bulk_pb2.Batch | bulk_pb2.SubmitBatchRequest) -> int:
@@ -118,7 +118,7 @@ class Batches:
                 return
             yield part
 
-    def rows(self, stored: Stored) -> Sequence[StoredRow]:
+    def rows(self, stored: BatchHeader) -> Sequence[StoredRow]:
         """Return the batch's rows. Any thread may call this, because the cache is replaced and never modified."""
         rows = self._rows.get(stored.batch.batch_id)
         if rows is None:
@@ -126,7 +126,7 @@ class Batches:
             self._remember(stored.batch.batch_id, rows)
         return rows
 
-    async def read_rows(self, stored: Stored, turns: Turns) -> None:
+    async def read_rows(self, stored: BatchHeader, turns: TimeSlicer) -> None:
         """Load the batch's rows into the cache in small steps, so that a large batch does not delay other calls."""
         if stored.batch.batch_id not in self._rows:
             bodies = [part.body for part in self.parts(stored.batch.batch_id, stored.parts)]
@@ -139,15 +139,15 @@ class Batches:
             del kept[next(iter(kept))]
         self._rows = kept
 
-    def message(self, stored: Stored, number: int) -> bulk_pb2.Row:
+    def message(self, stored: BatchHeader, number: int) -> bulk_pb2.Row:
         payee, amount_minor, reference, corrects = self.rows(stored)[number - 1]
         return bulk_pb2.Row(row=number, payee=payee, amount_minor=amount_minor, reference=reference, corrects=corrects)
 
-    def origin(self, stored: Stored, number: int) -> str:
+    def origin(self, stored: BatchHeader, number: int) -> str:
         """Return a name that a row shares with all its corrections."""
         return self.rows(stored)[number - 1].corrects or f"{stored.batch.batch_id}/row-{number}"
 
-    def order(self, stored: Stored, number: int, tries: Tries) -> Order | PaymentStatus:
+    def order(self, stored: BatchHeader, number: int, tries: RowAttempts) -> Order | PaymentStatus:
         """Return the order that pays a row. The batch's approval replaces the PIN.
 
         The order locks the payee's account instead of the payer's, so that rows do not wait for each other.
@@ -167,7 +167,7 @@ class Batches:
             content_hash=content_hash(TERMS.kind, stored.payer, row.payee, row.amount_minor, currency, row.reference),
         )  # fmt: skip
 
-    def payouts(self, stored: Stored, tries: Mapping[int, Tries]) -> Iterator[tuple[int, Payout]]:
+    def payouts(self, stored: BatchHeader, tries: Mapping[int, RowAttempts]) -> Iterator[tuple[int, Payout]]:
         """Yield the rows whose payer, payee and reference are valid. For each of them, `order` finds no refusal."""
         rows, parties, currency = self.rows(stored), self._view.parties, stored.batch.currency
         ledger, payer = self._view.tariffs.ledger_of(currency), self.payer_account(stored.batch)
@@ -183,13 +183,13 @@ class Batches:
                     Payout(tried.payment_id, payer, payee, parties.name_of(payee), amount_minor, reference, content),
                 )
 
-    def first_tries(self, stored: Stored, numbers: Sequence[int]) -> Iterator[tuple[int, Payout]]:
+    def first_tries(self, stored: BatchHeader, numbers: Sequence[int]) -> Iterator[tuple[int, Payout]]:
         """Yield the rows that may take the fast path. A long reference must first be stored by `reference_commands`."""
         rows = self.rows(stored)
         short = [number for number in numbers if len(rows[number - 1].reference.encode()) <= REFERENCE_BYTES_MAX]
         return self.payouts(stored, self.untried(stored, short))
 
-    def orders(self, stored: Stored, tries: Mapping[int, Tries]) -> dict[int, Order | PaymentStatus]:
+    def orders(self, stored: BatchHeader, tries: Mapping[int, RowAttempts]) -> dict[int, Order | PaymentStatus]:
         """Return the same as `order` for each row, but faster."""
         valid, ledger = dict(self.payouts(stored, tries)), self._view.tariffs.ledger_of(stored.batch.currency)
         return {
@@ -197,7 +197,7 @@ class Batches:
             for number, one in tries.items()
         }
 
-    def reference_commands(self, stored: Stored, orders: Mapping[int, Order]) -> list[raft_pb2.Command]:
+    def reference_commands(self, stored: BatchHeader, orders: Mapping[int, Order]) -> list[raft_pb2.Command]:
         """Return the commands that store any references that are too long for a payment record and not yet stored."""
         rows = self.rows(stored)
         by_hash = {
@@ -210,17 +210,17 @@ class Batches:
             if not long_references.LONG_REFERENCE.version(self.store, key)
         ]
 
-    def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
+    def untried(self, stored: BatchHeader, numbers: Sequence[int]) -> dict[int, RowAttempts]:
         """Return the rows that correct no other row and have never been attempted."""
         batch_id, rows = stored.batch.batch_id, self.rows(stored)
         ids = {number: row_id(batch_id, number) for number in numbers if not rows[number - 1].corrects}
-        return {number: Tries(one, one, None, is_paid=False) for number, one in unused(self.store, ids).items()}
+        return {number: RowAttempts(one, one, None, is_paid=False) for number, one in unused(self.store, ids).items()}
 
-    def tries_of(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
+    def tries_of(self, stored: BatchHeader, numbers: Sequence[int]) -> dict[int, RowAttempts]:
         untried = self.untried(stored, numbers)
         return {number: untried.get(number) or self.tries(stored, number) for number in numbers}
 
-    def tries(self, stored: Stored, number: int) -> Tries:
+    def tries(self, stored: BatchHeader, number: int) -> RowAttempts:
         batch_id, past = stored.batch.batch_id, self._view.past
         if (paid := self._paid_at_first_try(stored, number)) is not None:
             return paid
@@ -229,30 +229,30 @@ class Batches:
         refused, last = 0, None
         while (tried := past.payment(own_id := row_id(batch_id, number, refused))) is not None:
             if moved is not None and payment_id_of(moved) == own_id:
-                return Tries(own_id, first_id, None, is_paid=True)
+                return RowAttempts(own_id, first_id, None, is_paid=True)
             # Otherwise an unrelated payment has taken the ID.
             last = tried if int(tried.record["kind"]) == TERMS.kind else last
             refused += 1
         if moved is not None:
-            return Tries(payment_id_of(moved), first_id, None, is_paid=True, is_paid_elsewhere=True)
+            return RowAttempts(payment_id_of(moved), first_id, None, is_paid=True, is_paid_elsewhere=True)
         outcome = self._payments.described(last).outcome if last is not None else None
-        return Tries(own_id, first_id, outcome, is_paid=False)
+        return RowAttempts(own_id, first_id, outcome, is_paid=False)
 
-    def _paid_at_first_try(self, stored: Stored, number: int) -> Tries | None:
+    def _paid_at_first_try(self, stored: BatchHeader, number: int) -> RowAttempts | None:
         """Return the row's state if its first attempt paid it, else None. This common case needs only one record."""
         own_id = row_id(stored.batch.batch_id, number)
         found = None if self.rows(stored)[number - 1].corrects else self._view.past.payment(own_id)
         if found is None or int(found.record["kind"]) != TERMS.kind or not self._view.past.moved(found):
             return None
         first_leg = int(found.transfers["id_lo"][0]), int(found.transfers["id_hi"][0])
-        return Tries(own_id, own_id, None, is_paid=True, payment=found) if first_leg == split_id(own_id) else None
+        return RowAttempts(own_id, own_id, None, is_paid=True, payment=found) if first_leg == split_id(own_id) else None
 
     def _first_id(self, origin: str) -> int:
         batch_id, _, place = origin.partition("/")
         row = place.removeprefix("row-")
         return row_id(batch_id, row, self._view.past.tries(lambda refused: row_id(batch_id, row, refused), TERMS.kind))
 
-    def shown(self, stored: Stored, number: int, tries: Tries | None = None) -> bulk_pb2.RowOutcome:
+    def shown(self, stored: BatchHeader, number: int, tries: RowAttempts | None = None) -> bulk_pb2.RowOutcome:
         """Return a row with its payment or its last refusal. `decided` is false if it has not been attempted."""
         tries = tries or self.tries(stored, number)
         paid = (tries.payment or self._view.past.payment(tries.payment_id)) if tries.is_paid else None

@@ -24,7 +24,7 @@ from node.service.payments import long_references
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.order import Order, Posting, Signing
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.products.bulk.time_slices import Turns
+from node.service.products.bulk.time_slices import TimeSlicer
 from node.service.rpc.actors import for_same_actor
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
@@ -74,7 +74,7 @@ Prepare = Callable[[Sequence[int]], Awaitable[Mapping[int, Order | Result]]]
 """Given row numbers, returns each row's order for the staged path, or its result if nothing is to be sent."""
 
 
-class Plain(NamedTuple):
+class FastPathRows(NamedTuple):
     """The rows of a batch that the fast path has validated."""
 
     batch: FastBatch
@@ -85,7 +85,7 @@ class Plain(NamedTuple):
 class Engine:
     def __init__(self, store: LedgerStore, pipeline: PaymentPipeline, admission: Admission) -> None:
         self._store, self._pipeline, self._admission = store, pipeline, admission
-        self.turns = Turns(lambda: pipeline.queue_length)
+        self.turns = TimeSlicer(lambda: pipeline.queue_length)
 
     async def pay(
         self,
@@ -134,7 +134,7 @@ class Engine:
         known = {number: one for number, one in prepared.items() if not isinstance(one, Order)}
         return known | dict(zip(due, decided, strict=True))
 
-    async def validate(self, currency: str, numbers: Sequence[int], first_tries: FirstTries) -> Plain | None:
+    async def validate(self, currency: str, numbers: Sequence[int], first_tries: FirstTries) -> FastPathRows | None:
         """Return the rows that the fast path can pay now.
 
         Other tasks run while the rows are read, but not between the final check of rules and IDs and the return.
@@ -150,7 +150,7 @@ class Engine:
         batch, kept = self._pipeline.fast_path.validate(packed, tables, names, [_NO_REQUEST] * len(read))
         if stopped := self._pipeline.processor.risk.blocked_accounts(tables.now_ns):
             kept = [at for at in kept if stopped.isdisjoint(batch.rows[at, PAYER : PAYEE + 1].tolist())]
-        return Plain(batch, taken, unused(self._store, {at: ids[at] for at in kept}))
+        return FastPathRows(batch, taken, unused(self._store, {at: ids[at] for at in kept}))
 
 
 def _packed(payouts: Iterable[tuple[int, Payout]]) -> Iterator[tuple[int, int, bytes, str]]:

@@ -18,7 +18,7 @@ from node.service.payments.rules import StagedPayment
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.validation import dry_run
 from node.service.payments.view import LedgerView
-from node.service.products.bulk.batches import Batches, Stored, Tries
+from node.service.products.bulk.batches import Batches, BatchHeader, RowAttempts
 from node.service.products.bulk.engine import TERMS, Engine, Result
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
@@ -27,7 +27,7 @@ _PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # These rows can fail only for 
 _NOT_TRIED = "this row was not attempted, because an earlier row's outcome is unknown; request it again"
 
 
-class Paying:
+class BatchPayer:
     """Pays the requested rows of an approved CLI or console batch."""
 
     def __init__(
@@ -35,7 +35,7 @@ class Paying:
     ) -> None:
         self._bulk, self._view, self._engine, self._admission, self._time_ns = bulk, view, engine, admission, time_ns
 
-    async def pay(self, stored: Stored, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
+    async def pay(self, stored: BatchHeader, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
         """Pay the rows, or none of them if the payer cannot afford all that are payable now."""
         if not await self._has_enough(stored, numbers):
             return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
@@ -49,7 +49,7 @@ class Paying:
             )
         return response
 
-    async def _has_enough(self, stored: Stored, numbers: Sequence[int]) -> bool:
+    async def _has_enough(self, stored: BatchHeader, numbers: Sequence[int]) -> bool:
         """Return whether the payer can afford the rows. They are validated only if the balance might be too low."""
         payer, rows = self._bulk.payer_account(stored.batch), self._bulk.rows(stored)
         most_minor = sum([rows[number - 1].amount_minor for number in numbers])
@@ -63,14 +63,14 @@ class Paying:
             cost_minor += sum(one.order.amount_minor + one.fee.fee_minor for one in payable)
         return cost_minor <= max(self._view.past.available_minor(payer), 0)
 
-    def _fee_minor_max(self, stored: Stored) -> int:
+    def _fee_minor_max(self, stored: BatchHeader) -> int:
         tariffs = self._view.tariffs
         tariff = tariffs.in_force(tariffs.ledger_of(stored.batch.currency), self._time_ns())
         table = tariff.tables.get(TERMS.kind) if tariff is not None else None
         return max(table.fees_minor, default=0) if table is not None else 0
 
     async def _prepare(
-        self, stored: Stored, paid_elsewhere: set[int], numbers: Sequence[int]
+        self, stored: BatchHeader, paid_elsewhere: set[int], numbers: Sequence[int]
     ) -> dict[int, Order | Result]:
         """Build the rows' orders and store their long references. Rows that a correction has paid get no order."""
         tries = self._bulk.tries_of(stored, numbers)
@@ -89,14 +89,14 @@ class Paying:
         return known | due
 
     def _refused_again(
-        self, orders: Mapping[int, Order | PaymentStatus], tries: Mapping[int, Tries]
+        self, orders: Mapping[int, Order | PaymentStatus], tries: Mapping[int, RowAttempts]
     ) -> dict[int, payments_pb2.Outcome]:
         """Return the last refusal of each row that would get the same one again, so that it is logged only once."""
         last = {number: outcome for number in orders if (outcome := tries[number].refused) is not None}
-        judged = self._judged({number: orders[number] for number in last})
-        return {one: last[one] for one, now in judged.items() if now.refusal and now.refusal == last[one].status}
+        dry_run_rows = self._judged({number: orders[number] for number in last})
+        return {one: last[one] for one, now in dry_run_rows.items() if now.refusal and now.refusal == last[one].status}
 
-    def _outcome(self, stored: Stored, number: int, result: Result | None) -> bulk_pb2.RowOutcome:
+    def _outcome(self, stored: BatchHeader, number: int, result: Result | None) -> bulk_pb2.RowOutcome:
         result = UnknownOutcomeError(_NOT_TRIED) if result is None else result
         row = self._bulk.message(stored, number)
         if isinstance(result, ServiceError):
@@ -106,10 +106,12 @@ class Paying:
         return bulk_pb2.RowOutcome(row=row, decided=True, outcome=result)
 
     def _judged(self, orders: Mapping[int, Order | PaymentStatus]) -> dict[int, StagedPayment]:
-        return judged(self._view, orders, self._time_ns())
+        return dry_run_rows(self._view, orders, self._time_ns())
 
 
-def judged(view: LedgerView, orders: Mapping[int, Order | PaymentStatus], now_ns: int) -> dict[int, StagedPayment]:
+def dry_run_rows(
+    view: LedgerView, orders: Mapping[int, Order | PaymentStatus], now_ns: int
+) -> dict[int, StagedPayment]:
     """Return what would happen to each row that has an order, without paying anything."""
     made = {number: order for number, order in orders.items() if isinstance(order, Order)}
     return dict(zip(made, dry_run(view, list(made.values()), now_ns), strict=True))

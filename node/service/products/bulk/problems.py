@@ -17,7 +17,7 @@ from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import ID_FORM, Batches
 from node.service.products.bulk.documents import StoredRow
 from node.service.products.bulk.engine import TERMS
-from node.service.products.bulk.time_slices import Turns
+from node.service.products.bulk.time_slices import TimeSlicer
 
 AMOUNT_MINOR_MAX = 10**14
 TOTAL_MINOR_MAX = (1 << 63) - 1
@@ -35,7 +35,13 @@ def row_faults(amount_minor: int, reference: str) -> Iterator[tuple[str, str, Pa
 
 
 async def of_page(
-    view: LedgerView, bulk: Batches, turns: Turns, request: SubmitBatchRequest, rows_before: int, *, is_stored: bool
+    view: LedgerView,
+    bulk: Batches,
+    turns: TimeSlicer,
+    request: SubmitBatchRequest,
+    rows_before: int,
+    *,
+    is_stored: bool,
 ) -> list[Problem]:
     """Return the problems of one page of rows. If `is_stored`, the batch exists and passed the tariff check already."""
     rows, found = request.rows[:BULK_ROWS_MAX], [*_of_batch(request, rows_before)]

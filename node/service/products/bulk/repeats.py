@@ -20,7 +20,7 @@ from node.service.operations.draft import Draft
 from node.service.operations.stored import OPERATION
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.api_rows import API_BATCH, rows_of
-from node.service.products.bulk.batches import Batches, Stored, list_batches
+from node.service.products.bulk.batches import Batches, BatchHeader, list_batches
 from node.service.products.bulk.documents import StoredRow
 
 
@@ -44,9 +44,9 @@ class _Batch(NamedTuple):
         return row.corrects or f"{self.batch_id}/row-{number}"
 
 
-def repeats_of(view: LedgerView, bulk: Batches, new: Stored | Operation) -> list[Repeat]:
+def repeats_of(view: LedgerView, bulk: Batches, new: BatchHeader | Operation) -> list[Repeat]:
     """Return the first few repeated rows. This may read many rows, so call it in a thread."""
-    batch = _of_stored(bulk, new) if isinstance(new, Stored) else _of_operation(view, new)
+    batch = _of_stored(bulk, new) if isinstance(new, BatchHeader) else _of_operation(view, new)
     others = (one for one in _approved(view, bulk, batch) if one.payer_account == batch.payer_account)
     found = (repeat for other in others if other.batch_id != batch.batch_id for repeat in _in_both(batch, other))
     return list(islice(found, BULK_PROBLEMS_MAX))
@@ -62,7 +62,7 @@ def _approved(view: LedgerView, bulk: Batches, new: _Batch) -> Iterator[_Batch]:
         yield from (_of_operation(view, one) for one in operations if one is not None)
 
 
-def _of_stored(bulk: Batches, stored: Stored) -> _Batch:
+def _of_stored(bulk: Batches, stored: BatchHeader) -> _Batch:
     batch = stored.batch
     return _Batch(
         batch.batch_id, bulk.payer_account(batch), batch.submit_time_ns, batch.decide_time_ns,

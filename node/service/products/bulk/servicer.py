@@ -15,7 +15,7 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus
 from node.service.approvals.allowances import BULK as BULK_ALLOWANCE
 from node.service.approvals.allowances import Use
-from node.service.approvals.maker_checker import Decision, MakerChecker, Objection, Policy, Request, State
+from node.service.approvals.maker_checker import ApprovalRequest, Decision, MakerChecker, Objection, Policy, State
 from node.service.approvals.summaries import money_text
 from node.service.limits import (
     BULK_LIST_DEFAULT,
@@ -26,12 +26,12 @@ from node.service.limits import (
 )
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
-from node.service.products.bulk.batches import Batches, Stored, find_batch, list_batches
+from node.service.products.bulk.batches import Batches, BatchHeader, find_batch, list_batches
 from node.service.products.bulk.documents import decision_command
 from node.service.products.bulk.engine import Engine
-from node.service.products.bulk.paying import Paying
+from node.service.products.bulk.paying import BatchPayer
 from node.service.products.bulk.repeats import repeats_of
-from node.service.products.bulk.showing import Showing
+from node.service.products.bulk.row_reports import RowReports
 from node.service.products.bulk.submitting import Submissions
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of
@@ -53,20 +53,20 @@ class BulkPolicy(Policy):
 
     name, roles = "bulk", APPROVERS
 
-    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
         stored = find_batch(store, request_id)
         return _request_of(stored) if stored is not None else None
 
-    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
         return map(_request_of, list_batches(store))
 
 
 BULK = BulkPolicy()
 
 
-def _request_of(stored: Stored) -> Request:
+def _request_of(stored: BatchHeader) -> ApprovalRequest:
     batch, ledger = stored.batch, CURRENCIES[stored.batch.currency].number
-    return Request(
+    return ApprovalRequest(
         request_id=batch.batch_id, maker=batch.maker, create_time_ns=batch.submit_time_ns, digest=batch.digest,
         summary=f"Pay {money_text(ledger, batch.total_minor)} from {batch.payer} in a batch of {batch.rows} rows",
         state=_STATES.get(batch.state, State.PENDING), checker=batch.checker, decision=stored.decision,
@@ -86,8 +86,8 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         engine = Engine(view.store, pipeline, admission)
         self._view, self._turns = view, engine.turns
         self._submissions = Submissions(view, bulk, self._put, self._turns)
-        self._paying = Paying(bulk, view, engine, admission, time_ns)
-        self._showing = Showing(bulk, view, engine, time_ns)
+        self._paying = BatchPayer(bulk, view, engine, admission, time_ns)
+        self._showing = RowReports(bulk, view, engine, time_ns)
         self._rules = MakerChecker(view.store, admission, time_ns)
         self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
 
@@ -132,7 +132,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             stored = self._bulk.find(request.batch_id)
             return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
 
-    async def _repeats(self, stored: Stored) -> list[bulk_pb2.Repeat]:
+    async def _repeats(self, stored: BatchHeader) -> list[bulk_pb2.Repeat]:
         if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
             return []
         await self._barrier()
@@ -177,7 +177,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             return bulk_pb2.ListBatchesResponse(batches=[one.batch for one in page], next_page_token=token)
 
 
-def _numbers(first: int, count: int, stored: Stored, maximum: int) -> range:
+def _numbers(first: int, count: int, stored: BatchHeader, maximum: int) -> range:
     if count > maximum:
         raise InvalidRequestError(f"count: must be at most {maximum}, not {count}")
     return range(first, min(first + count, stored.batch.rows + 1)) if first else range(0)

@@ -18,7 +18,7 @@ from node.service.payments.view import LedgerView
 from node.service.products.bulk import problems
 from node.service.products.bulk.batches import Batches
 from node.service.products.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
-from node.service.products.bulk.time_slices import Turns
+from node.service.products.bulk.time_slices import TimeSlicer
 from node.service.rpc.errors import InvalidRequestError
 
 _TOKEN = re.compile(r"([0-9]{1,6})-([0-9]{1,6})", re.ASCII)  # the number of parts and rows in earlier pages
@@ -27,7 +27,7 @@ _NOT_OURS = "page_token: must be the next_page_token that this person received f
 
 class Submissions:
     def __init__(
-        self, view: LedgerView, bulk: Batches, store: Callable[[raft_pb2.Command], Awaitable[bool]], turns: Turns
+        self, view: LedgerView, bulk: Batches, store: Callable[[raft_pb2.Command], Awaitable[bool]], turns: TimeSlicer
     ) -> None:
         """`store` logs a command, and returns False if a different record already has its key."""
         self._view = view

@@ -17,7 +17,7 @@ from node.service.limits import BULK_REST_S_MAX
 _Item = TypeVar("_Item")
 
 
-class Turns:
+class TimeSlicer:
     def __init__(self, queue_length: Callable[[], int], cpu_s: Callable[[], float] = time.thread_time) -> None:
         """`queue_length` returns the number of payments in progress, including the rows of batches."""
         self._queue_length = queue_length

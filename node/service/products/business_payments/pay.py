@@ -21,12 +21,12 @@ from node.service.operations.kinds import Consents, Next, OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks, quotations
-from node.service.products.business_payments.paying import Paying, valid_order
+from node.service.products.business_payments.paying import OperationPayer, valid_order
 from node.service.products.pay_requests.public import PayRequests, ask
 
 
 class PayKind(OrderKind):
-    def __init__(self, view: LedgerView, paying: Paying, keys: Keys, consents: Consents) -> None:
+    def __init__(self, view: LedgerView, paying: OperationPayer, keys: Keys, consents: Consents) -> None:
         self._view, self._paying, self._keys, self._consents = view, paying, keys, consents
         self._requests = PayRequests(view)
 

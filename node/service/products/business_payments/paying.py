@@ -45,7 +45,7 @@ def _origins(operation_id: bytes) -> Origins:
     return {stored.number_of(operation_id): (operation_id, submission_span_id(operation_id))}
 
 
-class Paying:
+class OperationPayer:
     """Makes the payments that API keys have authorised, and follows them to their end."""
 
     def __init__(self, view: LedgerView, pipeline: PaymentPipeline, keys: Keys) -> None:

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from node.service.operations import stored
 from node.service.operations.kinds import OrderKind
-from node.service.operations.reading import Reading
+from node.service.operations.reading import OperationReader
 from node.service.product import NodeParts, Product
 from node.service.products.business_payments.notices import NoticeKind, RefusedKind
 from node.service.products.business_payments.pay import PayKind
-from node.service.products.business_payments.paying import Paying
+from node.service.products.business_payments.paying import OperationPayer
 from node.service.products.business_payments.quotations import QuotationKind
 from node.service.products.business_payments.reverse import ReverseKind
-from node.service.products.mandates.public import Drawing
+from node.service.products.mandates.public import ConsentPayments
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 
 def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
     view = parts.view
-    paying = Paying(view, parts.pipeline, parts.keys)
+    paying = OperationPayer(view, parts.pipeline, parts.keys)
     return {
-        "pay": PayKind(view, paying, parts.keys, Drawing(view)),
-        "reverse": ReverseKind(view, paying, Reading(view)),
+        "pay": PayKind(view, paying, parts.keys, ConsentPayments(view)),
+        "reverse": ReverseKind(view, paying, OperationReader(view)),
         "quotation": QuotationKind(view),
         "notice": NoticeKind(),
         "refused": RefusedKind(),

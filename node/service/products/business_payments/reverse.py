@@ -17,15 +17,15 @@ from node.payments.kinds import KINDS, MERCHANT_KEYS
 from node.service.operations import parties, stored
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next, OrderKind
-from node.service.operations.reading import Reading
+from node.service.operations.reading import OperationReader
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.history import id_of
 from node.service.payments.view import LedgerView
-from node.service.products.business_payments.paying import Paying, valid_order
+from node.service.products.business_payments.paying import OperationPayer, valid_order
 
 
 class ReverseKind(OrderKind):
-    def __init__(self, view: LedgerView, paying: Paying, reading: Reading) -> None:
+    def __init__(self, view: LedgerView, paying: OperationPayer, reading: OperationReader) -> None:
         self._view, self._paying, self._reading = view, paying, reading
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:

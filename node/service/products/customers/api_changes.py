@@ -28,21 +28,21 @@ from node.service.limits import ACCOUNT_NOTE_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
 from node.service.payments.order import OK
 from node.service.products.customers.api_holders import NOTES, Holders, Notes, Subject
-from node.service.products.customers.decisions import Decision
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.decisions import CustomerDecision
+from node.service.products.customers.registration_state import CustomerStates
 
-_NOTHING = Decision(Answer(OK))
+_NOTHING = CustomerDecision(Answer(OK))
 
 
-class Change:
+class AccountChangeRequest:
     """Decides one ChangeAccount order against the current ledger. `decided` raises RefusedError if it is refused."""
 
-    def __init__(self, standings: Standings, key: Key, subject: Subject, order: pb.ChangeAccount) -> None:
-        self._standings, self._key, self._subject, self._order = standings, key, subject, order
-        self._holders = Holders(standings)
-        self._flags = standings.column(subject.account, Column.FLAGS)
+    def __init__(self, states: CustomerStates, key: Key, subject: Subject, order: pb.ChangeAccount) -> None:
+        self._states, self._key, self._subject, self._order = states, key, subject, order
+        self._holders = Holders(states)
+        self._flags = states.column(subject.account, Column.FLAGS)
 
-    def decided(self) -> Decision:
+    def decided(self) -> CustomerDecision:
         self._check()
         subject, notes = self._subject, self._notes()
         tier = self._tier(subject.customer, notes) if subject.customer is not None else 0
@@ -65,7 +65,7 @@ class Change:
             raise RefusedError(
                 REASON_FORBIDDEN, "account", "was not registered through the API, so only the operator can change it"
             )
-        if customer is not None and self._standings.column(customer.agent_account, Column.FLAGS) & SHUT:
+        if customer is not None and self._states.column(customer.agent_account, Column.FLAGS) & SHUT:
             raise RefusedError(
                 REASON_FORBIDDEN, "account", "the agent that registered this account is frozen or closed"
             )
@@ -92,7 +92,7 @@ class Change:
 
     def _tier(self, customer: Customer, notes: Notes) -> int:
         """Return the account's new KYC tier, or 0 to leave it unchanged."""
-        order, settings = self._order, self._standings.settings(self._subject.currency)
+        order, settings = self._order, self._states.settings(self._subject.currency)
         if not order.HasField("tier") and order.id_check in (pb.ID_CHECK_UNSPECIFIED, pb.ID_CHECK_REJECTED):
             return 0
         offered = [settings.self_registration_tier]
@@ -111,7 +111,7 @@ class Change:
             )
         return tier
 
-    def _of_registration(self, waiting: Registration, tier: int) -> Decision:
+    def _of_registration(self, waiting: Registration, tier: int) -> CustomerDecision:
         order, customer = self._order, waiting.customer
         if order.status == pb.ACCOUNT_STATUS_CLOSED or order.id_check == pb.ID_CHECK_REJECTED:
             waiting = replace(waiting, expire_time_ns=0)
@@ -121,11 +121,11 @@ class Change:
                 "status",
                 "the registration is pending; the account opens when the customer sets a PIN on the phone",
             )
-        phone = self._standings.phone(self._subject.currency, customer.msisdn)
+        phone = self._states.phone(self._subject.currency, customer.msisdn)
         waiting = replace(waiting, customer=replace(customer, tier=tier or customer.tier))
-        return Decision(Answer(OK), [REGISTRATION.command(phone.key, waiting)])
+        return CustomerDecision(Answer(OK), [REGISTRATION.command(phone.key, waiting)])
 
-    def _of_account(self, notes: Notes) -> Decision:
+    def _of_account(self, notes: Notes) -> CustomerDecision:
         order, is_frozen = self._order, self._flags & AccountFlag.FROZEN
         if order.status == pb.ACCOUNT_STATUS_CLOSED:
             raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can close an account")
@@ -137,17 +137,17 @@ class Change:
             return self._freeze_again() if is_frozen else self._freeze()
         return self._thaw() if order.status and is_frozen else _NOTHING
 
-    def _freeze(self) -> Decision:
+    def _freeze(self) -> CustomerDecision:
         account = self._subject.account
         notice = Notice(ACCOUNT_CHANGE_BLOCKED, self._subject.currency, "", account)
         frozen = Command(change_flags=ChangeFlags(account_number=account, add=AccountFlag.FROZEN))
         suspension = SUSPENSION.command(account, Suspension(self._key.business, (self._key.key_id,)))
-        return Decision(Answer(OK, notice=notice), [suspension], [frozen])
+        return CustomerDecision(Answer(OK, notice=notice), [suspension], [frozen])
 
     def _suspension(self) -> Suspension:
-        return SUSPENSION.read_or_empty(self._standings.store, self._subject.account)
+        return SUSPENSION.read_or_empty(self._states.store, self._subject.account)
 
-    def _freeze_again(self) -> Decision:
+    def _freeze_again(self) -> CustomerDecision:
         """Record a second key that freezes the account.
 
         Otherwise a leaked key could freeze the account first, and so keep the power to unfreeze it.
@@ -156,9 +156,11 @@ class Change:
         if suspension.business != self._key.business:
             return _NOTHING
         key_ids = tuple(dict.fromkeys((*suspension.key_ids, self._key.key_id)))[:2]
-        return Decision(Answer(OK), [SUSPENSION.command(self._subject.account, replace(suspension, key_ids=key_ids))])
+        return CustomerDecision(
+            Answer(OK), [SUSPENSION.command(self._subject.account, replace(suspension, key_ids=key_ids))]
+        )
 
-    def _thaw(self) -> Decision:
+    def _thaw(self) -> CustomerDecision:
         account, suspension = self._subject.account, self._suspension()
         if suspension.business != self._key.business:
             raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can unfreeze this account")
@@ -166,4 +168,4 @@ class Change:
             sentence = "another key froze this account, so unfreezing it needs the right to approve"
             raise RefusedError(REASON_FORBIDDEN, "status", sentence)
         thawed = Command(change_flags=ChangeFlags(account_number=account, remove=AccountFlag.FROZEN))
-        return Decision(Answer(OK), [SUSPENSION.command(account, Suspension())], [thawed])
+        return CustomerDecision(Answer(OK), [SUSPENSION.command(account, Suspension())], [thawed])

@@ -12,7 +12,7 @@ from node.ledger.usage import TIER_MASK
 from node.service.accounts.customer_records import Customer, Registration
 from node.service.operations import account_lookup
 from node.service.operations.refusals import RefusedError
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 
@@ -54,8 +54,8 @@ class Subject(Struct, frozen=True):
 
 
 class Holders:
-    def __init__(self, standings: Standings) -> None:
-        self._standings, self._view = standings, standings.view
+    def __init__(self, states: CustomerStates) -> None:
+        self._states, self._view = states, states.view
 
     async def get_account(self, key: Key, request: pb.GetAccountRequest) -> pb.GetAccountResponse:
         subject = self.find(key, request.account, request.currency)
@@ -71,9 +71,9 @@ class Holders:
     def find(self, key: Key, party: Party, currency: str = "") -> Subject:
         if (found := account_lookup.find(self._view, key, party, currency)) is not None:
             account = found.account_number
-            return Subject(found, account_lookup.currency_of(self._view, account), self._standings.customer(account))
+            return Subject(found, account_lookup.currency_of(self._view, account), self._states.customer(account))
         for own in key.accounts if party.kind == "msisdn" and not party.also else ():
-            waiting = self._standings.registration(self._standings.phone(own.currency, party.number))
+            waiting = self._states.registration(self._states.phone(own.currency, party.number))
             if waiting is not None and waiting.customer.agent_account == own.account_number:
                 named = Party(kind="msisdn", number=waiting.customer.msisdn, name=waiting.customer.name)
                 return Subject(named, own.currency, waiting.customer, waiting)
@@ -81,7 +81,7 @@ class Holders:
 
     def described(self, subject: Subject) -> pb.Account:
         """Return the details of the account that any business may see."""
-        flags, status = self._standings.column(subject.account, Column.FLAGS), pb.ACCOUNT_STATUS_OPEN
+        flags, status = self._states.column(subject.account, Column.FLAGS), pb.ACCOUNT_STATUS_OPEN
         if subject.waiting is not None:
             status = pb.ACCOUNT_STATUS_REGISTERED
         elif flags & AccountFlag.CLOSED:
@@ -96,7 +96,7 @@ class Holders:
     def add_notes(self, account: pb.Account, subject: Subject) -> None:
         notes, customer, holder = self.notes(subject), subject.customer, account.holder
         account.status_note, account.operation_id = notes.status_note, notes.operation_id
-        account.create_time_ns = self._standings.column(subject.account, Column.CREATED_NS)
+        account.create_time_ns = self._states.column(subject.account, Column.CREATED_NS)
         holder.tier, holder.checked_by, holder.note = self.tier(subject), notes.checked_by, notes.holder_note
         if customer is not None:
             holder.id_kind, account.create_time_ns = customer.identity.id_kind, customer.register_time_ns
@@ -105,7 +105,7 @@ class Holders:
     def tier(self, subject: Subject) -> int:
         if subject.waiting is not None:
             return subject.waiting.customer.tier
-        return self._standings.column(subject.account, Column.TIER) & TIER_MASK
+        return self._states.column(subject.account, Column.TIER) & TIER_MASK
 
     def _balance(self, account: int) -> pb.Balance:
         row = self._view.store.applied_row(account).tolist()

@@ -21,11 +21,11 @@ from node.service.operations import parties
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
 from node.service.operations.refusals import RefusedError
-from node.service.products.customers.api_changes import Change
+from node.service.products.customers.api_changes import AccountChangeRequest
 from node.service.products.customers.api_holders import NOTES, Holders, Notes
-from node.service.products.customers.decisions import Decision, DecisionLog
-from node.service.products.customers.registering import Application
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.decisions import CustomerDecision, DecisionLog
+from node.service.products.customers.registering import RegistrationRequest
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.rpc.customer_statuses import CustomerStatus, name_of
 
 _REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
@@ -45,13 +45,13 @@ _REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
 
 
 class _AccountKind(OrderKind):
-    def __init__(self, standings: Standings, log: DecisionLog) -> None:
-        self._standings, self._log, self._holders = standings, log, Holders(standings)
+    def __init__(self, states: CustomerStates, log: DecisionLog) -> None:
+        self._states, self._log, self._holders = states, log, Holders(states)
         self._turn = asyncio.Lock()  # `DecisionLog` rejects concurrent updates of one agent's daily count.
         self.prepare = self._log_decision
 
     @abstractmethod
-    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> Decision: ...
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision: ...
 
     async def _log_decision(self, key: Key, operation: Operation) -> None:
         fingerprint = self._log.fingerprint("Operation", operation.operation_id, operation.content_hash.hex())
@@ -76,7 +76,7 @@ class _AccountKind(OrderKind):
 
 
 class RegisterCustomerKind(_AccountKind):
-    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> Decision:
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision:
         parties.require(key, RIGHT_COLLECT)
         order, agents = operation.order.register_customer, [own for own in key.accounts if own.kind == "agent"]
         if not agents:
@@ -89,7 +89,7 @@ class RegisterCustomerKind(_AccountKind):
             msisdn=order.msisdn, currency=agent.currency, name=order.name, identity=order.identity,
             language=order.language,
         )  # fmt: skip
-        decision = Application(self._standings, request, agent.account_number).decided(decision_id)
+        decision = RegistrationRequest(self._states, request, agent.account_number).decided(decision_id)
         if decision.answer.status:
             return decision
         noted = NOTES.command(decision_id.hex(), Notes(operation.operation_id))
@@ -102,12 +102,12 @@ class RegisterCustomerKind(_AccountKind):
 
 
 class ChangeAccountKind(_AccountKind):
-    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> Decision:
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision:
         order = operation.order.change_account
         only_unfreezes = order == ChangeAccount(account=order.account, status=ACCOUNT_STATUS_OPEN)
         if not (only_unfreezes and RIGHT_APPROVE in key.rights):
             parties.require(key, RIGHT_PAY_OUT)
-        return Change(self._standings, key, self._holders.find(key, order.account), order).decided()
+        return AccountChangeRequest(self._states, key, self._holders.find(key, order.account), order).decided()
 
     def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
         self._complete(key, operation, operation.order.change_account.account)

@@ -28,7 +28,7 @@ AUTHOR = "kibubu"
 ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
 
 
-class Decision(Struct, frozen=True):
+class CustomerDecision(Struct, frozen=True):
     """The response to a customer's request, with the records and commands to log for it."""
 
     answer: Answer
@@ -49,8 +49,8 @@ def fingerprint_under(request: tuple[bytes, ...], pin_key: bytes) -> Fingerprint
     return Fingerprint(key, keyed_hash(pin_key, key, *request[2:]), request)
 
 
-def refused(status: int) -> Decision:
-    return Decision(Answer(status))
+def refused(status: int) -> CustomerDecision:
+    return CustomerDecision(Answer(status))
 
 
 class DecisionLog:
@@ -70,7 +70,7 @@ class DecisionLog:
         first = ANSWER.read(self._view.store, fingerprint.key)
         return first if first is None or first.content == fingerprint.content else ID_USED
 
-    async def answer(self, fingerprint: Fingerprint, decision: Decision) -> Answer:
+    async def answer(self, fingerprint: Fingerprint, decision: CustomerDecision) -> Answer:
         """Log the decision and return its response. A decision that changes nothing is not logged.
 
         Raises a ServiceError if the decision cannot be logged.
@@ -81,7 +81,7 @@ class DecisionLog:
             await self.write(fingerprint.key, replace(decision, records=records))
         return decision.answer
 
-    async def write(self, seed: bytes, decision: Decision) -> None:
+    async def write(self, seed: bytes, decision: CustomerDecision) -> None:
         """Log the decision's commands and records in one entry. Missing request IDs are derived from `seed`."""
         commands = [*decision.commands, *decision.records]
         for number, command in enumerate(commands):

@@ -14,9 +14,9 @@ from node.service.accounts.customer_records import Answer, Customer, Notice
 from node.service.accounts.pin_origin import note_of_change
 from node.service.limits import ID_TRIES_MAX
 from node.service.payments.order import OK
-from node.service.products.customers.decisions import Decision, refused
+from node.service.products.customers.decisions import CustomerDecision, refused
 from node.service.products.customers.permits import Permit, Purpose
-from node.service.products.customers.registration_state import Phone, Standings
+from node.service.products.customers.registration_state import CustomerStates, Phone
 from node.service.rpc.customer_statuses import CustomerStatus
 
 
@@ -28,15 +28,15 @@ def is_too_easy(pin: str, customer: Customer | None) -> bool:
     return bool(pin_rules.problem_with(pin)) or (customer is not None and pin == customer.identity.birth_year)
 
 
-def refusal_of(standings: Standings, phone: Phone, permit: Permit, pin: str) -> PaymentStatus:
+def refusal_of(states: CustomerStates, phone: Phone, permit: Permit, pin: str) -> PaymentStatus:
     """Return why the new PIN is unacceptable, or OK. The result is the same before and after the permit is used.
 
     A caller who is resetting a forgotten PIN does not learn whether the new PIN equals the old one.
     """
     if not pin_rules.is_well_formed(pin):
         return PaymentStatus.PIN_MALFORMED
-    ring, waiting = standings.view.key_ring, standings.registration(phone)
-    customer = waiting.customer if waiting is not None else standings.customer(phone.account)
+    ring, waiting = states.view.key_ring, states.registration(phone)
+    customer = waiting.customer if waiting is not None else states.customer(phone.account)
     if customer is not None and permit.purpose is Purpose.FIRST and not permit.rests_on(ring, customer.registration_id):
         customer = None  # Somebody else has since registered with this number.
     if is_too_easy(pin, customer):
@@ -45,24 +45,24 @@ def refusal_of(standings: Standings, phone: Phone, permit: Permit, pin: str) -> 
     return PaymentStatus.NEW_PIN_IS_THE_OLD_ONE if is_old else OK
 
 
-def change(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
+def change(states: CustomerStates, phone: Phone, permit: Permit, pin: str) -> CustomerDecision:
     """Change the PIN with a permit that was granted for the old PIN.
 
     Setting a PIN unlocks the account, so the permit is invalid if the account has been blocked since.
     """
-    row = standings.store.columns[phone.account].tolist()
+    row = states.store.columns[phone.account].tolist()
     if (
-        not permit.rests_on(standings.view.key_ring, pin_rules.stored_verifier(row))
+        not permit.rests_on(states.view.key_ring, pin_rules.stored_verifier(row))
         or row[Column.PIN_SET_NS] > permit.issue_time_ns
         or row[Column.FLAGS] & (AccountFlag.PIN_LOCKED | AccountFlag.CLOSED)
     ):
         return refused(CustomerStatus.PERMIT_NOT_VALID)
-    commands = [setting(standings, phone, pin), note_of_change(standings.store, phone.account)]
-    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), commands=commands)
+    commands = [set_pin_command(states, phone, pin), note_of_change(states.store, phone.account)]
+    return CustomerDecision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), commands=commands)
 
 
-def setting(standings: Standings, phone: Phone, pin: str) -> raft_pb2.Command:
-    verifier = pin_rules.verifier(standings.view.pin_key, phone.account, pin)
+def set_pin_command(states: CustomerStates, phone: Phone, pin: str) -> raft_pb2.Command:
+    verifier = pin_rules.verifier(states.view.pin_key, phone.account, pin)
     action = raft_pb2.SetPinVerifier(account_number=phone.account, pin_verifier=verifier)
     return raft_pb2.Command(set_pin_verifier=action)
 

@@ -11,7 +11,7 @@ from node.service.operations.kinds import OrderKind
 from node.service.product import NodeParts, Product, Service, Setting
 from node.service.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
 from node.service.products.customers.decisions import DecisionLog
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.rpc.roles import ALL_METHODS, CARE
 from node.service.settings.changes import DocumentChanges
@@ -22,10 +22,10 @@ def _servicer(parts: NodeParts) -> CustomersServicer:
 
 
 def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
-    standings, decisions = Standings(parts.view), DecisionLog(parts.view, parts.admission, parts.guard)
+    states, decisions = CustomerStates(parts.view), DecisionLog(parts.view, parts.admission, parts.guard)
     return {
-        "register_customer": RegisterCustomerKind(standings, decisions),
-        "change_account": ChangeAccountKind(standings, decisions),
+        "register_customer": RegisterCustomerKind(states, decisions),
+        "change_account": ChangeAccountKind(states, decisions),
     }
 
 

@@ -7,19 +7,19 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.usage import LAST_OUT
 from node.payments import pin as pin_rules
-from node.service.products.customers.registration_state import Phone, Standings
+from node.service.products.customers.registration_state import CustomerStates, Phone
 
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
 _BUSINESSES = (AccountKind.TILL, AccountKind.PAYBILL)
 
 
-def profile_of(standings: Standings, phone: Phone, as_of_ns: int) -> payments_pb2.Profile:
-    view, standing, account = standings.view, standings.of_phone(phone), phone.account
+def profile_of(states: CustomerStates, phone: Phone, as_of_ns: int) -> payments_pb2.Profile:
+    view, standing, account = states.view, states.of_phone(phone), phone.account
     if not account:
-        waiting = standings.registration(phone)
+        waiting = states.registration(phone)
         language = waiting.customer.language if waiting is not None else ""
         return payments_pb2.Profile(as_of_ns=as_of_ns, standing=standing, language=language)
-    row = standings.rows_at_hand.get(account) or view.store.columns[account].tolist()
+    row = states.rows_at_hand.get(account) or view.store.columns[account].tolist()
     kind = row[Column.KIND]
     return payments_pb2.Profile(
         has_account=True,

@@ -29,21 +29,21 @@ from node.service.accounts.customer_records import (
 from node.service.accounts.identity import age_years, read_birth_date, read_id_number, read_name
 from node.service.limits import PHONE_REGISTRATIONS_DAY_MAX, REGISTRATION_DAYS
 from node.service.payments.order import OK
-from node.service.products.customers.decisions import Decision
+from node.service.products.customers.decisions import CustomerDecision
 from node.service.products.customers.names import contains_business, is_reserved
 from node.service.products.customers.permits import Purpose, grant_of
-from node.service.products.customers.registration_state import DAY_NS, Standings
+from node.service.products.customers.registration_state import DAY_NS, CustomerStates
 from node.service.rpc.customer_statuses import CustomerStatus
 
 _LANGUAGE = re.compile(r"(?:[a-z]{2,3})?")
 
 
-class Application:
+class RegistrationRequest:
     """Decides one registration request against the current ledger. Create a new instance after every `await`."""
 
     def __init__(
         self,
-        standings: Standings,
+        states: CustomerStates,
         request: customers_pb2.RegisterRequest,
         agent: int = 0,
         *,
@@ -55,10 +55,10 @@ class Application:
         names, from `BusinessNames`, that the customer must not use.
         """
         self._businesses = businesses
-        self._standings, self._request = standings, request
-        self._settings = standings.settings(request.currency)
-        self._phone = standings.phone(request.currency, request.msisdn)
-        self._agent = agent or standings.phone(request.currency, request.agent_msisdn).account
+        self._states, self._request = states, request
+        self._settings = states.settings(request.currency)
+        self._phone = states.phone(request.currency, request.msisdn)
+        self._agent = agent or states.phone(request.currency, request.agent_msisdn).account
         self._id_kind = request.identity.id_kind or self._settings.usual_id_kind
 
     def validated(self) -> Answer:
@@ -66,26 +66,26 @@ class Application:
         status = self._of_registrar() or self._of_number() or self._of_person()
         return Answer(status, age_years_min=self._settings.age_years_min if status == CustomerStatus.TOO_YOUNG else 0)
 
-    def decided(self, registration_id: bytes) -> Decision:
+    def decided(self, registration_id: bytes) -> CustomerDecision:
         if (answer := self.validated()).status:
-            return Decision(answer)
+            return CustomerDecision(answer)
         tallies = [(key, self._counted(key), day_max) for key, day_max in self._day_maxima().items()]
         if any(tally.count > day_max for _, tally, day_max in tallies):
-            return Decision(Answer(CustomerStatus.TOO_MANY_REGISTRATIONS))
+            return CustomerDecision(Answer(CustomerStatus.TOO_MANY_REGISTRATIONS))
         counted, customer = [TALLY.command(key, tally) for key, tally, _ in tallies], self._customer(registration_id)
-        if self._standings.id_is_used(self._phone.currency, customer):
+        if self._states.id_is_used(self._phone.currency, customer):
             # This counts towards the daily limit. Otherwise anyone could test which ID numbers belong to customers.
-            return Decision(Answer(CustomerStatus.ID_USED_BEFORE), counted)
+            return CustomerDecision(Answer(CustomerStatus.ID_USED_BEFORE), counted)
         waiting = Registration(customer, customer.register_time_ns + REGISTRATION_DAYS * DAY_NS)
-        return Decision(self._accepted(waiting), [*counted, REGISTRATION.command(self._phone.key, waiting)])
+        return CustomerDecision(self._accepted(waiting), [*counted, REGISTRATION.command(self._phone.key, waiting)])
 
     def _of_registrar(self) -> int:
         by_agent = bool(self._agent or self._request.agent_msisdn)
         if not self._settings.offers_registration(by_agent=by_agent):
             return CustomerStatus.REGISTRATION_NOT_OFFERED
-        if by_agent and self._standings.column(self._agent, Column.KIND) != AccountKind.AGENT:
+        if by_agent and self._states.column(self._agent, Column.KIND) != AccountKind.AGENT:
             return PaymentStatus.PAYER_IS_NO_AGENT
-        return PaymentStatus.PAYER_FROZEN if self._standings.column(self._agent, Column.FLAGS) & SHUT else OK
+        return PaymentStatus.PAYER_FROZEN if self._states.column(self._agent, Column.FLAGS) & SHUT else OK
 
     def _of_number(self) -> int:
         phone = self._phone
@@ -94,7 +94,7 @@ class Application:
         # The menu validates its fields again when the last step is retried, and the account exists by then.
         if not phone.account or (self._request.validate_only and not self._agent):
             return OK
-        if self._standings.is_dormant(phone.account):
+        if self._states.is_dormant(phone.account):
             return CustomerStatus.NUMBER_HAD_ANOTHER_HOLDER
         return CustomerStatus.NUMBER_HAS_ACCOUNT
 
@@ -111,7 +111,7 @@ class Application:
         number = read_id_number(shown.id_number)
         if self._is_judged(shown.id_number) and not (number and self._settings.has_id_form(self._id_kind, number)):
             return CustomerStatus.ID_NUMBER_MALFORMED
-        today = self._standings.today(request.currency)
+        today = self._states.today(request.currency)
         born = read_birth_date(shown.birth_date, today)
         if self._is_judged(shown.birth_date) and born is None:
             return CustomerStatus.BIRTH_DATE_MALFORMED
@@ -132,19 +132,19 @@ class Application:
         }
 
     def _counted(self, key: str) -> Tally:
-        day, before = self._standings.today(self._phone.currency).toordinal(), TALLY.read(self._standings.store, key)
+        day, before = self._states.today(self._phone.currency).toordinal(), TALLY.read(self._states.store, key)
         return Tally(day, before.count + 1 if before is not None and before.day == day else 1)
 
     def _customer(self, registration_id: bytes) -> Customer:
         request, settings = self._request, self._settings
-        born = read_birth_date(request.identity.birth_date, self._standings.today(request.currency))
+        born = read_birth_date(request.identity.birth_date, self._states.today(request.currency))
         return Customer(
             registration_id=registration_id,
             msisdn=self._phone.msisdn,
             name=read_name(request.name),
             identity=Identity(self._id_kind, read_id_number(request.identity.id_number), str(born)),
             tier=settings.tier_by_id[self._id_kind] if self._agent else settings.self_registration_tier,
-            register_time_ns=self._standings.view.time_ns(),
+            register_time_ns=self._states.view.time_ns(),
             language=request.language,
             agent_account=self._agent,
         )
@@ -156,7 +156,7 @@ class Application:
         """
         customer, answer = waiting.customer, Answer(OK, expire_time_ns=waiting.expire_time_ns)
         if not self._agent:
-            key = self._standings.view.pin_key
+            key = self._states.view.pin_key
             grant = grant_of(key, Purpose.FIRST, customer.registration_id, customer.register_time_ns)
             return replace(answer, grant=grant)
         notice = Notice(

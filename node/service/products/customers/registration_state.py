@@ -47,7 +47,7 @@ class Phone(Struct, frozen=True, gc=False):
         return f"{self.currency}/{self.msisdn}"
 
 
-class Standings:
+class CustomerStates:
     """Reads the account, registration and PIN state of phones from the ledger."""
 
     def __init__(self, view: LedgerView) -> None:

@@ -31,7 +31,7 @@ from node.service.products.customers.back_office import BackOffice
 from node.service.products.customers.decisions import (
     AUTHOR,
     ID_USED,
-    Decision,
+    CustomerDecision,
     DecisionLog,
     Fingerprint,
     fingerprint_under,
@@ -39,8 +39,8 @@ from node.service.products.customers.decisions import (
 )
 from node.service.products.customers.names import BusinessNames
 from node.service.products.customers.permits import Permit, Purpose, grant_of, permit_in, signed
-from node.service.products.customers.registering import Application
-from node.service.products.customers.registration_state import Phone, Standings
+from node.service.products.customers.registering import RegistrationRequest
+from node.service.products.customers.registration_state import CustomerStates, Phone
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of
 from node.service.rpc.customer_statuses import CustomerStatus, name_of
@@ -56,15 +56,15 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
     ) -> None:
         self._view, self._pipeline, self._barrier, self._guard = view, pipeline, barrier, guard
-        self._standings = Standings(view)
+        self._states = CustomerStates(view)
         self._business_names = BusinessNames(view.store, view.time_ns)
         self._log = DecisionLog(view, admission, guard)
-        self._office = BackOffice(self._standings, Proposals(view.store, admission, view.time_ns))
+        self._office = BackOffice(self._states, Proposals(view.store, admission, view.time_ns))
 
     async def GetStanding(self, request: customers_pb2.GetStandingRequest, context: Any) -> customers_pb2.Standing:
         async with self._guard.call("GetStanding", context):
             await self._barrier()
-            return self._standings.of(request.currency, request.msisdn)
+            return self._states.of(request.currency, request.msisdn)
 
     async def Register(self, request: customers_pb2.RegisterRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("Register", context, leader_only=True):
@@ -73,10 +73,10 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             if not request.agent_msisdn and request.currency in CURRENCIES:
                 businesses = await asyncio.to_thread(self._business_names.current, CURRENCIES[request.currency].number)
             phone = await self._phone(request.currency, request.msisdn)
-            validated = Application(self._standings, request, businesses=businesses).validated()
+            validated = RegistrationRequest(self._states, request, businesses=businesses).validated()
             if request.validate_only:
                 return self._response(validated)
-            agent = self._standings.phone(request.currency, request.agent_msisdn)
+            agent = self._states.phone(request.currency, request.agent_msisdn)
             fingerprint = self._log.fingerprint(
                 "Register", request.request_id, phone.key, agent.key, request.name, *_parts(request.identity)
             )
@@ -86,7 +86,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
                 if validated.status:
                     return self._response(validated)
             return await self._once(
-                fingerprint, lambda: Application(self._standings, request).decided(fingerprint.key), phone
+                fingerprint, lambda: RegistrationRequest(self._states, request).decided(fingerprint.key), phone
             )
 
     async def CheckPin(self, request: customers_pb2.CheckPinRequest, context: Any) -> CustomerResponse:
@@ -125,14 +125,14 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
                 return self._response(ID_USED)
             return await self._once(fingerprint, lambda: self._of_id_number(phone, id_number), phone)
 
-    def _of_id_number(self, phone: Phone, id_number: str) -> Decision:
+    def _of_id_number(self, phone: Phone, id_number: str) -> CustomerDecision:
         if not id_number:
             return refused(CustomerStatus.ID_NUMBER_MALFORMED)
-        if (waiting := self._standings.registration(phone)) is not None:
-            return first_pin.check_id_number(self._standings, phone, waiting, id_number)
+        if (waiting := self._states.registration(phone)) is not None:
+            return first_pin.check_id_number(self._states, phone, waiting, id_number)
         if not phone.account:
             return refused(PaymentStatus.PAYER_NOT_FOUND)
-        return forgotten_pin.check_id_number(self._standings, phone, id_number)
+        return forgotten_pin.check_id_number(self._states, phone, id_number)
 
     async def SetPin(self, request: customers_pb2.SetPinRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("SetPin", context, leader_only=True):
@@ -140,7 +140,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             permit = permit_in(self._view.key_ring, request.permit, phone.key, self._view.time_ns())
             status: int = CustomerStatus.PERMIT_NOT_VALID
             if permit is not None:
-                status = new_pin.refusal_of(self._standings, phone, permit, pin)
+                status = new_pin.refusal_of(self._states, phone, permit, pin)
             if request.validate_only:
                 return self._response(Answer(status))
             fingerprint = self._log.fingerprint("SetPin", request.request_id, phone.key, request.permit)
@@ -150,19 +150,19 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
 
     async def _set_pin(self, fingerprint: Fingerprint, phone: Phone, permit: Permit, pin: str) -> CustomerResponse:
         if permit.purpose is Purpose.FIRST and not phone.account and self._log.first_answer(fingerprint) is None:
-            opening = first_pin.open_account(self._standings, phone, permit)
+            opening = first_pin.open_account(self._states, phone, permit)
             if opening.answer.status:
                 return self._response(opening.answer)
             await self._log.write(fingerprint.content, opening)
-            phone = self._standings.phone(phone.currency, phone.msisdn)
-        return await self._once(fingerprint, lambda: _FINISH[permit.purpose](self._standings, phone, permit, pin))
+            phone = self._states.phone(phone.currency, phone.msisdn)
+        return await self._once(fingerprint, lambda: _FINISH[permit.purpose](self._states, phone, permit, pin))
 
     async def Cancel(self, request: customers_pb2.CancelRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("Cancel", context, leader_only=True):
             phone = await self._phone(request.currency, request.msisdn)
             fingerprint = self._log.fingerprint("Cancel", request.request_id, phone.key)
             cancel = forgotten_pin.cancel if phone.account else first_pin.cancel
-            return await self._once(fingerprint, lambda: cancel(self._standings, phone))
+            return await self._once(fingerprint, lambda: cancel(self._states, phone))
 
     async def GetRegistration(
         self, request: customers_pb2.GetRegistrationRequest, context: Any
@@ -181,10 +181,10 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
     async def _phone(self, currency: str, msisdn: str) -> Phone:
         """Look up the phone after a read barrier, because only a confirmed leader may refuse without logging."""
         await self._barrier()
-        return self._standings.phone(currency, msisdn)
+        return self._states.phone(currency, msisdn)
 
     async def _once(
-        self, fingerprint: Fingerprint, decide: Callable[[], Decision], phone: Phone | None = None
+        self, fingerprint: Fingerprint, decide: Callable[[], CustomerDecision], phone: Phone | None = None
     ) -> CustomerResponse:
         first = self._log.first_answer(fingerprint)
         response = self._response(first or await self._log.answer(fingerprint, decide()), phone)

@@ -23,7 +23,7 @@ from node.ledger.records import (
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
 from node.payments.tariffs import Tariffs
-from node.service.approvals.maker_checker import Policy, Request, State, id_in
+from node.service.approvals.maker_checker import ApprovalRequest, Policy, State, id_in
 from node.service.approvals.reservations import REVIEW_STATES, reserved_payment, review_party, state_of
 from node.service.approvals.summaries import payment_text
 from node.service.fraud.rules import RULE_REASON_FIRST, Rule
@@ -184,11 +184,11 @@ class FraudPolicy(Policy):
 
     name, roles = "fraud", frozenset({ANALYST})
 
-    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
         stored = _held(store, id_in(request_id))
         return _request_of(store, stored, thresholds_in_force(store)()) if stored is not None else None
 
-    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
         held = (_held_at(store, one) for one in store.waiting_references(_PRINCIPALS, held=True, timed=True))
         thresholds = thresholds_in_force(store)()
         return (_request_of(store, one, thresholds) for one in held if one is not None)
@@ -197,7 +197,7 @@ class FraudPolicy(Policy):
 FRAUD = FraudPolicy()
 
 
-def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, thresholds: Thresholds) -> Request:
+def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, thresholds: Thresholds) -> ApprovalRequest:
     if isinstance(stored, HeldChain):
         record, number, shown_id = stored.records[_riskiest(stored)], stored.ids[0], stored.ids[0]
         timeout_s = int(record["timeout_s"])
@@ -205,7 +205,7 @@ def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, threshold
         record, number, shown_id, timeout_s = stored.record, id_of(stored), asked_id(stored.record), HOLD_TIMEOUT_S
     state, opinions = state_of(store, stored), OPINIONS.read(store, number) or []
     money = payment_text(store, int(record["ledger"]), int(record["amount_minor"]), *ReviewQueue.parties(stored))
-    return Request(
+    return ApprovalRequest(
         request_id=ID_KEY(shown_id), summary=f"Release {money}", maker="", create_time_ns=stored.timestamp_ns,
         expire_time_ns=stored.timestamp_ns + timeout_s * 10**9, state=state,
         approvers=tuple(one.analyst for one in opinions if one.verdict == RELEASE),

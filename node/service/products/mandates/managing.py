@@ -17,7 +17,7 @@ from node.service.operations.operations import Operations
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.mandates.orders import require_rights
-from node.service.products.mandates.store import OF_BUSINESS, OPEN, ConsentBook, is_held_by
+from node.service.products.mandates.store import OF_BUSINESS, OPEN, ConsentStore, is_held_by
 from node.service.records.record_type import RecordVersion
 from node.storage.books.ledger_store import LedgerStore
 
@@ -40,7 +40,7 @@ class BusinessConsents:
         business = request.business if key is None else key.business
         if not BUSINESS_FORM.fullmatch(business):
             raise RefusedError(REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens")
-        book, response = ConsentBook(self._view), pb.ListBusinessConsentsResponse()
+        book, response = ConsentStore(self._view), pb.ListBusinessConsentsResponse()
         entries = list(islice(_entries(self._view.store, business, request.page_token), PAGE_CONSENTS_MAX))
         async for entry in paging.paced(entries):
             stored = book.find(entry.value)
@@ -54,7 +54,7 @@ class BusinessConsents:
 
     async def cancel(self, key: Key | None, request: pb.CancelConsentRequest) -> pb.CancelConsentResponse:
         def change(draft: Draft) -> pb.CancelConsentResponse:
-            book = ConsentBook(self._view, draft)
+            book = ConsentStore(self._view, draft)
             stored = book.find(request.consent_id)
             if stored is None or not (stored.business == request.business if key is None else is_held_by(key, stored)):
                 raise RefusedError(REASON_NOT_FOUND, "consent_id", "this business has no such mandate, link or code")

@@ -22,7 +22,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.mandates import terms as rules
 from node.service.products.mandates.reading import named_consent
-from node.service.products.mandates.store import IN_FORCE, OPEN, ConsentBook
+from node.service.products.mandates.store import IN_FORCE, OPEN, ConsentStore
 
 
 class _ConsentKind(OrderKind):
@@ -31,7 +31,7 @@ class _ConsentKind(OrderKind):
     def __init__(self, view: LedgerView, wake: Callable[[bytes], None]) -> None:
         self._view, self._wake = view, wake
 
-    def _ask_phone(self, book: ConsentBook, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
+    def _ask_phone(self, book: ConsentStore, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
         self._check_phone(book, stored)
         operation.wait, operation.expire_time_ns = WAIT_CUSTOMER, book.draft.now_ns + CONSENT_WAIT_S * NS
         request = StoredConsent.Request(
@@ -43,7 +43,7 @@ class _ConsentKind(OrderKind):
         operation.consent.CopyFrom(book.described(stored))
         return Next(operation.expire_time_ns)
 
-    def _check_phone(self, book: ConsentBook, stored: StoredConsent) -> None:
+    def _check_phone(self, book: ConsentStore, stored: StoredConsent) -> None:
         account = stored.consent.account.account_number
         if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(
             account, "msisdn"
@@ -63,7 +63,7 @@ class _ConsentKind(OrderKind):
             raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
 
     def advance(self, draft: Draft, operation: Operation) -> Next | None:
-        book, operation_id = ConsentBook(self._view, draft), operation.operation_id
+        book, operation_id = ConsentStore(self._view, draft), operation.operation_id
         stored = book.find(operation.consent.consent_id) or StoredConsent()
         if stored.approved_operation_id == operation_id:
             _complete(book, stored, operation)
@@ -82,21 +82,21 @@ class _ConsentKind(OrderKind):
         return True
 
     def release(self, draft: Draft, operation: Operation) -> None:
-        book = ConsentBook(self._view, draft)
+        book = ConsentStore(self._view, draft)
         stored = book.find(operation.consent.consent_id) or StoredConsent()
         if stored.request.operation_id == operation.operation_id and book.waits(stored):
             book.drop_request(stored, pb.CONSENT_STATE_CANCELLED)
         operation.consent.CopyFrom(book.described(stored))
 
     def show(self, operation: Operation) -> None:
-        book = ConsentBook(self._view)
+        book = ConsentStore(self._view)
         if (stored := book.find(operation.consent.consent_id)) is not None:
             book.reveal(stored, operation.consent)
 
 
 class AskConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentBook(self._view, draft), operation.order.ask_consent
+        book, order = ConsentStore(self._view, draft), operation.order.ask_consent
         consent = self._new(book, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
         # A phone always needs approval, because a person signing up could enter the business's own number or wallet ID.
@@ -112,7 +112,7 @@ class AskConsentKind(_ConsentKind):
         _complete(book, stored, operation)
         return None
 
-    def _new(self, book: ConsentBook, key: Key, order: AskConsent) -> Consent:
+    def _new(self, book: ConsentStore, key: Key, order: AskConsent) -> Consent:
         if not order.kind or order.kind not in pb.ConsentKind.values():
             raise RefusedError(common.REASON_INVALID, "kind", "must be a mandate, a link or a code")
         require_rights(key, order.kind, order.terms)
@@ -140,7 +140,7 @@ class AskConsentKind(_ConsentKind):
 
 class ChangeConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentBook(self._view, draft), operation.order.change_consent
+        book, order = ConsentStore(self._view, draft), operation.order.change_consent
         code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
         stored = named_consent(self._view, book, key, order.account, order.consent_id, code)
         consent = stored.consent
@@ -160,7 +160,7 @@ class ChangeConsentKind(_ConsentKind):
         return None
 
 
-def _change(book: ConsentBook, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
+def _change(book: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
     """Apply the change and return None, or return the new terms if the customer must approve them first."""
     consent = stored.consent
     if order.state and order.state not in IN_FORCE:
@@ -187,6 +187,6 @@ def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
     parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)
 
 
-def _complete(book: ConsentBook, stored: StoredConsent, operation: Operation) -> None:
+def _complete(book: ConsentStore, stored: StoredConsent, operation: Operation) -> None:
     operation.state = STATE_COMPLETED
     operation.consent.CopyFrom(book.described(stored))

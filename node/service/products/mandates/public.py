@@ -1,5 +1,5 @@
 """The only names of the mandates product that other products and the feed may import."""
 
-from node.service.products.mandates.drawing import Drawing
+from node.service.products.mandates.consent_payments import ConsentPayments
 
-__all__ = ["Drawing"]
+__all__ = ["ConsentPayments"]

@@ -12,20 +12,20 @@ from node.service.operations.account_lookup import BY_CONSENT, needed
 from node.service.operations.parties import shown_to
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
-from node.service.products.mandates.store import OF_BUSINESS, ConsentBook, business_key, is_held_by
+from node.service.products.mandates.store import OF_BUSINESS, ConsentStore, business_key, is_held_by
 from node.service.records.record_type import RecordVersion
 
 
 async def get_consent(view: LedgerView, key: Key, request: pb.GetConsentRequest) -> pb.GetConsentResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
-    book = ConsentBook(view)
+    book = ConsentStore(view)
     stored = named_consent(view, book, key, request.account, request.consent_id, request.code)
     return pb.GetConsentResponse(consent=shown_to(key, book.reveal(stored, book.described(stored))))
 
 
 async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequest) -> pb.ListConsentsResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
-    book, account = ConsentBook(view), account_lookup.needed(view, key, request.account).account_number
+    book, account = ConsentStore(view), account_lookup.needed(view, key, request.account).account_number
 
     def matching(listed: RecordVersion[str]) -> pb.StoredConsent | None:
         stored = book.find(listed.value)
@@ -34,14 +34,14 @@ async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequ
         return stored if is_held_by(key, stored) else None
 
     listed = paging.appended(view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window)
-    found, count = await paging.cut(map(matching, listed), request.window)
+    found, count = await paging.page_of(map(matching, listed), request.window)
     return pb.ListConsentsResponse(
         consents=[shown_to(key, book.reveal(one, book.described(one))) for one in found], **count
     )
 
 
 def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency: str) -> Party | None:
-    book = ConsentBook(view)
+    book = ConsentStore(view)
     stored = book.of_key(key, party.number)
     account, currency = stored.consent.account.account_number, stored.consent.currency
     agrees = wanted_currency in ("", currency) and parties.agree(view, key, party, currency, account)
@@ -51,7 +51,7 @@ def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency
 
 
 def named_consent(
-    view: LedgerView, book: ConsentBook, key: Key, account: Party, consent_id: str, code: str
+    view: LedgerView, book: ConsentStore, key: Key, account: Party, consent_id: str, code: str
 ) -> StoredConsent:
     """Return the key's consent with this ID or code. Raise RefusedError if it is missing or for another account."""
     stored = book.of_key(key, consent_id, code)
@@ -65,4 +65,4 @@ def named_consent(
 
 def link_allows_reading(view: LedgerView, key: Key, account: int) -> bool:
     """Return whether the account's owner has linked it to this key's business, with the right to read it."""
-    return ConsentBook(view).lets_read(key, account)
+    return ConsentStore(view).lets_read(key, account)

@@ -18,7 +18,7 @@ from node.service.operations.operations import Operations
 from node.service.payments.order import OK, Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
-from node.service.products.mandates.store import IN_FORCE, ConsentBook
+from node.service.products.mandates.store import IN_FORCE, ConsentStore
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -37,7 +37,7 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
     ) -> pb.ListPhoneConsentsResponse:
         async with self._guard.call("ListPhoneConsents", context):
             await self._barrier()
-            book = ConsentBook(self._view)
+            book = ConsentStore(self._view)
             found = book.open_of(self._view.parties.customer(request.currency, request.msisdn))
             listed = [book.for_phone(one, is_request=True) for one in found if book.waits(one)]
             listed += (book.for_phone(one) for one in found if one.number)
@@ -48,7 +48,7 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
             id_from_bytes(request.request_id, "request_id")
             await self._barrier()
             account = self._view.parties.customer(request.currency, request.msisdn)
-            if ConsentBook(self._view).by_number(account, request.number) is None:
+            if ConsentStore(self._view).by_number(account, request.number) is None:
                 return _response(PaymentStatus.REQUEST_NOT_FOUND)
             outcome = await self._pipeline.decide(self._pin_try(account, request), request.pin)
             if outcome.status:
@@ -69,7 +69,7 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
         # Guesses are not counted while locked, so a retry must not confirm one.
         if is_locked(self._view.store, account):
             return _response(PaymentStatus.PIN_LOCKED)
-        book = ConsentBook(self._view, draft)
+        book = ConsentStore(self._view, draft)
         stored = book.by_number(account, number)
         if stored is not None and stored.request.number == number and book.waits(stored):
             self._operations.wake(stored.request.operation_id)
@@ -88,7 +88,7 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
         Declining new terms leaves the old ones in force. The number of any terms that were ever in force cancels the
         whole consent.
         """
-        book = ConsentBook(self._view, draft)
+        book = ConsentStore(self._view, draft)
         stored = book.by_number(self._view.parties.customer(request.currency, request.msisdn), request.number)
         if stored is None:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)

@@ -60,7 +60,7 @@ def expire_time_ns(stored: StoredConsent) -> int:
     return min(ends_ns, default=0)
 
 
-class ConsentBook:
+class ConsentStore:
     """Reads and writes consents within a transaction. Without a transaction, it reads the current state."""
 
     def __init__(self, view: LedgerView, draft: Draft | None = None) -> None:

@@ -45,7 +45,7 @@ RESERVED_S = 72 * 3_600  # how long the money stays reserved while awaiting a de
 BY_PAYEE_MAX, BY_PAYER_MAX = REVERSALS_OF_A_PAYMENT_MAX // 2, REVERSALS_OF_A_PAYMENT_MAX * 3 // 4
 
 
-class Taken(NamedTuple):
+class EarlierReversals(NamedTuple):
     """The number of a payment's earlier reversals, and the total amount that they have taken."""
 
     number: int  # also the number of the next reversal
@@ -121,7 +121,7 @@ def _ask(view: LedgerView, payment_id: int, original: StoredPayment, amount_mino
 
 
 def _without_sent_back(
-    view: LedgerView, order: Order, original: StoredPayment, taken: Taken, *, is_open: bool
+    view: LedgerView, order: Order, original: StoredPayment, taken: EarlierReversals, *, is_open: bool
 ) -> Order:
     """Limit a payer's request to what has not been sent back. `is_open` means that the payer named no amount."""
     found = sent_back(view.past, original)
@@ -189,7 +189,7 @@ def propose_reversal(
 
 
 def _legs(
-    view: LedgerView, order: Order, original: StoredPayment, taken: Taken, narrative: bytes, reserved_s: int
+    view: LedgerView, order: Order, original: StoredPayment, taken: EarlierReversals, narrative: bytes, reserved_s: int
 ) -> list[Leg]:
     """Return a reversal's legs: the principal, and any commission to take back from the agent's float."""
     principal = Leg(
@@ -221,7 +221,7 @@ def _commissions(original: StoredPayment) -> Records:
     return found
 
 
-def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment, taken: Taken) -> list[Leg]:
+def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment, taken: EarlierReversals) -> list[Leg]:
     """Split the principal of a remittance's reversal into one leg for each currency."""
     abroad = dataclasses.replace(principal, credit=int(original.transfers[-1]["debit_account"]), reference=0)
     at_home = dataclasses.replace(
@@ -234,7 +234,7 @@ def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment
     return [abroad, at_home]
 
 
-def _converted_back_minor(view: LedgerView, original: StoredPayment, taken: Taken, amount_minor: int) -> int:
+def _converted_back_minor(view: LedgerView, original: StoredPayment, taken: EarlierReversals, amount_minor: int) -> int:
     """Return a partial reversal's amount in the sender's currency.
 
     The running total is converted and rounded down, so the parts add up to exactly what was sent.
@@ -247,13 +247,13 @@ def _converted_back_minor(view: LedgerView, original: StoredPayment, taken: Take
 def _order(
     view: LedgerView, payment_id: int, terms: KindTerms, original: StoredPayment, amount_minor: int, content: int,
     numbers_max: int,
-) -> tuple[Order, Taken]:  # fmt: skip
+) -> tuple[Order, EarlierReversals]:  # fmt: skip
     """Build and validate a reversal's order, and return it with the totals of the earlier reversals.
 
     An amount of 0 means the whole remainder. A reversal that reserves money then takes only as much as the receiver
     has, and another reversal can reserve the rest later.
     """
-    taken, received = Taken(*view.past.reversals(id_of(original))), view.past.received(original)
+    taken, received = EarlierReversals(*view.past.reversals(id_of(original))), view.past.received(original)
     left_minor = possible_minor = received.amount_minor - taken.sum_minor
     payer, payee = received.account, _payer_of(view, original)
     if terms in (REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR):

@@ -12,7 +12,7 @@ from node.ledger import layout
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.service.approvals import allowances
-from node.service.approvals.maker_checker import Decision, MakerChecker, Objection, Policy, Request, id_in
+from node.service.approvals.maker_checker import ApprovalRequest, Decision, MakerChecker, Objection, Policy, id_in
 from node.service.approvals.reservations import (
     REVIEW_STATES,
     end_reservation,
@@ -42,18 +42,18 @@ _FEES_RETURNED = (TransferCode.FEE_RETURNED, TransferCode.EXCISE_RETURNED)
 class ReversalPolicy(Policy):
     name, roles = "reversal", frozenset({CARE, FINANCE})
 
-    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
         stored = _reversal(store, id_in(request_id))
         return _request_of(store, stored) if stored is not None else None
 
-    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
         return (_request_of(store, one) for one in _reversals_at(store, _pending_references(store)))
 
 
 REVERSAL = ReversalPolicy()
 
 
-def _request_of(store: LedgerStore, stored: StoredPayment) -> Request:
+def _request_of(store: LedgerStore, stored: StoredPayment) -> ApprovalRequest:
     """A payer who asks for a reversal is not a second approver, because the phone may be the checker's own."""
     record, past, maker = stored.record, PaymentHistory(store), _maker_of(stored)
     ledger, first = int(record["ledger"]), FIRST_APPROVAL.newest(store, id_of(stored))
@@ -63,7 +63,7 @@ def _request_of(store: LedgerStore, stored: StoredPayment) -> Request:
     money = payment_text(
         store, ledger, *(int(record[name]) for name in ("amount_minor", "payer_account", "payee_account"))
     )
-    return Request(
+    return ApprovalRequest(
         request_id=ID_KEY(id_of(stored)), summary=f"Return {money}", maker=maker, create_time_ns=stored.timestamp_ns,
         expire_time_ns=decide_by_ns(stored), state=state_of(store, stored),
         allowance_use=use if (stored.transfers["ledger"] == ledger).all() else None,  # an allowance has one currency

@@ -18,7 +18,7 @@ from node.service.limits import DIAL_WALK_MAX, LAST_PAYEES_MAX
 from node.service.payments.recent_payees import REPEATABLE
 from node.service.payments.view import LedgerView, moment_ns
 from node.service.products.customers.profiles import profile_of
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.storage.books.payments_made import PaymentMade
 
 _SEND = int(PaymentKind.SEND_MONEY)
@@ -34,21 +34,21 @@ class Dials:
     """
 
     def __init__(self, view: LedgerView) -> None:
-        self._view, self._standings = view, Standings(view)
+        self._view, self._states = view, CustomerStates(view)
 
     def answer(self, phones: Sequence[payments_pb2.Phone], response: screens_pb2.ReadResponse) -> None:
         if not phones:
             return
-        store, standings, as_of_ns = self._view.store, self._standings, moment_ns(self._view)
-        found = [standings.phone(one.currency, one.msisdn) for one in phones]
+        store, states, as_of_ns = self._view.store, self._states, moment_ns(self._view)
+        found = [states.phone(one.currency, one.msisdn) for one in phones]
         accounts = [one.account for one in found]
         rows = store.applied_table(accounts).tolist()
-        standings.rows_at_hand = dict(zip(accounts, rows, strict=True))
+        states.rows_at_hand = dict(zip(accounts, rows, strict=True))
         heads = [row[_LAST_REFERENCE] if row[LAST_OUT] else 0 for row in rows]
         sends = list(map(_last_sends, store.payments_made(accounts, heads, DIAL_WALK_MAX)))
         asked_back = self._asked_back([one.payment_id for some in sends for one in some or ()])
         for phone, some, row in zip(found, sends, rows, strict=True):
-            dial = response.dials.add(profile=profile_of(standings, phone, as_of_ns))
+            dial = response.dials.add(profile=profile_of(states, phone, as_of_ns))
             dial.has_payees = some is not None and all(self._add(dial, one, row[_LEDGER], asked_back) for one in some)
             if not dial.has_payees:
                 dial.ClearField("payees")

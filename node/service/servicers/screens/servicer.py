@@ -20,7 +20,7 @@ from node.service.payments.recent_payees import HistoryCache, RecentPayees
 from node.service.payments.view import LedgerView
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import check_count
-from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.guard import Guard
 from node.service.servicers.screens.dials import Dials
 from node.service.servicers.screens.quotes import PaidQuotes, Quotes
@@ -28,7 +28,7 @@ from node.service.servicers.screens.quotes import PaidQuotes, Quotes
 
 class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
     def __init__(
-        self, view: LedgerView, consensus: Consensus, guard: Guard, edges: EdgeWatch,
+        self, view: LedgerView, consensus: Consensus, guard: Guard, edges: EdgeLimiter,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:  # fmt: skip
         self._view, self._consensus, self._guard, self._edges = view, consensus, guard, edges

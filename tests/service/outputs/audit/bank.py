@@ -20,7 +20,7 @@ from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
 
 from kibubu_client.reasons import REASON_KEY
 from node.ledger.entry import decode_entry
-from node.service.business_wiring import Business
+from node.service.business_wiring import BusinessApi
 from node.service.outputs.audit.servicer import AuditServicer
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
@@ -64,7 +64,7 @@ class Bank(Desk):
         self._methods, self._doors = methods_of_persons(), list[Any]()
         server: Any = auth.RoleChecks(SimpleNamespace(add_generic_rpc_handlers=self._doors.extend))
         self.business, self.reports = (
-            Business(view, pipeline, admission, barrier, guard),
+            BusinessApi(view, pipeline, admission, barrier, guard),
             ReportThreads(guard.queue_full),
         )
         self.business.add_to(server)

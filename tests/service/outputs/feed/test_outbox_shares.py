@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S
-from node.service.outputs.feed.outbox_lease import Shares
+from node.service.outputs.feed.outbox_lease import ShardBalancer
 from node.service.outputs.feed.shards import WHOLE, Shard
 
 
 class Leader:
     def __init__(self) -> None:
-        self.shares, self.holders, self.now_s = Shares(0.0), {WHOLE: b""}, 0.0
+        self.shares, self.holders, self.now_s = ShardBalancer(0.0), {WHOLE: b""}, 0.0
 
     def seconds(self, seconds: float, **counts: int) -> str:
         """Each of these outboxes asks for every shard of its count once a second. Returns who holds each shard."""

@@ -18,7 +18,7 @@ from node.ledger.entry import encode_entry
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.payments import pipeline
 from node.service.products.bulk.batches import row_id
-from node.service.products.bulk.engine import Plain
+from node.service.products.bulk.engine import FastPathRows
 from tests.service.payments.fast_path.ways import HEADER
 from tests.service.products.bulk.test_fast_path import Firm
 
@@ -30,7 +30,7 @@ async def firm(tmp_path: Path) -> AsyncIterator[Firm]:
     made.town.node.store.close()
 
 
-async def plain_of(firm: Firm) -> Plain | None:
+async def plain_of(firm: Firm) -> FastPathRows | None:
     return await firm.engine.validate("KES", firm.numbers, partial(firm.bulk.first_tries, firm.stored))
 
 

@@ -20,8 +20,8 @@ from node.service.products.bulk import engine
 from node.service.products.bulk.batches import Batches, row_id
 from node.service.products.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
 from node.service.products.bulk.engine import Engine
-from node.service.products.bulk.paying import Paying
-from node.service.products.bulk.showing import Showing
+from node.service.products.bulk.paying import BatchPayer
+from node.service.products.bulk.row_reports import RowReports
 from tests.service.payments.fast_path.twins import TIERS, PickyPayee
 from tests.service.town import CURRENCY, KES, MINOR, UGX, Town
 
@@ -41,8 +41,8 @@ class Firm:
         leader.pipeline.fast_path_from = 1 if by_column else BULK_PAY_ROWS_MAX + 1
         self.bulk = bulk = Batches(self.town.node.store, leader.view)
         view, self.engine = leader.view, Engine(bulk.store, leader.pipeline, leader.admission)
-        self.paying = Paying(bulk, view, self.engine, leader.admission, view.time_ns)
-        self.showing = Showing(bulk, view, self.engine, view.time_ns)
+        self.paying = BatchPayer(bulk, view, self.engine, leader.admission, view.time_ns)
+        self.showing = RowReports(bulk, view, self.engine, view.time_ns)
 
     def submit(self, lines) -> None:
         rows = [bulk_pb2.Row(payee=phone, amount_minor=minor, reference=text) for phone, minor, text in lines]

@@ -21,7 +21,7 @@ async def test_rests(monkeypatch: pytest.MonkeyPatch, queue_length: int, slice_s
         rests_s.append(seconds)
 
     monkeypatch.setattr(time_slices.asyncio, "sleep", rest)
-    taking = time_slices.Turns(lambda: queue_length, itertools.count(0, slice_s).__next__)
+    taking = time_slices.TimeSlicer(lambda: queue_length, itertools.count(0, slice_s).__next__)
     with taking.under_way(7):
         assert [some async for some in taking.slices("abcde", 2)] == ["ab", "cd", "e"]
     assert rests_s == pytest.approx([rest_s] * 2)

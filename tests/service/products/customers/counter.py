@@ -12,7 +12,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from node.ledger.columns import AccountKind
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -74,7 +74,7 @@ class Counter:
         return self.leader.view.parties.customer("KES", msisdn)
 
     def standing(self, msisdn: str = PHONE) -> customers_pb2.Standing:
-        return Standings(self.leader.view).of("KES", msisdn)
+        return CustomerStates(self.leader.view).of("KES", msisdn)
 
     def fields(self, **given: Any) -> dict[str, Any]:
         return {"request_id": raw(self.town.new_id()), "msisdn": PHONE, "currency": "KES"} | given

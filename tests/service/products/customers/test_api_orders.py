@@ -16,8 +16,8 @@ from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from node.ledger.columns import AccountFlag
 from node.service import limits
 from node.service.products.customers.decisions import DecisionLog, Fingerprint
-from node.service.products.customers.registering import Application
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registering import RegistrationRequest
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -119,7 +119,7 @@ async def test_a_business_thaws_only_what_it_alone_has_frozen(shop: Shop) -> Non
 async def test_an_agents_key_has_no_hold_on_who_once_registered_at_its_counter(shop: Shop) -> None:
     leader, new = shop.leader, registering().register_customer
     request = customers_pb2.RegisterRequest(msisdn=new.msisdn, currency="KES", name=new.name, identity=new.identity)
-    decision = Application(Standings(leader.view), request, shop.agent.account).decided(b"r" * 16)
+    decision = RegistrationRequest(CustomerStates(leader.view), request, shop.agent.account).decided(b"r" * 16)
     await DecisionLog(leader.view, leader.admission, Guard(shop.node, leader.metrics, str)).answer(
         Fingerprint(b"r" * 16, b"", ()), decision
     )

@@ -11,7 +11,7 @@ from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.feed.v1 import feed_pb2
 
 from node.service.outputs.feed.events import FeedReader
-from node.service.rpc.edge_limits import EdgeLimits, EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from tests.service.products.customers.counter import (
     DAY_S,
     ID_NUMBER,
@@ -39,7 +39,7 @@ async def test_an_edge_neither_reads_nor_records_ids(counter: Counter, tmp_path:
 @pytest.mark.parametrize("method", ["CheckIdNumber", "CheckPin", "Register"])
 async def test_an_edges_wrong_guesses_count_against_it(counter: Counter, method: str) -> None:
     await counter.join()
-    watch, inner = EdgeWatch(EdgeLimits(wrong_pins=1)), getattr(counter.service, method)
+    watch, inner = EdgeLimiter(EdgeLimits(wrong_pins=1)), getattr(counter.service, method)
     setattr(counter.service, method, lambda request, context: watch.answer(b"edge", inner, request, context))
     guesses: dict[str, Callable[[], Awaitable[customers_pb2.CustomerResponse]]] = {
         "CheckIdNumber": lambda: counter.show_id("11112222"),

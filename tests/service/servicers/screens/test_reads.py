@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from node.ledger.columns import AccountFlag
 from node.service.limits import DIAL_WALK_MAX, PAYMENTS_IN_CALL_MAX, PIN_ENTRY_S, SCREEN_READ_AGE_S_MAX
-from node.service.rpc.edge_limits import EdgeLimits, EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.servicers.screens.servicer import ScreenReadsServicer
@@ -45,7 +45,7 @@ class Follower:
     def __init__(self, town, limits=None):
         self._town, self.now_s, self.current_at = town, 100.0, 100.0
         guard = Guard(self, NodeMetrics(CollectorRegistry()), lambda: "")
-        edges = EdgeWatch(limits, monotonic=lambda: self.now_s)
+        edges = EdgeLimiter(limits, monotonic=lambda: self.now_s)
         self.servicer = ScreenReadsServicer(town.leader.view, self, guard, edges, lambda: self.now_s)
 
     def status(self):

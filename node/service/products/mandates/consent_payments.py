@@ -20,7 +20,7 @@ from node.service.operations import account_lookup, parties
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
-from node.service.products.mandates.store import ConsentBook, is_held_by
+from node.service.products.mandates.store import ConsentStore, is_held_by
 from node.service.products.mandates.terms import last_due_day
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
@@ -38,7 +38,7 @@ class _WrongCodeError(RefusedError):
         draft.append(_WRONG_CODES, self._tally_key, b"")
 
 
-class Drawing:
+class ConsentPayments:
     """Implements the `Consents` interface, through which a Pay order uses a mandate, a link or a one-time code."""
 
     def __init__(self, view: LedgerView) -> None:
@@ -47,7 +47,7 @@ class Drawing:
     def with_parties(self, draft: Draft, key: Key, pay: Pay) -> Pay:
         if not pay.consent_id and pay.payee.kind != account_lookup.BY_CONSENT:
             return pay
-        book, named = ConsentBook(self._view, draft), Pay()
+        book, named = ConsentStore(self._view, draft), Pay()
         named.CopyFrom(pay)
         if pay.payee.kind == account_lookup.BY_CONSENT:
             link = _mandate_or_link(book, key, pay.payee.number, "payee")
@@ -63,7 +63,7 @@ class Drawing:
         return named
 
     def take(self, draft: Draft, key: Key, operation: Operation) -> int:
-        book, pay, transaction = ConsentBook(self._view, draft), operation.order.pay, operation.transaction
+        book, pay, transaction = ConsentStore(self._view, draft), operation.order.pay, operation.transaction
         if pay.code:
             stored = _by_code(book, key, pay.code, transaction.payer.account_number)
         else:
@@ -77,12 +77,12 @@ class Drawing:
         return stored.consent.account.account_number
 
     def check(self, operation: Operation) -> PaymentStatus:
-        stored = ConsentBook(self._view).find(operation.order.pay.consent_id)
+        stored = ConsentStore(self._view).find(operation.order.pay.consent_id)
         is_in_force = stored is not None and stored.consent.state == pb.CONSENT_STATE_ACTIVE
         return PaymentStatus.OK if is_in_force else PaymentStatus.REQUEST_WAS_DECLINED
 
     def release(self, draft: Draft, operation: Operation) -> None:
-        book = ConsentBook(self._view, draft)
+        book = ConsentStore(self._view, draft)
         if (stored := book.find(operation.order.pay.consent_id)) is None:
             return
         if book.state(stored) == pb.CONSENT_STATE_USED_UP and not stored.is_own:
@@ -93,14 +93,14 @@ class Drawing:
         book.save(stored)
 
 
-def _mandate_or_link(book: ConsentBook, key: Key, consent_id: str, field: str) -> StoredConsent:
+def _mandate_or_link(book: ConsentStore, key: Key, consent_id: str, field: str) -> StoredConsent:
     stored = book.find(consent_id)
     if stored is None or not is_held_by(key, stored) or stored.consent.kind == pb.CONSENT_KIND_CODE:
         raise RefusedError(REASON_NO_CONSENT, field, "this API key has no such mandate or link")
     return stored
 
 
-def _by_code(book: ConsentBook, key: Key, code: str, payer: int) -> StoredConsent:
+def _by_code(book: ConsentStore, key: Key, code: str, payer: int) -> StoredConsent:
     """Find a consent by its one-time code, limiting wrong guesses per hour.
 
     Guesses are counted per business and payer, so an attacker locks out neither a shop's other customers nor a
@@ -157,7 +157,7 @@ def _is_for(key: Key, stored: StoredConsent, payee: Party) -> bool:
     return parties.own_account(key, payee.account_number) is not None and (not fits or any(fits))
 
 
-def _not_due(book: ConsentBook, stored: StoredConsent) -> str:
+def _not_due(book: ConsentStore, stored: StoredConsent) -> str:
     terms, currency = stored.consent.terms, stored.consent.currency
     if not terms.frequency.days and not terms.frequency.months:
         return ""

@@ -19,7 +19,7 @@ from node.ledger.layout import O_CREDIT_AVAILABLE, O_DEBIT_BALANCE
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.service.outputs.feed.plain import payment_rows
+from node.service.outputs.feed.brief_events import payment_rows
 from node.service.payments.stages.outcome import model_name
 from node.service.payments.view import LedgerView
 from node.storage.batch_codec import OpenBatch

@@ -12,7 +12,7 @@ from kibubu.feed.v1 import feed_pb2
 
 from node.ledger.statuses import PaymentKind
 from node.service.limits import OUTBOX_SHARDS_MAX
-from node.service.outputs.feed import whole
+from node.service.outputs.feed import full_events
 from node.service.outputs.feed.events import FeedReader, Page
 from node.service.outputs.feed.shards import WHOLE, Shard, shard_of
 from node.service.rpc.errors import InvalidRequestError
@@ -66,10 +66,10 @@ def events_of(town: Town, **wanted: Any) -> list[feed_pb2.Event]:  # noqa: F811
 
 async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     await pay_in_every_way(town)
-    made, by_column = list[feed_pb2.Event | None](), whole.payments
-    monkeypatch.setattr(whole, "payments", lambda *given: made.extend(own := list(by_column(*given))) or own)
+    made, by_column = list[feed_pb2.Event | None](), full_events.payments
+    monkeypatch.setattr(full_events, "payments", lambda *given: made.extend(own := list(by_column(*given))) or own)
     quick = events_of(town)
-    monkeypatch.setattr(whole, "payments", lambda view, opened, offsets: repeat(None, len(offsets)))
+    monkeypatch.setattr(full_events, "payments", lambda view, opened, offsets: repeat(None, len(offsets)))
     for one, slow in zip(quick, events_of(town), strict=True):
         assert one == slow
     assert {PaymentKind(one.payment.payment.kind).name for one in made if one is not None} == {
@@ -84,7 +84,7 @@ def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # n
     for page in pages_of(town, shard=Shard(index, count), in_columns=True):
         assert len(page.events) + len(page.rows) <= PAGE
         assert not any(event.payment.HasField("payer_can_send_today_minor") for event in page.events)
-        plain = whole.as_columns(page.rows) if page.rows else None
+        plain = full_events.as_columns(page.rows) if page.rows else None
         texts += source.messages_of(feed_pb2.FollowResponse(events=page.events, plain=plain))
     return texts
 

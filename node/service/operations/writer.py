@@ -20,10 +20,10 @@ from node.service import background
 from node.service.operations import listing, stored
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next
-from node.service.operations.lifecycle import Life, Round
+from node.service.operations.lifecycle import Lifecycle, OperationBatch
 from node.service.operations.operation_limits import QUEUED_CHANGES_MAX, ROUND_BYTES_MAX, ROUND_CHANGES_MAX
 from node.service.operations.refusals import RefusedError
-from node.service.operations.schedule import Agenda
+from node.service.operations.schedule import OperationSchedule
 from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import TEXT_KEY, plain_proto
@@ -46,21 +46,27 @@ SPAN_FACTOR, SPAN_MIN = 4, 1_024  # the pages to read hold about this many IDs p
 _PAGES_READ_AT_ONCE = 256
 
 
-class Rounds(Writer[Round]):
+class OperationWriter(Writer[OperationBatch]):
     """Commits changes to operations in batches, and advances the operations that are due."""
 
     def __init__(
-        self, view: LedgerView, life: Life, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
+        self,
+        view: LedgerView,
+        lifecycle: Lifecycle,
+        claims: Claims,
+        admission: Admission,
+        barrier: ReadBarrier,
+        guard: Guard,
     ) -> None:
         super().__init__(admission, term=0)  # the term for which the schedule was loaded, or 0
-        self._view, self._life, self._claims = view, life, claims
+        self._view, self._lifecycle, self._claims = view, lifecycle, claims
         self._barrier, self._guard = barrier, guard
-        self.agenda = Agenda(self._start, self._report)
+        self.agenda = OperationSchedule(self._start, self._report)
         self._open = OpenOperations()
         self._look_ns = view.time_ns()
         self._task: asyncio.Task[None] | None = None
 
-    async def write_all(self, changes: Sequence[Callable[[Round], T]]) -> list[T | Exception]:
+    async def write_all(self, changes: Sequence[Callable[[OperationBatch], T]]) -> list[T | Exception]:
         """Run the changes, and return each one's result or exception once logged.
 
         An exception rolls back that change.
@@ -73,7 +79,7 @@ class Rounds(Writer[Round]):
         results: list[T | Exception] = await future
         return results
 
-    def is_busy(self, draft: Round, operation_id: bytes) -> bool:
+    def is_busy(self, draft: OperationBatch, operation_id: bytes) -> bool:
         """Return whether the operation's work or payment is in progress. Either one wakes it when it ends."""
         return operation_id in self.agenda.working or draft.is_claimed_by_another(stored.number_of(operation_id))
 
@@ -106,7 +112,7 @@ class Rounds(Writer[Round]):
             await self._take_over()
             # Operations that fall due between two polls join a batch, but do not start one.
             while self._calls or self.agenda.has_due(self._look_ns):
-                await self._round(Round(self._view.store, self._view.time_ns(), self._claims, self._open))
+                await self._round(OperationBatch(self._view.store, self._view.time_ns(), self._claims, self._open))
                 await self._take_over()
         except Exception as error:
             self._give_up(error)
@@ -125,9 +131,9 @@ class Rounds(Writer[Round]):
 
     def _forget(self) -> None:
         self.agenda.close()
-        self._term, self._open, self.agenda = 0, OpenOperations(), Agenda(self._start, self._report)
+        self._term, self._open, self.agenda = 0, OpenOperations(), OperationSchedule(self._start, self._report)
 
-    async def _round(self, draft: Round) -> None:
+    async def _round(self, draft: OperationBatch) -> None:
         try:
             self._advance_due(draft)
             taken = self._run_queued(draft, ROUND_BYTES_MAX, ROUND_CHANGES_MAX)
@@ -147,7 +153,7 @@ class Rounds(Writer[Round]):
             self.agenda.plan(operation_id, business, step)
         self._complete(taken)
 
-    def _advance_due(self, draft: Round) -> None:
+    def _advance_due(self, draft: OperationBatch) -> None:
         for _ in range(ROUND_CHANGES_MAX):
             if draft.size_bytes >= ROUND_BYTES_MAX // 2 or (operation_id := self.agenda.take_due(draft.now_ns)) is None:
                 return
@@ -157,13 +163,13 @@ class Rounds(Writer[Round]):
             try:
                 operation = draft.operation(operation_id)
                 if operation is not None and not stored.is_final(operation):
-                    self._life.advance(draft, operation)
+                    self._lifecycle.advance(draft, operation)
             except Exception as error:  # One faulty operation must not block the others.
                 draft.rollback(savepoint)
                 self._report(error)
                 draft.steps[operation_id] = "", Next(draft.now_ns + _AFTER_FAULT_S * NS)
 
-    def _run_change(self, transaction: Round, change: Callable[[Round], T]) -> T | Exception:
+    def _run_change(self, transaction: OperationBatch, change: Callable[[OperationBatch], T]) -> T | Exception:
         """Return the change's result, or the exception that it raised, in which case its writes are discarded."""
         savepoint = transaction.savepoint()
         try:
@@ -174,7 +180,7 @@ class Rounds(Writer[Round]):
                 self._report(error)
             return error
 
-    async def _commit(self, draft: Round, taken: Sequence[QueuedCall]) -> None:
+    async def _commit(self, draft: OperationBatch, taken: Sequence[QueuedCall]) -> None:
         if commands := draft.commands():
             if not await self._submit(commands, (call for call in taken if call.has_written)):
                 raise UnknownOutcomeError(

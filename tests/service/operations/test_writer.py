@@ -20,9 +20,9 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.client import Scores
 from node.service.operations import stored
-from node.service.operations.rounds import OpenOperations
 from node.service.operations.spending import SPENDING
 from node.service.operations.stored import OPERATION
+from node.service.operations.writer import OpenOperations
 from node.service.rpc import admission
 from node.service.rpc.errors import NotAppliedError, ServiceError
 from tests.service.leader import Check
