@@ -32,6 +32,8 @@ FLOAT, REVERSAL, BULK = NAMES = "float", "reversal", "bulk"
 
 
 class Use(NamedTuple):
+    """An amount that a person wants to move under a daily allowance."""
+
     allowance: str  # one of NAMES
     ledger: int
     amount_minor: int
@@ -44,7 +46,7 @@ def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
     found = {}
     for name, amount in table.items():
         if name not in NAMES:
-            raise ValueError(f"{name[:40]}: unknown; there are {', '.join(NAMES)}")
+            raise ValueError(f"{name[:40]}: unknown allowance; must be one of {', '.join(NAMES)}")
         try:
             found[name] = currency.minor(amount)
         except ValueError as error:
@@ -56,12 +58,14 @@ def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
 
 def check_document(key: str, body: bytes) -> str:
     if key not in CURRENCIES:
-        raise ValueError(f"key: must be a currency, as KES, is {key[:40]!r}")
+        raise ValueError(f"key: must be a currency such as KES, not {key[:40]!r}")
     allowances_from(body, CURRENCIES[key])
     return key
 
 
 class Allowances:
+    """Checks and records each console user's use of the daily allowances."""
+
     def __init__(self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int]) -> None:
         self._store, self._admission, self._time_ns = store, admission, time_ns
 

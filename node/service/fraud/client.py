@@ -45,6 +45,8 @@ SCORED_STEPS: ContextVar[Sequence[Step]] = ContextVar("scored_steps", default=()
 
 @dataclass(frozen=True, slots=True)
 class Scores:
+    """The fraud sidecar's results for a batch of payments, with one row for each payment."""
+
     probabilities: npt.NDArray[np.float32]  # shape (rows,), from 0 to 1
     reasons: npt.NDArray[np.uint8]  # shape (rows, 3); a feature's number plus 1, or 0 for no reason
     decisions: npt.NDArray[np.uint8]  # shape (rows,); FraudDecision values
@@ -247,7 +249,7 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
     """Parse the sidecar's response. Raise BadAnswerError if a length, probability or decision is invalid."""
     lengths = (len(answer.probabilities), len(answer.reasons), len(answer.decisions))
     if lengths != (4 * rows, REASONS_PER_ROW * rows, rows):
-        raise BadAnswerError(f"lengths {lengths} do not fit {rows} rows")
+        raise BadAnswerError(f"the response's array lengths {lengths} do not match {rows} rows")
     probabilities = np.frombuffer(answer.probabilities, "<f4")
     if not 0 <= probabilities.min() <= probabilities.max() <= 1:  # also refuses NaN
         raise BadAnswerError("a probability is not between 0 and 1")
@@ -255,7 +257,7 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
         raise BadAnswerError("a decision is unknown")
     challenges = answer.challenges or bytes(rows)  # A sidecar of an older release never requests challenges.
     if len(challenges) != rows or challenges.translate(None, b"\0\1"):
-        raise BadAnswerError("challenges must be 0 or 1, one a row")
+        raise BadAnswerError("challenges must contain one 0 or 1 for each row")
     return Scores(
         probabilities,
         np.frombuffer(answer.reasons, np.uint8).reshape(rows, REASONS_PER_ROW),

@@ -13,7 +13,7 @@ from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.api_keys.keys import Keys
 from node.service.approvals import maker_checker
-from node.service.approvals.maker_checker import Objection, Policy, Request, State, id_in, objections
+from node.service.approvals.maker_checker import ApprovalRequest, Objection, Policy, State, id_in, objections
 from node.service.approvals.summaries import account_text, money_text
 from node.service.operations.draft import Draft
 from node.service.operations.operation_limits import APPROVAL_S, AWAITING_APPROVAL_MAX
@@ -27,6 +27,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 _AWAITING = RecordType("operations-awaiting-approval", TEXT_KEY, BYTES)  # operation IDs, by business
 _RETRY_S = 60
+# This sentence is stored in operations and compared below, so its wording must not change.
 NOT_DECIDED_IN_TIME = "no second person decided in time"
 
 
@@ -35,13 +36,13 @@ class PayoutPolicy(Policy):
 
     name = "payout"
 
-    def find(self, store: LedgerStore, request_id: str) -> Request | None:
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
         record = OPERATION.newest(store, id_in(request_id).to_bytes(ID_BYTES, "big"))
         if record is None or _state_of(operation := record.value) is None:
             return None
         return replace(_request_of(operation), summary=_summary_of(store, operation), decision=record)
 
-    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[Request]:
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
         return filter(None, (self.find(store, one.hex()) for one in waiting(store, "")))
 
 
@@ -57,8 +58,8 @@ def _state_of(operation: Operation) -> State | None:
     return State.EXPIRED if operation.refusal.sentence == NOT_DECIDED_IN_TIME else None
 
 
-def _request_of(operation: Operation) -> Request:
-    return Request(
+def _request_of(operation: Operation) -> ApprovalRequest:
+    return ApprovalRequest(
         request_id=operation.operation_id.hex(), summary="", maker=operation.maker,
         create_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns,
         state=_state_of(operation) or State.APPROVED, checker=operation.canceller or operation.checker,
@@ -84,7 +85,7 @@ def is_needed(key: Key, operation: Operation) -> bool:
 def add(draft: Draft, operation: Operation) -> None:
     listed = draft.read_or_empty(_AWAITING, operation.business)
     if len(listed) >= AWAITING_APPROVAL_MAX * ID_BYTES:
-        sentence = f"{AWAITING_APPROVAL_MAX} payments of this business wait for a second person already"
+        sentence = f"this business already has {AWAITING_APPROVAL_MAX} payments awaiting approval"
         raise RefusedError(REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=_RETRY_S)
     draft.put(_AWAITING, operation.business, listed + operation.operation_id)
     operation.wait, operation.expire_time_ns = WAIT_APPROVAL, draft.now_ns + APPROVAL_S * NS
@@ -119,14 +120,16 @@ def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType,
     checked = maker_checker.Decision(person, "", approve=decision == DECISION_APPROVE)
     is_maker = is_own_key or Objection.OWN_REQUEST in objections(PAYOUT, _request_of(operation), checked, 0)
     if decision != DECISION_CANCEL and is_maker:
-        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"another person than {operation.maker} must decide")
+        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"another person, not {operation.maker}, must decide")
     if decision == DECISION_APPROVE and any(
         is_same_person(person, one) for one in keys.secret_makers(operation.key_id)
     ):
-        sentence = f"{person} has seen a secret of the key that asks, so another person must approve"
+        sentence = f"{person} has seen a secret of the requesting API key, so another person must approve"
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
     if decision == DECISION_APPROVE and key is not None and _is_in_one_hand(keys, operation, key):
-        sentence = "one person has seen the secrets of this key and of the one that asks, so another key must approve"
+        sentence = (
+            "one person has seen the secrets of both this API key and the requesting key, so another key must approve"
+        )
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
 
 

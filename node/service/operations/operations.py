@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import functools
+import hashlib
+import hmac
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
@@ -10,22 +13,23 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, Decision, Operation, Submission
 
+from kibubu_process.pin_key_file import KEYS_MAX, fingerprint_of
 from node.service.api_keys.keys import Keys
 from node.service.operations import approvals, parties, stored
 from node.service.operations import operation_limits as limits
-from node.service.operations.content_hashes import content_hash_of, is_repeat
 from node.service.operations.kinds import OrderKind
-from node.service.operations.lifecycle import Life, Round
+from node.service.operations.lifecycle import Lifecycle, OperationBatch
 from node.service.operations.operation_ids import OperationIds, has_secret
 from node.service.operations.parties import shown_to
 from node.service.operations.refusals import RefusedError
-from node.service.operations.rounds import Rounds
 from node.service.operations.stored import OPERATION
+from node.service.operations.writer import OperationWriter
 from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
+from node.service.settings.key_ring import KeyRing
 
 T = TypeVar("T")
 _LENGTHS_MAX = (
@@ -40,12 +44,14 @@ _FAULT = common.Refusal(reason=common.REASON_UNAVAILABLE, sentence="internal err
 
 
 class Operations:
+    """The entry point for submitting and deciding API operations."""
+
     def __init__(
         self, view: LedgerView, keys: Keys, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:
         self.kinds: dict[str, OrderKind] = {}  # by the name of their field in Order
-        self._life = Life(self.kinds)
-        self.rounds = Rounds(view, self._life, claims, admission, barrier, guard)
+        self._lifecycle = Lifecycle(self.kinds)
+        self.rounds = OperationWriter(view, self._lifecycle, claims, admission, barrier, guard)
         self._store, self._keys = view.store, keys
         self._key_ring, self._ids = view.key_ring, OperationIds(view.store)
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
@@ -54,7 +60,7 @@ class Operations:
         """Schedule the operation to be advanced, because something that it awaits may have happened."""
         self.rounds.agenda.wake(operation_id)
 
-    async def write(self, change: Callable[[Round], T]) -> T:
+    async def write(self, change: Callable[[OperationBatch], T]) -> T:
         """Run a change in the next batch. Return its result, or raise its error, once the batch is logged."""
         (result,) = await self.rounds.write_all([change])
         if isinstance(result, Exception):
@@ -75,7 +81,7 @@ class Operations:
     async def submit_all(self, submissions: Sequence[Submission]) -> list[Answer]:
         if self._ids.needs_secret():
             await self.write(self._ids.make_secret)
-        changes: list[Callable[[Round], tuple[Key, Answer]]] = []
+        changes: list[Callable[[OperationBatch], tuple[Key, Answer]]] = []
         is_keyed = self._ids.secret() is not None
         for submission in submissions:
             try:
@@ -90,12 +96,14 @@ class Operations:
     def _new(self, key: Key, submission: Submission) -> Answer:
         for name, length_max in _LENGTHS_MAX:
             if len(getattr(submission, name)) > length_max:
-                raise RefusedError(common.REASON_TOO_LARGE, name, f"its length is at most {length_max}")
+                raise RefusedError(common.REASON_TOO_LARGE, name, f"its length must be at most {length_max}")
         order, dialect, idempotency_key = submission.order, submission.dialect, submission.idempotency_key
         if not idempotency_key:
-            raise RefusedError(common.REASON_MISSING, "idempotency_key", "it is needed")
+            raise RefusedError(common.REASON_MISSING, "idempotency_key", "is required")
         if order.WhichOneof("kind") not in self.kinds:
-            raise RefusedError(common.REASON_MISSING, "order", "it is of no kind that this node knows")
+            raise RefusedError(
+                common.REASON_MISSING, "order", "is missing, or is of a kind that this node does not support"
+            )
         answer = Answer()
         new = answer.operation
         new.operation_id = self._ids.of(key.business, dialect, idempotency_key)
@@ -115,7 +123,7 @@ class Operations:
 
         A refusal replaces the order, so that the usual rules decide if it is stored.
         """
-        prepare = self._life.kind_of(new).prepare
+        prepare = self._lifecycle.kind_of(new).prepare
         if prepare is not None and stored.read(self._store, new.operation_id) is None:
             try:
                 await prepare(key, new)
@@ -123,24 +131,28 @@ class Operations:
                 new.order.refused.CopyFrom(error.refusal)
 
     def _submit(
-        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, draft: Round
+        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, draft: OperationBatch
     ) -> tuple[Key, Answer]:
         new = answer.operation
         if (first := draft.operation(new.operation_id)) is not None:
             if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):
-                raise RefusedError(common.REASON_DUPLICATE, "idempotency_key", "it was used for another request")
+                raise RefusedError(
+                    common.REASON_DUPLICATE, "idempotency_key", "was already used for a different request"
+                )
             return key, Answer(operation=first, duplicate=True)
         if not is_keyed and has_secret(draft):  # A retry may meanwhile have been given the keyed ID.
-            sentence = "the cluster has just been upgraded; nothing was applied"
+            sentence = "the cluster has just been upgraded; nothing was applied, so try again"
             raise RefusedError(common.REASON_UNAVAILABLE, "idempotency_key", sentence, retry_after_s=1)
         if submission.rights:
             parties.require(key, *submission.rights)
         if new.ByteSize() > limits.OPERATION_BYTES_MAX:
-            raise RefusedError(common.REASON_TOO_LARGE, "order", f"at most {limits.OPERATION_BYTES_MAX} bytes in all")
+            raise RefusedError(
+                common.REASON_TOO_LARGE, "order", f"must be at most {limits.OPERATION_BYTES_MAX} bytes in total"
+            )
         if self.rounds.agenda.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:
-            sentence = "too many payments of this business wait for their turn"
+            sentence = "this business has too many queued payments; nothing was applied, so try again"
             raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
-        self._life.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
+        self._lifecycle.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
         return key, answer
 
     async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
@@ -148,16 +160,18 @@ class Operations:
         (result,) = await self.rounds.write_all([partial(self._decide, request, operator)])
         return self._answer(result)
 
-    def _decide(self, request: DecideOperationRequest, operator: str, draft: Round) -> tuple[Key | None, Answer]:
+    def _decide(
+        self, request: DecideOperationRequest, operator: str, draft: OperationBatch
+    ) -> tuple[Key | None, Answer]:
         key = None if operator else parties.key_of(self._keys, request.credential)
         person = operator if key is None else key.holder
         return key, self.decide_in(draft, request.operation_id, request.decision, person, key)
 
     def decide_in(
-        self, draft: Round, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
+        self, draft: OperationBatch, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
     ) -> Answer:
         if not decision or decision not in Decision.values():
-            raise RefusedError(common.REASON_INVALID, "decision", "it must be approve, reject or cancel")
+            raise RefusedError(common.REASON_INVALID, "decision", "must be approve, reject or cancel")
         operation = draft.operation(operation_id)
         if operation is None or (key is not None and not parties.concerns(key, operation)):
             raise RefusedError(common.REASON_NOT_FOUND, "operation_id", "there is no such operation")
@@ -165,12 +179,14 @@ class Operations:
         if operation.decision == decision:
             return Answer(operation=operation, duplicate=True)
         if not stored.is_final(operation) and not self.rounds.is_busy(draft, operation.operation_id):
-            self._life.advance(draft, operation)  # It may just have been paid, or have expired.
+            self._lifecycle.advance(draft, operation)  # It may just have been paid, or have expired.
             if not stored.is_final(operation):
-                self._life.decide(draft, operation, decision, person)
+                self._lifecycle.decide(draft, operation, decision, person)
         if operation.decision == decision:
             return Answer(operation=operation)
-        error = RefusedError(common.REASON_WRONG_STATE, "operation_id", "it does not wait for such a decision")
+        error = RefusedError(
+            common.REASON_WRONG_STATE, "operation_id", "the operation's current state does not allow this decision"
+        )
         return Answer(refusal=error.refusal)  # Raising the error would roll back the advance.
 
     def _answer(self, result: tuple[Key | None, Answer] | Exception) -> Answer:
@@ -182,5 +198,35 @@ class Operations:
         return answer
 
 
-def _refuse(error: RefusedError, _: Round) -> tuple[Key, Answer]:
+def _refuse(error: RefusedError, _: OperationBatch) -> tuple[Key, Answer]:
     raise error
+
+
+# Distinguishes a retry from a different request that reuses the same idempotency key.
+#
+# The content hash is keyed, because an order may contain a code that is short enough to guess from a plain hash.
+
+
+def content_hash_of(submission: Submission, pin_key: bytes) -> bytes:
+    order = b"" if submission.is_content_whole else submission.order.SerializeToString(deterministic=True)
+    hash_key, key_id = _hash_key(pin_key)
+    content = b"%d:%b%b" % (len(order), order, submission.content)
+    return hashlib.blake2b(content, digest_size=16, key=hash_key).digest() + key_id
+
+
+def is_repeat(ring: KeyRing, first: Operation, submission: Submission) -> bool:
+    """Return whether the submission is a retry of `first`.
+
+    If its hash key was lost, the orders are compared instead.
+    """
+    for pin_key in ring.all:
+        if first.content_hash.endswith(_hash_key(pin_key)[1]):
+            return first.content_hash == content_hash_of(submission, pin_key)
+    return first.order == submission.order
+
+
+@functools.lru_cache(KEYS_MAX)
+def _hash_key(pin_key: bytes) -> tuple[bytes, bytes]:
+    """Derive the hash key from a PIN key. Return it with its ID, which is appended to each hash."""
+    hash_key = hmac.digest(pin_key, b"kibubu operations", "sha256")
+    return hash_key, bytes.fromhex(fingerprint_of(hash_key))

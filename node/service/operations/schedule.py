@@ -17,7 +17,9 @@ from node.service.rpc.errors import ServiceError
 _STALE_TIMES_MIN = 1_024
 
 
-class Agenda:
+class OperationSchedule:
+    """The times, conditions and running tasks for which the open operations wait."""
+
     def __init__(self, on_due: Callable[[], None], on_error: Callable[[Exception], None]) -> None:
         self.backlog: Counter[str] = Counter()  # the number of running tasks, by business
         self.working: dict[bytes, asyncio.Task[None]] = {}

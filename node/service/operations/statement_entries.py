@@ -139,7 +139,7 @@ async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesReques
             return None
         return found if not request.kinds or statement.kind_of(found) in request.kinds else None
 
-    lines, count = await paging.cut(map(matching, statement.walk(request.window)), request.window)
+    lines, count = await paging.page_of(map(matching, statement.walk(request.window)), request.window)
     return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in paging.paced(lines)], **count)
 
 
@@ -152,7 +152,7 @@ async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> 
             statement = Statement(view, key, account)
             if (line := statement.of_moves(moves)) is not None:
                 return pb.GetEntryResponse(entry=statement.entry(line))
-    raise RefusedError(REASON_NOT_FOUND, "entry_id", "no account that this key may read has such an entry")
+    raise RefusedError(REASON_NOT_FOUND, "entry_id", "no account that this API key may read has such an entry")
 
 
 def _named(view: LedgerView, entry_id: str) -> list[Move]:

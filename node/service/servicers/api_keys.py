@@ -22,7 +22,7 @@ from node.service.api_keys.records import (
     SecretOwner,
     StoredKey,
 )
-from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.outputs.callbacks.records import REGISTRATION
 from node.service.outputs.callbacks.registrations import ONE_URL_FOR_BOTH, has_one_url
@@ -35,7 +35,7 @@ from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.roles import BUSINESS, OPERATIONS
 from node.storage.books.ledger_store import LedgerStore
 
-_CHANGED_MEANWHILE = "version: somebody else has changed it meanwhile; look again"
+_CHANGED_MEANWHILE = "version: somebody else has changed this record since you read it; read it again and retry"
 
 
 class CredentialsServicer(keys_pb2_grpc.CredentialsServiceServicer):
@@ -63,7 +63,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
     ) -> None:  # fmt: skip
         self._keys, self._store, self._admission = keys, store, admission
         self._barrier, self._guard = barrier, guard
-        self._two_persons = TwoPersonRules(store)
+        self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
 
     async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:
@@ -75,12 +75,17 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             after = self._key_after(request, before, author, own)
             if after != before:
                 if request.key.version != version:
-                    raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")
+                    raise InvalidRequestError(
+                        _CHANGED_MEANWHILE if request.key.version else "key_id: a key with this ID already exists"
+                    )
                 if not after.withdrawn:
                     salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
                     await self._write([*salts, *self._claims(key_id, after, author)])
                 command = API_KEY.put(key_id, after, author=author, replaces_version=version)
-                needs_two = self._two_persons.of_api_key() or role_of(context.auth_context()) in (OPERATIONS, BUSINESS)
+                needs_two = self._approval_rules.of_api_key() or role_of(context.auth_context()) in (
+                    OPERATIONS,
+                    BUSINESS,
+                )
                 is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
                 widens = changes.widens_key(before, after) or (own is not None and is_faster)
                 proposal_id = await self._write_or_propose(command, waits=needs_two and widens)
@@ -108,7 +113,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
     async def ListKeys(self, request: keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.ListKeysResponse:
         async with self._guard.call("ListKeys", context):
             if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
-                raise InvalidRequestError("page_token: not one that this service gave")
+                raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
             await self._barrier()
             page = API_KEY.page(self._store, request.page_token, KEYS_PAGE)
             own = self._own_key(request, context)
@@ -135,7 +140,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                     await self._write(first_salts(self._store, self._keys.key_ring, after.business))
                 author = person_of(context.auth_context())
                 command = BUSINESS_ACCOUNT.put(account.account_number, after, author=author, replaces_version=version)
-                waits = self._two_persons.of_api_key() and changes.widens_account(before, after)
+                waits = self._approval_rules.of_api_key() and changes.widens_account(before, after)
                 proposal_id = await self._write_or_propose(command, waits=waits)
             return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
 
@@ -170,7 +175,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             return None
         own = self._keys.check(request.credential)
         if own is None:
-            raise InvalidRequestError("credential: it proves no key")
+            raise InvalidRequestError("credential: is wrong or expired, or its API key has been revoked")
         return own
 
     def _described(self, key_id: str) -> keys_pb2.Key | None:
@@ -187,7 +192,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         if owner is None:
             yield SECRET_OWNER.put(key.secret_hash, SecretOwner(key_id), author=author, replaces_version=0)
         elif owner.key_id != key_id:
-            raise InvalidRequestError("secret: must be one that no other key has had")
+            raise InvalidRequestError("secret: must not have been used for any other key")
         for account in key.accounts:
             business = self._keys.business_of(account.account_number)
             if not business:
@@ -203,7 +208,9 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             proposal_id, command = self._proposals.proposing(command.put_document.author, [command])
             earlier = self._proposals.find(proposal_id)
             if earlier is not None and earlier.decision is not None:
-                raise InvalidRequestError(f"{earlier.decision.author} has decided about this: proposal {proposal_id}")
+                raise InvalidRequestError(
+                    f"{earlier.decision.author} has already decided this change: proposal {proposal_id}"
+                )
         await self._write([command])
         return proposal_id
 
@@ -212,4 +219,6 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             if outcome.status == CommandStatus.DOCUMENT_VERSION_DIFFERS:
                 raise InvalidRequestError(_CHANGED_MEANWHILE)
             if outcome.status != CommandStatus.OK:
-                raise InvalidRequestError(f"the ledger refuses it: {CommandStatus(outcome.status).name.lower()}")
+                raise InvalidRequestError(
+                    f"the ledger refused the change: {CommandStatus(outcome.status).name.lower()}"
+                )

@@ -22,7 +22,7 @@ from node.ledger.usage import SIM_SHIFT
 from node.service.accounts.blocks import marks_for
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals import staff_rules
-from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import (
     ARCHIVED_ENTRIES_MAX,
@@ -55,7 +55,7 @@ from node.service.statements.pages import customer_page
 from node.service.statements.periods import balance_at, statement_page
 from node.service.statements.style import style_in_force
 from node.service.statements.trial_balance import first_page, next_page, parse_parts
-from node.service.transfers.accounts import changing, creating, known_to_all, pin_setting
+from node.service.transfers.accounts import changing, creating, for_older_nodes, pin_setting
 from node.service.transfers.pipeline import TransferPipeline
 from node.service.transfers.reservation_owners import may_be_refused
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
@@ -83,7 +83,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._guard = guard
         self._key_ring = KeyRing(store, pin_key)
         self._pipeline = pipeline
-        self._two_persons = TwoPersonRules(store)
+        self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
         self._statement_style = style_in_force(store)
         self._reports = reports or ReportThreads(guard.queue_full)
@@ -120,13 +120,15 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
 
     async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
         """Create the transfers. Return their replies, and the proposal's ID if some of them need a second approver."""
-        waiting = self._two_persons.of_transfers(packed)
+        waiting = self._approval_rules.of_transfers(packed)
         if waiting is None:
             return await self._pipeline.create(packed), ""
         transfers = np.frombuffer(packed, TRANSFER)
         proposed = transfers[waiting].tobytes()
         if may_be_refused(proposed):
-            raise InvalidRequestError("transfers: what waits for another person must not be linked to a post or void")
+            raise InvalidRequestError(
+                "transfers: a transfer that needs a second approver must not be linked to a post or void"
+            )
         proposal_id, status = await self._proposals.propose_transfers(person_of(context.auth_context()), proposed)
         if status is Status.OK:
             return await self._pipeline.create(packed), proposal_id
@@ -147,9 +149,10 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if role_of(context.auth_context()) in STAFF:
                 return await self._propose_accounts(request, commands, person_of(context.auth_context()))
             for i, account in enumerate(request.accounts):
-                if self._two_persons.of_new_account(account) and self._store.remembered(account.request_id) is None:
+                if self._approval_rules.of_new_account(account) and self._store.remembered(account.request_id) is None:
                     raise InvalidRequestError(
-                        f"accounts[{i}]: two persons let an account owe: open it without, then change flags or limit"
+                        f"accounts[{i}]: an overdraft needs a second approver; open the account without "
+                        "one, then change its flags or limit"
                     )
             applied = await self._admission.submit(commands=commands)
             await self._set_pins(
@@ -160,7 +163,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                     outcome.status == CommandStatus.OK
                     or (
                         outcome.status == CommandStatus.EXISTS
-                        and not self._two_persons.of_later_pin(outcome.account_number)
+                        and not self._approval_rules.of_later_pin(outcome.account_number)
                     )
                 )
             )
@@ -193,10 +196,10 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             proposals: dict[int, str] = {}
             role, person = role_of(context.auth_context()), person_of(context.auth_context())
             for i, update in enumerate(request.updates):
-                needs_two = self._two_persons.of_update(update)
+                needs_two = self._approval_rules.of_update(update)
                 if role in STAFF:
                     staff_rules.check_update(self._store, role, update)
-                    needs_two = needs_two or staff_rules.needs_two(self._two_persons, update)
+                    needs_two = needs_two or staff_rules.needs_second_approver(self._approval_rules, update)
                 if needs_two and self._store.remembered(update.request_id) is None:
                     proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
             beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
@@ -204,7 +207,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 # Proposals already record their maker.
                 at_once = (one for i, one in enumerate(request.updates) if i not in proposals)
                 new = (one for one in at_once if self._store.remembered(one.request_id) is None)
-                beside += staff_rules.signatures(self._store, new, person, self._time_ns())
+                beside += staff_rules.author_records(self._store, new, person, self._time_ns())
             applied = await self._admission.submit(commands=[*commands, *beside])
             results = _command_results(applied)[: len(commands)]
             for i, proposal_id in proposals.items():
@@ -215,7 +218,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
     def _known_to_all(self, command: raft_pb2.Command, number: int) -> raft_pb2.Command:
         store = self._store
         flags = int(store.columns[number, Column.FLAGS]) if 0 < number <= store.accounts_total else 0
-        return known_to_all(command, store.rules, flags)
+        return for_older_nodes(command, store.rules, flags)
 
     async def _set_pins(self, wanted: Any) -> None:
         """Set the PINs of new accounts in a second log entry, because a PIN verifier depends on the account number."""
@@ -224,7 +227,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             try:
                 await self._admission.submit(commands=commands)
             except Exception as error:
-                raise UnknownOutcomeError("accounts exist, their PINs may not be set; ask again") from error
+                raise UnknownOutcomeError(
+                    "the accounts exist, but their PINs may not have been set; retry with the same IDs"
+                ) from error
 
     async def LookupAccounts(
         self, request: ledger_pb2.LookupAccountsRequest, context: Any
@@ -324,7 +329,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if last > store.applied_position:
                 await self._barrier()  # On a follower, this redirects the caller to the leader.
             if parts is None or last > store.applied_position:
-                raise InvalidRequestError("page_token: not one that this service gave")
+                raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
             return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
 
     async def _walk(self, work: Callable[[IsOver], _Page]) -> _Page:
@@ -332,7 +337,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         try:
             return await self._reports.run(work)
         except UnknownReferenceError as error:
-            raise InvalidRequestError("page_token: not one that this service gave for this account") from error
+            raise InvalidRequestError(
+                "page_token: must be the next_page_token of an earlier response for this account"
+            ) from error
 
     def _is_past(self, time_ns: int, account_number: int = 0, reference: int = 0) -> bool:
         """Return whether this node has applied everything before that time, so that even a follower may respond."""
@@ -350,7 +357,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
 
     def _by_handle(self, handle: ledger_pb2.Handle, field: str) -> int:
         if handle.key not in HANDLE_KEYS:
-            raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, is {handle.key[:20]!r}")
+            raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, not {handle.key[:20]!r}")
         ledger = handle.ledger or MAIN_LEDGER
         number = self._store.account_by_handle(ledger, handle.key, handle.value)
         if number or handle.key != "msisdn" or ledger not in BY_NUMBER:
@@ -400,14 +407,14 @@ def _command_results(applied: Applied) -> Sequence[ledger_pb2.CommandResult]:
 
 def _check_span(from_ns: int, to_ns: int) -> None:
     if from_ns < 0:
-        raise InvalidRequestError(f"from_time_ns: must not be negative, is {from_ns}")
+        raise InvalidRequestError(f"from_time_ns: must not be negative, but is {from_ns}")
     if to_ns < 0 or (to_ns and to_ns <= from_ns):
-        raise InvalidRequestError(f"to_time_ns: must be later than from_time_ns {from_ns}, is {to_ns}")
+        raise InvalidRequestError(f"to_time_ns: must be later than from_time_ns {from_ns}, but is {to_ns}")
 
 
 def _page_reference(token: str) -> int:
     if not token:
         return 0
     if not (token.isascii() and token.isdecimal() and len(token) <= 20):
-        raise InvalidRequestError("page_token: not one that this service gave")
+        raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
     return int(token)

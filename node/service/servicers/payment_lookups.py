@@ -24,7 +24,7 @@ from node.service.payments.repeats import REPEAT_RULE
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView, moment_ns
 from node.service.products.customers.profiles import profile_of
-from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.reversals import disputes
 from node.service.products.reversals.reversible_payments import PaymentReturns
 from node.service.rpc.admission import Admission
@@ -43,7 +43,7 @@ class HabitsServicer:
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
     ) -> None:
-        self._standings = Standings(view)
+        self._states = CustomerStates(view)
         self._view = view
         self._pipeline = pipeline
         self._barrier = barrier
@@ -59,8 +59,8 @@ class HabitsServicer:
         async with self._guard.call("GetProfiles", context, leader_only=True):
             check_count("phones", len(request.phones), PAYMENTS_IN_CALL_MAX)
             as_of_ns = moment_ns(self._view)
-            phones = [self._standings.phone(one.currency, one.msisdn) for one in request.phones]
-            profiles = [profile_of(self._standings, one, as_of_ns) for one in phones]
+            phones = [self._states.phone(one.currency, one.msisdn) for one in request.phones]
+            profiles = [profile_of(self._states, one, as_of_ns) for one in phones]
             return p.GetProfilesResponse(profiles=profiles)
 
     async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:
@@ -103,7 +103,7 @@ class HabitsServicer:
     async def DisputeReversal(self, request: p.DisputeReversalRequest, context: Any) -> p.DisputeReversalResponse:
         async with self._guard.call("DisputeReversal", context, leader_only=True):
             if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
-                raise InvalidRequestError("payment_id: either it or receipt or number, and only one")
+                raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
             await self._barrier()
             reversal = await self._own_reversal(request)
             if reversal is None:
@@ -136,7 +136,7 @@ class HabitsServicer:
     async def _write(self, command: raft_pb2.Command) -> int:
         (outcome,) = (await self._admission.submit(commands=[command])).commands
         if outcome.status not in _APPLIED:
-            raise NotAppliedError("another change came between; ask again")
+            raise NotAppliedError("a concurrent change prevented this one; nothing was applied, so try again")
         return outcome.position
 
     async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:
@@ -145,7 +145,7 @@ class HabitsServicer:
             if not request_id:
                 raise InvalidRequestError("request_id: must not be zero")
             if request.window_s > REPEAT_WINDOW_S_MAX:
-                raise InvalidRequestError(f"window_s: at most {REPEAT_WINDOW_S_MAX}, is {request.window_s}")
+                raise InvalidRequestError(f"window_s: must be at most {REPEAT_WINDOW_S_MAX}, not {request.window_s}")
             ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
             account = self._business(ledger, request)
             if not account:

@@ -35,19 +35,14 @@ from node.service.fraud.in_flight import InFlight
 from node.service.fraud.policy import decisions_without_score
 from node.service.fraud.rules import NO_LISTS, RULE_REASON_FIRST, FraudRules, Listed
 from node.service.fraud.thresholds import Thresholds
-from node.service.limits import (
-    OUTCOME_WAIT_S,
-    QUEUED_TRANSFERS_MAX,
-    SCORED_ROUNDS_IN_FLIGHT_MAX,
-    SCORING_ROUNDS_MAX,
-)
+from node.service.limits import OUTCOME_WAIT_S, QUEUED_TRANSFERS_MAX, SCORED_ROUNDS_IN_FLIGHT_MAX, SCORING_ROUNDS_MAX
 from node.service.rpc.actors import Actor, by_transfers, current_actor, write_for
 from node.service.rpc.admission import Admission
 from node.service.rpc.codec import whole_chains
 from node.service.rpc.errors import UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.transfers.archived_ids import ArchivedIds
-from node.service.transfers.reservation_owners import RawEnds, Statuses, may_be_refused
+from node.service.transfers.reservation_owners import ReservationOwnerCheck, Statuses, may_be_refused
 from node.storage.books.ledger_store import LedgerStore
 
 _SECOND_NS = 1_000_000_000
@@ -116,7 +111,7 @@ class TransferPipeline:
         self._policy = policy
         self._codes = np.array(policy.codes, dtype=np.int64)
         self._scored_codes = frozenset(policy.codes)
-        self._ends = RawEnds(store, admission.on_their_way)
+        self._ends = ReservationOwnerCheck(store, admission.on_their_way)
         self._archived = ArchivedIds(store, self._judge_and_create)
         self._in_flight = in_flight or InFlight()
         self._listed = listed
@@ -351,4 +346,6 @@ def _may_be_raised(rules: FraudRules, columns: AnyRows, wanted: Payments, now_ns
 
 def _give_up(future: asyncio.Future[Records]) -> None:
     if not future.done():
-        future.set_exception(UnknownOutcomeError("no outcome in time; ask again with the same id"))
+        future.set_exception(
+            UnknownOutcomeError("the request timed out, so the outcome is unknown; retry with the same ID")
+        )

@@ -19,7 +19,7 @@ from kibubu_client import Client, NotAppliedError, id_bytes, new_id
 from node.ledger.columns import Column
 from node.ledger.statuses import PaymentStatus
 from node.service.rpc import edge_limits
-from node.service.rpc.edge_limits import EdgeLimits, EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from tests.service.books import Books, open_books
 from tests.service.one_node import PIN
 from ussd_edge.readiness import probe
@@ -52,7 +52,7 @@ async def test_wrong_pins_of_a_thief_lock_a_few_accounts_and_not_all(books: Book
         for phone in PHONES[:2]:
             assert [await balance(thief, phone, "0000") for _ in range(3)] == [WRONG, WRONG, LOCKED]
         for _ in range(3):
-            with pytest.raises(NotAppliedError, match="this certificate locked too many accounts by wrong PINs"):
+            with pytest.raises(NotAppliedError, match="this certificate locked too many accounts with wrong PINs"):
                 await balance(thief, PHONES[2], "0000")
         third = books.view.parties.customer("KES", PHONES[2])
         assert books.node.store.columns[third, Column.PIN_TRIES] == 0
@@ -81,7 +81,7 @@ async def test_who_asks_about_many_phones_is_refused(books: Books) -> None:
     async with books.client("edge") as thief:
         for phone in PHONES:
             await thief.returnable(phone, "KES")
-        with pytest.raises(NotAppliedError, match="this certificate asked about too many phones"):
+        with pytest.raises(NotAppliedError, match="this certificate looked up too many phone numbers"):
             await thief.returnable(PHONES[0], "KES")
 
 
@@ -98,7 +98,7 @@ async def test_each_phone_that_a_menu_asks_about_counts_once(call: str, books: B
     async with books.client("edge") as thief:
         await asyncio.gather(*map(ask, PHONES[:2] * 2))  # reads share a call
         await ask(PHONES[2])
-        with pytest.raises(NotAppliedError, match="this certificate asked about too many phones"):
+        with pytest.raises(NotAppliedError, match="this certificate looked up too many phone numbers"):
             await ask(PHONES[0])
 
 
@@ -135,7 +135,7 @@ def paid(count: int, first: int, every: int, status: PaymentStatus) -> tuple[Any
 
 async def test_a_busy_edge_meets_no_limit() -> None:
     """Twenty thousand phones: one PIN in ten is wrong, one in two hundred locks its account."""
-    watch = EdgeWatch(monotonic=lambda: 0.0)
+    watch = EdgeLimiter(monotonic=lambda: 0.0)
     for call in range(40):
         for every, status in ((10, PaymentStatus.PIN_WRONG), (200, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)):
             request, response = paid(500, call * 500, every, status)
@@ -147,7 +147,7 @@ async def test_a_busy_edge_meets_no_limit() -> None:
 
 
 async def test_many_pins_at_once_wait_for_right_ones() -> None:
-    watch, gate = EdgeWatch(EdgeLimits(tries_at_once=500)), asyncio.Event()
+    watch, gate = EdgeLimiter(EdgeLimits(tries_at_once=500)), asyncio.Event()
     request, response = paid(400, 0, 1_000, PaymentStatus.PIN_WRONG)
 
     async def later(_: Any, __: Any) -> Any:
@@ -201,7 +201,7 @@ async def test_one_customer_who_mistypes_all_day_does_not_stop_the_edge(books: B
 
 
 async def test_a_phone_that_guesses_at_many_accounts_is_refused_instead_of_the_edge() -> None:
-    watch, compared = EdgeWatch(EdgeLimits(wrong_pins=edge_limits.GUESSES_PER_PHONE_MAX + 1)), []
+    watch, compared = EdgeLimiter(EdgeLimits(wrong_pins=edge_limits.GUESSES_PER_PHONE_MAX + 1)), []
 
     async def wrong(request: Any, _: Any) -> Any:
         compared.append(request.from_msisdn)

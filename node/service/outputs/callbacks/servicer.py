@@ -18,8 +18,8 @@ from node.service.api_keys.limits import BUSINESS_FORM
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.outputs.callbacks import limits, records
-from node.service.outputs.callbacks.dispatch import Dispatch, Surroundings
-from node.service.outputs.callbacks.history import History
+from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
+from node.service.outputs.callbacks.history import DeliveryHistory
 from node.service.outputs.callbacks.registrations import MERCHANTS, ONE_URL_FOR_BOTH, Registrations, has_one_url
 from node.service.outputs.callbacks.signing import next_salts, signing_secrets
 from node.service.rpc.auth import person_of, role_of
@@ -39,10 +39,10 @@ class _Caller(NamedTuple):
 
 class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     def __init__(
-        self, around: Surroundings, keys: Keys, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
-        dispatch: Callable[[], Dispatch],
+        self, shared: CallbackContext, keys: Keys, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
+        dispatch: Callable[[], Dispatcher],
     ) -> None:  # fmt: skip
-        self._view, self._store, self._admission = around.view, around.view.store, around.admission
+        self._view, self._store, self._admission = shared.view, shared.view.store, shared.admission
         self._keys, self._registrations = keys, registrations
         self._barrier, self._guard, self._dispatch = barrier, guard, dispatch
 
@@ -86,7 +86,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         async with self._answering(response := pb.SwitchAddressOnResponse(), context):
             caller = self._caller(request, context, *_MOVES_MONEY)
             if not records.SWITCH.version(self._store, records.address_key(caller.business, request.url)):
-                raise RefusedError(common.REASON_NOT_FOUND, "url", "this address has never been switched off")
+                raise RefusedError(common.REASON_NOT_FOUND, "url", "this URL has never been switched off")
             if commands := self._switching_on(caller, request.url):
                 await self._admission.submit(commands=commands)
         return response
@@ -156,7 +156,9 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         """Identify the caller as staff acting for a business, or by an API key, which needs one of the `rights`."""
         if request.business and role_of(context.auth_context()) in ("operator", *STAFF):
             if not BUSINESS_FORM.fullmatch(request.business):
-                raise RefusedError(common.REASON_INVALID, "business", "must be 2 to 32 small letters, digits and -")
+                raise RefusedError(
+                    common.REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens"
+                )
             return _Caller(request.business, person_of(context.auth_context()))
         key = parties.key_of(self._keys, request.credential)
         if rights:
@@ -167,22 +169,22 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         owned = self._keys.business_account(account)
         return owned.has_validation if owned is not None else False
 
-    def _history(self, caller: _Caller) -> History:
-        return History(self._store, caller.business, caller.key)
+    def _history(self, caller: _Caller) -> DeliveryHistory:
+        return DeliveryHistory(self._store, caller.business, caller.key)
 
     def _check_account(self, caller: _Caller, account: int) -> None:
         is_bound = caller.key is None or parties.own_account(caller.key, account) is not None
         if not is_bound or self._keys.business_of(account) != caller.business:
-            raise RefusedError(common.REASON_FORBIDDEN, "account", "must be one of the caller's own")
+            raise RefusedError(common.REASON_FORBIDDEN, "account", "must be one of the caller's own accounts")
         if self._view.parties.kind_of(account) not in MERCHANTS:
             raise RefusedError(common.REASON_INVALID, "account", "must be a till or paybill")
 
     def _obstacle(self, caller: _Caller, delivery: pb.Delivery) -> str:
         """Return why the delivery cannot be resent, or "" if it can."""
         if delivery.event.HasField("validation"):
-            return "a validation is not sent again: its payment is decided"
+            return "a validation request cannot be resent, because its payment has already been decided"
         if records.is_switched_off(self._store, caller.business, self._url_now(caller, delivery)):
-            return "its address has answered 410: switch it on first"
+            return "the delivery's URL was switched off after it responded with HTTP 410; switch it on first"
         return ""
 
     def _url_now(self, caller: _Caller, delivery: pb.Delivery) -> str:

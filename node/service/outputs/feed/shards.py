@@ -20,6 +20,8 @@ _ENDS_ABROAD = np.isin(np.arange(1 << 16), [kind for kind, terms in KINDS.items(
 
 @dataclass(frozen=True, slots=True, order=True)
 class Shard:
+    """The accounts whose number leaves the remainder `index` when divided by `count`."""
+
     index: int
     count: int
 
@@ -60,7 +62,7 @@ def shard_of(message: feed_pb2.Shard) -> Shard:
     shard = Shard(message.index, message.count or 1)
     if not shard.index < shard.count <= OUTBOX_SHARDS_MAX:
         raise InvalidRequestError(
-            f"shard: the index must be below the count, and that at most {OUTBOX_SHARDS_MAX}; "
-            f"are {message.index} and {message.count}"
+            f"shard: the index must be below the count, and the count at most {OUTBOX_SHARDS_MAX}; got "
+            f"index {message.index} and count {message.count}"
         )
     return shard

@@ -45,7 +45,9 @@ def _origins(operation_id: bytes) -> Origins:
     return {stored.number_of(operation_id): (operation_id, submission_span_id(operation_id))}
 
 
-class Paying:
+class OperationPayer:
+    """Makes the payments that API keys have authorised, and follows them to their end."""
+
     def __init__(self, view: LedgerView, pipeline: PaymentPipeline, keys: Keys) -> None:
         self._view, self._pipeline, self._keys = view, pipeline, keys
         self._transactions = Transactions(view)

@@ -28,7 +28,9 @@ AUTHOR = "kibubu"
 ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
 
 
-class Decision(Struct, frozen=True):
+class CustomerDecision(Struct, frozen=True):
+    """The response to a customer's request, with the records and commands to log for it."""
+
     answer: Answer
     records: Sequence[raft_pb2.Command] = ()  # from RecordType.command; logged after the other commands
     commands: Sequence[raft_pb2.Command] = ()  # Commands without a request ID are given one.
@@ -47,11 +49,13 @@ def fingerprint_under(request: tuple[bytes, ...], pin_key: bytes) -> Fingerprint
     return Fingerprint(key, keyed_hash(pin_key, key, *request[2:]), request)
 
 
-def refused(status: int) -> Decision:
-    return Decision(Answer(status))
+def refused(status: int) -> CustomerDecision:
+    return CustomerDecision(Answer(status))
 
 
 class DecisionLog:
+    """Logs decisions about customers, and finds the original response for a retry."""
+
     def __init__(self, view: LedgerView, admission: Admission, guard: Guard) -> None:
         self._view, self._admission, self._guard = view, admission, guard
 
@@ -66,7 +70,7 @@ class DecisionLog:
         first = ANSWER.read(self._view.store, fingerprint.key)
         return first if first is None or first.content == fingerprint.content else ID_USED
 
-    async def answer(self, fingerprint: Fingerprint, decision: Decision) -> Answer:
+    async def answer(self, fingerprint: Fingerprint, decision: CustomerDecision) -> Answer:
         """Log the decision and return its response. A decision that changes nothing is not logged.
 
         Raises a ServiceError if the decision cannot be logged.
@@ -77,14 +81,16 @@ class DecisionLog:
             await self.write(fingerprint.key, replace(decision, records=records))
         return decision.answer
 
-    async def write(self, seed: bytes, decision: Decision) -> None:
+    async def write(self, seed: bytes, decision: CustomerDecision) -> None:
         """Log the decision's commands and records in one entry. Missing request IDs are derived from `seed`."""
         commands = [*decision.commands, *decision.records]
         for number, command in enumerate(commands):
             command.request_id = command.request_id or keyed_hash(self._view.pin_key, seed, b"command %d" % number)
         subjects = {_subject(command) for command in commands} - {0}
         if any(_subject(other) in subjects for other in self._admission.commands_on_their_way()):
-            raise self._guard.queue_full("pin", "another request about this customer waits; nothing was applied")
+            raise self._guard.queue_full(
+                "pin", "another request about this customer is in progress; nothing was applied, so try again"
+            )
         await self._admission.submit(commands=commands)
 
 

@@ -22,7 +22,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.mandates import terms as rules
 from node.service.products.mandates.reading import named_consent
-from node.service.products.mandates.store import IN_FORCE, OPEN, ConsentBook
+from node.service.products.mandates.store import IN_FORCE, OPEN, ConsentStore
 
 
 class _ConsentKind(OrderKind):
@@ -31,7 +31,7 @@ class _ConsentKind(OrderKind):
     def __init__(self, view: LedgerView, wake: Callable[[bytes], None]) -> None:
         self._view, self._wake = view, wake
 
-    def _ask_phone(self, book: ConsentBook, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
+    def _ask_phone(self, book: ConsentStore, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
         self._check_phone(book, stored)
         operation.wait, operation.expire_time_ns = WAIT_CUSTOMER, book.draft.now_ns + CONSENT_WAIT_S * NS
         request = StoredConsent.Request(
@@ -43,54 +43,60 @@ class _ConsentKind(OrderKind):
         operation.consent.CopyFrom(book.described(stored))
         return Next(operation.expire_time_ns)
 
-    def _check_phone(self, book: ConsentBook, stored: StoredConsent) -> None:
+    def _check_phone(self, book: ConsentStore, stored: StoredConsent) -> None:
         account = stored.consent.account.account_number
         if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(
             account, "msisdn"
         ):
-            raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "it is frozen or closed, or has no phone")
+            raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "is frozen or closed, or has no phone number")
         if self._view.store.columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
-            raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "it is frozen or closed")
+            raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "is frozen or closed")
         others = [one for one in book.open_of(account) if one.consent.consent_id != stored.consent.consent_id]
         if len(others) >= CONSENTS_OPEN_MAX:
-            raise RefusedError(common.REASON_PAYER_BUSY, "account", f"it has {CONSENTS_OPEN_MAX} consents already")
+            raise RefusedError(
+                common.REASON_PAYER_BUSY,
+                "account",
+                f"already has the maximum of {CONSENTS_OPEN_MAX} pending or active consents",
+            )
         if sum(book.waits(one) and one.business == stored.business for one in others) >= CONSENTS_WAITING_MAX:
-            sentence = f"{CONSENTS_WAITING_MAX} requests of this business wait for it already"
+            sentence = f"already has {CONSENTS_WAITING_MAX} pending consent requests from this business"
             raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
 
     def advance(self, draft: Draft, operation: Operation) -> Next | None:
-        book, operation_id = ConsentBook(self._view, draft), operation.operation_id
+        book, operation_id = ConsentStore(self._view, draft), operation.operation_id
         stored = book.find(operation.consent.consent_id) or StoredConsent()
         if stored.approved_operation_id == operation_id:
             _complete(book, stored, operation)
             return None
         if stored.declined_operation_id == operation_id:
-            raise RefusedError(common.REASON_DECLINED, "", "the customer declined it")
+            raise RefusedError(common.REASON_DECLINED, "", "the customer declined the consent")
         if stored.request.operation_id != operation_id:
-            raise RefusedError(common.REASON_CANCELLED, "", "it was cancelled, or other terms took its place")
+            raise RefusedError(
+                common.REASON_CANCELLED, "", "the consent request was cancelled, or replaced by one with other terms"
+            )
         if not book.waits(stored):
-            raise RefusedError(common.REASON_EXPIRED, "", "the customer did not approve it in time")
+            raise RefusedError(common.REASON_EXPIRED, "", "the customer did not approve the consent in time")
         return Next(operation.expire_time_ns)
 
     def may_cancel(self, operation: Operation) -> bool:
         return True
 
     def release(self, draft: Draft, operation: Operation) -> None:
-        book = ConsentBook(self._view, draft)
+        book = ConsentStore(self._view, draft)
         stored = book.find(operation.consent.consent_id) or StoredConsent()
         if stored.request.operation_id == operation.operation_id and book.waits(stored):
             book.drop_request(stored, pb.CONSENT_STATE_CANCELLED)
         operation.consent.CopyFrom(book.described(stored))
 
     def show(self, operation: Operation) -> None:
-        book = ConsentBook(self._view)
+        book = ConsentStore(self._view)
         if (stored := book.find(operation.consent.consent_id)) is not None:
             book.reveal(stored, operation.consent)
 
 
 class AskConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentBook(self._view, draft), operation.order.ask_consent
+        book, order = ConsentStore(self._view, draft), operation.order.ask_consent
         consent = self._new(book, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
         # A phone always needs approval, because a person signing up could enter the business's own number or wallet ID.
@@ -106,13 +112,13 @@ class AskConsentKind(_ConsentKind):
         _complete(book, stored, operation)
         return None
 
-    def _new(self, book: ConsentBook, key: Key, order: AskConsent) -> Consent:
+    def _new(self, book: ConsentStore, key: Key, order: AskConsent) -> Consent:
         if not order.kind or order.kind not in pb.ConsentKind.values():
-            raise RefusedError(common.REASON_INVALID, "kind", "it must be a mandate, a link or a code")
+            raise RefusedError(common.REASON_INVALID, "kind", "must be a mandate, a link or a code")
         require_rights(key, order.kind, order.terms)
         redeemers_max = CODE_REDEEMERS_MAX if order.kind == pb.CONSENT_KIND_CODE else 0
         if len(order.redeemers) > redeemers_max:
-            raise RefusedError(common.REASON_INVALID, "redeemers", f"it may have at most {redeemers_max}")
+            raise RefusedError(common.REASON_INVALID, "redeemers", f"must have at most {redeemers_max} entries")
         account = account_lookup.needed(self._view, key, order.account, order.currency)
         currency = account_lookup.currency_of(self._view, account.account_number)
         return Consent(
@@ -134,7 +140,7 @@ class AskConsentKind(_ConsentKind):
 
 class ChangeConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentBook(self._view, draft), operation.order.change_consent
+        book, order = ConsentStore(self._view, draft), operation.order.change_consent
         code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
         stored = named_consent(self._view, book, key, order.account, order.consent_id, code)
         consent = stored.consent
@@ -154,15 +160,15 @@ class ChangeConsentKind(_ConsentKind):
         return None
 
 
-def _change(book: ConsentBook, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
+def _change(book: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
     """Apply the change and return None, or return the new terms if the customer must approve them first."""
     consent = stored.consent
     if order.state and order.state not in IN_FORCE:
-        raise RefusedError(common.REASON_INVALID, "state", "it must be active, paused or cancelled")
+        raise RefusedError(common.REASON_INVALID, "state", "must be active, paused or cancelled")
     if order.state:
         stored.is_paused = order.state == pb.CONSENT_STATE_PAUSED
     if order.changed_terms and consent.kind == pb.CONSENT_KIND_CODE:
-        raise RefusedError(common.REASON_INVALID, "terms", "those of a code never change")
+        raise RefusedError(common.REASON_INVALID, "terms", "the terms of a one-time code cannot be changed")
     changed = rules.changed(consent.terms, order.terms, order.changed_terms)
     terms = rules.completed(consent.kind, changed, book.today(consent.currency))
     if terms != consent.terms and consent.state == pb.CONSENT_STATE_WAITING:
@@ -181,6 +187,6 @@ def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
     parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)
 
 
-def _complete(book: ConsentBook, stored: StoredConsent, operation: Operation) -> None:
+def _complete(book: ConsentStore, stored: StoredConsent, operation: Operation) -> None:
     operation.state = STATE_COMPLETED
     operation.consent.CopyFrom(book.described(stored))

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from node.ledger.columns import AccountFlag
 from node.service.limits import DIAL_WALK_MAX, PAYMENTS_IN_CALL_MAX, PIN_ENTRY_S, SCREEN_READ_AGE_S_MAX
-from node.service.rpc.edge_limits import EdgeLimits, EdgeWatch
+from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.servicers.screens.servicer import ScreenReadsServicer
@@ -45,7 +45,7 @@ class Follower:
     def __init__(self, town, limits=None):
         self._town, self.now_s, self.current_at = town, 100.0, 100.0
         guard = Guard(self, NodeMetrics(CollectorRegistry()), lambda: "")
-        edges = EdgeWatch(limits, monotonic=lambda: self.now_s)
+        edges = EdgeLimiter(limits, monotonic=lambda: self.now_s)
         self.servicer = ScreenReadsServicer(town.leader.view, self, guard, edges, lambda: self.now_s)
 
     def status(self):
@@ -182,6 +182,6 @@ async def test_a_follower_lets_an_edge_read_more_phones_only_if_their_payments_f
     if pays:
         await serve_all()
     else:
-        with pytest.raises(AbortedError, match="asked about too many phones") as refusal:
+        with pytest.raises(AbortedError, match="looked up too many phone numbers") as refusal:
             await serve_all()
         assert refusal.value.args[0] is grpc.StatusCode.PERMISSION_DENIED
