@@ -50,18 +50,23 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
         for number, leg in enumerate(stored.transfers)
         if (code := _RETURNED_AS.get(TransferCode(int(leg["code"])))) is not None
     ]  # fmt: skip
-    return pack_chain(payment.stored_id, legs)
+    return pack_chain(_refund_group_id(payment), legs)
 
 
 def find_refund(view: LedgerView, payment: Outgoing) -> tuple[int, StoredTransfer | None]:
     """Return the number and the first leg of the attempt that booked the refund, or the next number and None."""
     attempt = 0
     while (leg := view.store.lookup_transfer(_refund_id(payment, attempt, 0))) is not None:
-        is_refund = int(leg.record["code"]) == TransferCode.REVERSAL and payment_id_of(leg) == payment.stored_id
+        is_refund = int(leg.record["code"]) == TransferCode.REVERSAL and payment_id_of(leg) == _refund_group_id(payment)
         if is_refund and not int(leg.outcome["status"]):
             break
         attempt += 1
     return attempt, leg
+
+
+def _refund_group_id(payment: Outgoing) -> int:
+    """Statements join neighbouring transfers of one group, so the refund must not share the purchase's group."""
+    return derived_id(payment.stored_id, "partner-reversal-group")
 
 
 def _refund_id(payment: Outgoing, attempt: int, leg: int) -> int:

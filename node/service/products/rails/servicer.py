@@ -12,7 +12,7 @@ from typing import Any
 from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import rails_pb2_grpc
 
-from node.payments.receipts import place_of
+from node.payments.receipts import parse_receipt
 from node.service.approvals.proposals import Proposals
 from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
@@ -142,9 +142,9 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             )
 
     async def _id_of_receipt(self, receipt: str) -> int:
-        if (place := place_of(receipt)) is None:
+        if (parsed := parse_receipt(receipt)) is None:
             return 0
-        found = await asyncio.to_thread(StoredPayments(self._view).lookup_receipt, place, receipt)
+        found = await asyncio.to_thread(StoredPayments(self._view).lookup_receipt, parsed, receipt)
         return int.from_bytes(found.payment.payment_id, "big")
 
     def _find(self, field: str, payment_id: int) -> Outgoing:

@@ -17,11 +17,13 @@ from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
 from node.ledger.generation import Generation, entry_of
-from node.ledger.statuses import FraudDecision
+from node.ledger.statuses import FraudDecision, Question
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.fraud.rules import FraudRules
 from node.service.outputs.feed.events import FeedReader
 from node.service.payments.fast_path.tables import FeeBands, KindTables
+from node.service.payments.mini_statement import recent_payments
+from node.service.payments.stages.intake import order_of
 from node.service.products.airtime.delivery import AirtimeRunner
 from node.service.products.airtime.providers import SimulatedProvider
 from node.service.products.rails import routes, servicer
@@ -29,7 +31,7 @@ from node.service.products.rails.engine import BATCH_MAX
 from node.service.products.rails.metrics import RailsMetrics
 from node.service.settings.changes import DocumentChanges
 from node.storage.tariff_files import SAMPLE_FOLDER
-from tests.service.leader import Check, Leader, available_minor
+from tests.service.leader import SENT, Check, Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
 from tests.service.products.rails.exchange import ALPHA, BETA, FUNDS_MINOR, PLAN, PRICE_MINOR, Exchange
 from tests.service.street import AbortedError
@@ -131,6 +133,20 @@ async def test_payment_that_the_fraud_check_would_hold_is_never_sent(node: OneNo
     exchange = Exchange(node, fraud=check)
     assert (await exchange.buy(1)).status_name == "refused_by_fraud_check"
     assert (exchange.money(), await exchange.claim()) == (REFUNDED, [])
+
+
+async def test_challenged_payment_is_sent_only_after_the_answer_and_keeps_its_id(node: OneNode) -> None:
+    check = Check()
+    check.would_ask = True
+    exchange = Exchange(node, fraud=check)
+    assert (await exchange.buy(1, question_max=Question.ID_DIGITS)).status_name == "payment_challenged"
+    assert (exchange.money(), await exchange.claim()) == (REFUNDED, [])
+    payment = payments_pb2.Payment(**SENT | {"kind": AIRTIME, "payee": ALPHA, "amount_minor": PRICE_MINOR})
+    answered: Any = order_of(exchange.leader.view, 1, payment, answer="2")
+    assert (await exchange.leader.pipeline.decide(answered, "")).status_name == "provider_has_not_answered"
+    assert await exchange.claim() == [(1, SEND)]
+    exchange.new_leader()
+    assert (await exchange.report(1, pb.OUTCOME_SETTLED), exchange.money()) == (pb.STATE_SETTLED, CHARGED)
 
 
 async def test_simulated_provider_and_connectors_leave_each_others_payments_alone(exchange: Exchange) -> None:
@@ -307,6 +323,8 @@ async def test_reversal_refunds_a_frozen_payer_once_with_the_fee(node: OneNode) 
         assert await exchange.report(1, pb.OUTCOME_REVERSED, pb.OUTCOME_SETTLED) == pb.STATE_REVERSED
         exchange.new_leader()
     assert (exchange.money(), await exchange.in_review()) == (REFUNDED, [])
+    recent = recent_payments(exchange.leader.view, exchange.accounts["wanjiku"], 2, with_reserved=True)
+    assert [one.amount_minor for one in recent] == [PRICE_MINOR + 300, -PRICE_MINOR - 300]
     _, _, refund = events(exchange)
     assert (refund.state, refund.payer_available_minor) == (feed_pb2.PAYMENT_STATE_CANCELLED, FUNDS_MINOR)
 
