@@ -111,11 +111,11 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
     async def DecideBatch(self, request: bulk_pb2.DecideBatchRequest, context: Any) -> bulk_pb2.DecideBatchResponse:
         async with self._guard.call("DecideBatch", context, leader_only=True):
-            stored = self._bulk.find(request.batch_id)
-            if stored is None:
-                return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
             decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
             async with self._deciding:
+                stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
+                if stored is None:
+                    return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
                 repeats = await self._repeats(stored) if request.approve and request.refuse_repeats else []
                 found = await self._rules.check(BULK, _request_of(stored), decision, dry_run=bool(repeats))
                 if Objection.CHANGED in found:

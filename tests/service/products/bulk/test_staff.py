@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from kibubu.bulk.v1 import bulk_pb2
 
 from tests.service.staff.desk import DAY_S, OPERATIONS, SECOND, Desk
@@ -40,3 +42,15 @@ async def test_what_is_decided_uses_no_allowance(desk: Desk) -> None:
     assert await decide(desk, "a", 50_000) == await decide(desk, "b", 50_000, SECOND, approve=False) == "ok"
     desk.wait(2 * DAY_S)
     assert [await decide(desk, one, 50_000) for one in "abc"] == ["ok", NOT_ALONE, "ok"]
+
+
+async def test_an_approval_that_waited_behind_a_rejection_uses_no_allowance(desk: Desk) -> None:
+    assert await decide(desk, "a", 50_000) == NOT_ALONE
+    desk.allow("bulk = 1000")
+    digest = (await desk.call("GetBatch", SECOND, batch_id="a")).batch.digest
+    rejection, approval = await asyncio.gather(
+        desk.call("DecideBatch", SECOND, batch_id="a", digest=digest, approve=False),
+        desk.call("DecideBatch", OPERATIONS, batch_id="a", digest=digest, approve=True),
+    )
+    assert rejection.batch.state == approval.batch.state == bulk_pb2.BATCH_STATE_REJECTED
+    assert await decide(desk, "b", 50_000) == "ok"
