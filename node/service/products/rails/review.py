@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import BY_NUMBER
 from node.service.approvals.proposals import ProposalPolicy
-from node.service.approvals.summaries import Texts
+from node.service.approvals.summaries import Summary
 from node.service.payments.history import PaymentHistory, receipt_text, reference_text
 from node.service.payments.view import LedgerView
 from node.service.products.rails import states
@@ -99,7 +99,7 @@ def resolving(
     return PROGRESS.put(key, resolved, author=maker, replaces_version=progress_version)
 
 
-def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
+def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     put = proposed.commands[0].put_document
     if put.kind == PROGRESS.name:
         progress = PROGRESS.decode(put.body)
@@ -120,7 +120,7 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
     if version != put.replaces_version:
         now = "The payment has changed since this was proposed, so approving it has no effect."
     what = f"{action} {receipt_text(store, stored)}, airtime of {amount} for {reference_text(stored)}"
-    return Texts(what, now, f"{what}.\nEvidence: {reason}")
+    return Summary(what, now, f"{what}.\nEvidence: {reason}")
 
 
 RESOLUTION = ProposalPolicy("outgoing-payment", _summarise, APPROVERS)

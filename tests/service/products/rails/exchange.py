@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
-from node.service.business_wiring import Business
+from node.service.business_wiring import BusinessApi
 from node.service.fraud.rules import FraudRules
 from node.service.installed import APPROVAL_POLICIES
 from node.service.products.rails import routes
@@ -60,7 +60,7 @@ class Exchange:
         leader.now_ns = now_ns
         view, store = leader.view, self.node.store
         around = leader.admission, ReadBarrier(self.node, str), Guard(self.node, leader.metrics, str)
-        self.parts = Business(view, leader.pipeline, *around).parts
+        self.parts = BusinessApi(view, leader.pipeline, *around).parts
         config: Any = SimpleNamespace(airtime_provider="connectors")
         view.order_makers.update(PRODUCT.order_makers(self.parts, config))
         self.engine = self.parts.shared(Engine)
