@@ -10,6 +10,7 @@ import pytest
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.business.v1 import operations_pb2
 from kibubu.config.v1 import config_pb2 as pb
+from kibubu.rails.v1 import rails_pb2
 from kibubu.review.v1 import review_pb2
 
 from node.service.approvals.proposals import ProposalPolicy, Proposals
@@ -17,6 +18,8 @@ from node.service.approvals.summaries import Summary
 from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
+from node.service.products.rails.engine import Engine
+from node.service.products.rails.servicer import RailsServicer
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.actors import Actor, write_for
@@ -29,6 +32,7 @@ from tests.service.api_keys.made import put_key
 from tests.service.leader import holding
 from tests.service.one_node import PIN
 from tests.service.operations.shop import pay
+from tests.service.products.rails.exchange import purchase_in_review
 from tests.service.staff.desk import DAY_S, Desk
 from tests.service.street import AbortedError
 
@@ -49,6 +53,7 @@ SUMMARIES = {
     "bulk": "Pay KES 500.00 from paybill:",
     "fraud": "Release KES 70,000.00 from ",
     "payout": "duka: pay KES 500.00 from ",
+    "outgoing": "Refund ",
 }
 each_policy = pytest.mark.parametrize("policy", SUMMARIES)
 
@@ -62,6 +67,7 @@ class Bank(Desk):
         parts = leader.admission, ReadBarrier(node, str), Guard(node, leader.metrics, str)
         self.business = BusinessApi(leader.view, leader.pipeline, *parts)
         self._servicers[operations_pb2] = self.business.servicer
+        self._servicers[rails_pb2] = RailsServicer(self.business.parts)
         self._servicers[pb] = ConfigServicer(
             self.store, *parts, TariffsInForce(self.store, self.town.tariffs), leader.view.time_ns,
             policies=[*APPROVAL_POLICIES, PRODUCT_POLICY],
@@ -71,6 +77,8 @@ class Bank(Desk):
         self.ask_for_two('documents = ["rates"]\ntransfers = ["other"]')
         if policy == "reversal":
             self.receipt = (await self.pay()).receipt
+        if policy == "outgoing":
+            self.payment_id = await purchase_in_review(self, self.business.parts)
         self.before = self.effects()
         await getattr(self, f"_request_{policy}")()
         (approval,) = await self.pending()
@@ -117,6 +125,10 @@ class Bank(Desk):
         }
         await self.call("SubmitOperations", "api/edge", submissions=[submission])
 
+    async def _request_outgoing(self) -> None:
+        refund = rails_pb2.RESOLUTION_REFUND
+        await self.call("ProposeResolution", MAKER, payment_id=self.payment_id, resolution=refund, reason="Not sent")
+
     async def answer(self, who: str, *, approve: bool = True, reason: str = "") -> None:
         """The policies refuse in different ways, so the tests look at the result instead of the response."""
         if self.policy == "fraud" and not approve:
@@ -125,6 +137,7 @@ class Bank(Desk):
         await self._answer(who, approve=approve)
         write_for(None)
         await self.business.operations.rounds.settle()
+        await self.business.parts.shared(Engine).look()
 
     async def _answer(self, who: str, *, approve: bool) -> None:
         policy, request_id = self.policy, self.request_id

@@ -1,4 +1,4 @@
-"""Builds the transfers that follow from an outgoing payment's records: the end of the reservation, or a refund.
+"""Builds the transfers that an outgoing payment's records call for: the end of the reservation, or a refund.
 
 Their IDs are derived from the payment's ID, so the ledger applies each of them once, whichever leader submits them.
 """

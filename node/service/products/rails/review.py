@@ -1,4 +1,4 @@
-"""Describes outgoing payments to staff, and builds the resolutions that a second person must approve.
+"""Describes outgoing payments to staff, and builds the resolutions that need a second approver.
 
 A resolution replaces the version of the record that its maker saw. If the partner answers first, the partner's answer
 stands, and the approval has no effect.
@@ -123,4 +123,4 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     return Summary(what, now, f"{what}.\nEvidence: {reason}")
 
 
-RESOLUTION = ProposalPolicy("outgoing-payment", _summarise, APPROVERS)
+RESOLUTION = ProposalPolicy("outgoing", _summarise, APPROVERS)

@@ -17,7 +17,6 @@ from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
 from node.service.outputs.callbacks import records
 from node.service.payments.pipeline import FAST_PATH_FROM
-from node.service.products.rails.engine import Engine
 from node.service.rpc import auth
 from node.service.rpc.codec import pack_transfers
 from tests.service.leader import tariffs_with_stop
@@ -26,6 +25,7 @@ from tests.service.operations.instruments import asking
 from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
+from tests.service.products.rails.exchange import purchase_in_review
 from tests.service.products.treasury.test_interest import KEY, body_of, packed
 
 READ_PREFIXES = ("Get", "List", "Lookup", "Quote")
@@ -191,14 +191,7 @@ async def callbacks(bank: Watched) -> None:
 
 
 async def outgoing_payments(bank: Watched) -> None:
-    engine = bank.business.parts.shared(Engine)
-    bank.leader.view.order_makers[PaymentKind.BUY_AIRTIME] = engine.routes.buy_airtime
-    bank.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
-    plan = b'currency = "KES"\neffective = 2020-01-01T00:00:00Z\npartners.alpha = {}\nairtime.254 = "alpha"'
-    bank.town.document("rails", "KES/2020-01-01T00:00:00Z", plan)
-    payment_id = await bank.id_of((await bank.pay(kind=PaymentKind.BUY_AIRTIME)).receipt)
-    bank.wait(1_000)
-    await engine.look()
+    payment_id = await purchase_in_review(bank, bank.business.parts)
     await bank.write(
         "ProposeResolution", "finance/juma", payment_id=payment_id, resolution="RESOLUTION_REFUND", reason="x"
     )

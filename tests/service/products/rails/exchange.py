@@ -13,6 +13,7 @@ from node.ledger.columns import AccountKind
 from node.service.business_wiring import BusinessApi
 from node.service.fraud.rules import FraudRules
 from node.service.installed import APPROVAL_POLICIES
+from node.service.product import NodeParts
 from node.service.products.rails import routes
 from node.service.products.rails.engine import Engine
 from node.service.products.rails.product import PRODUCT
@@ -23,7 +24,7 @@ from node.service.servicers.config import ConfigServicer
 from node.service.settings.tariffs import TariffsInForce
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
-from tests.service.street import Context
+from tests.service.street import Context, Street
 
 ALPHA, BETA = "0712000007", "0733000007"  # a number of each partner
 PRICE_MINOR, FUNDS_MINOR = 5_000, 1_000_000
@@ -36,6 +37,19 @@ balance_low_minor = 700
 2547 = "alpha"
 25473 = "beta"
 """
+
+
+async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
+    """Buys airtime that no connector claims, and returns its ID once it needs review."""
+    engine, kind = parts.shared(Engine), payments_pb2.PAYMENT_KIND_BUY_AIRTIME
+    parts.view.order_makers[kind] = engine.routes.buy_airtime
+    street.town.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
+    plan = PLAN.replace('"beta"', '"alpha"').encode()
+    street.town.document("rails", routes.check_document("", plan), plan)
+    payment_id = await street.id_of((await street.pay(kind=kind, payee=ALPHA)).receipt)
+    street.wait(1_000)
+    await engine.look()
+    return payment_id
 
 
 class Exchange:

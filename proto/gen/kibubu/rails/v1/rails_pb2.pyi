@@ -676,7 +676,7 @@ Global___ProposeResolutionRequest: _TypeAlias = ProposeResolutionRequest  # noqa
 
 @_typing.final
 class ProposeResolutionResponse(_message.Message):
-    """The proposal that a second person must decide."""
+    """The proposal that a second approver must decide."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

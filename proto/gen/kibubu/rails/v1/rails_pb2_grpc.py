@@ -244,7 +244,7 @@ class RailsServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ProposeResolution(self, request, context):
-        """Proposes how a payment in review ends. A second person decides with ConfigService.DecideProposal. The approval has
+        """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
         no effect if the partner has answered in the meantime.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -105,7 +105,7 @@ class RailsServiceStub:
     GetOutgoingPayment: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetOutgoingPaymentRequest, _rails_pb2.GetOutgoingPaymentResponse]
     """Returns one outgoing payment with its history."""
     ProposeResolution: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ProposeResolutionRequest, _rails_pb2.ProposeResolutionResponse]
-    """Proposes how a payment in review ends. A second person decides with ConfigService.DecideProposal. The approval has
+    """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
     no effect if the partner has answered in the meantime.
     """
     GetPartnerReport: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetPartnerReportRequest, _rails_pb2.GetPartnerReportResponse]
@@ -121,7 +121,7 @@ class RailsServiceAsyncStub(RailsServiceStub):
     GetOutgoingPayment: _aio.UnaryUnaryMultiCallable[_rails_pb2.GetOutgoingPaymentRequest, _rails_pb2.GetOutgoingPaymentResponse]  # type: ignore[assignment]
     """Returns one outgoing payment with its history."""
     ProposeResolution: _aio.UnaryUnaryMultiCallable[_rails_pb2.ProposeResolutionRequest, _rails_pb2.ProposeResolutionResponse]  # type: ignore[assignment]
-    """Proposes how a payment in review ends. A second person decides with ConfigService.DecideProposal. The approval has
+    """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
     no effect if the partner has answered in the meantime.
     """
     GetPartnerReport: _aio.UnaryUnaryMultiCallable[_rails_pb2.GetPartnerReportRequest, _rails_pb2.GetPartnerReportResponse]  # type: ignore[assignment]
@@ -152,7 +152,7 @@ class RailsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _rails_pb2.ProposeResolutionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_rails_pb2.ProposeResolutionResponse, _abc.Awaitable[_rails_pb2.ProposeResolutionResponse]]:
-        """Proposes how a payment in review ends. A second person decides with ConfigService.DecideProposal. The approval has
+        """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
         no effect if the partner has answered in the meantime.
         """
 
