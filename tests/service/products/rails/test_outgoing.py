@@ -142,7 +142,7 @@ async def test_challenged_payment_is_sent_only_after_the_answer_and_keeps_its_id
     assert (await exchange.buy(1, question_max=Question.ID_DIGITS)).status_name == "payment_challenged"
     assert (exchange.money(), await exchange.claim()) == (REFUNDED, [])
     payment = payments_pb2.Payment(**SENT | {"kind": AIRTIME, "payee": ALPHA, "amount_minor": PRICE_MINOR})
-    answered: Any = order_of(exchange.leader.view, 1, payment, answer="2")
+    answered: Any = order_of(exchange.leader.view, 1, payment, answer=ALPHA[-3:])
     assert (await exchange.leader.pipeline.decide(answered, "")).status_name == "provider_has_not_answered"
     assert await exchange.claim() == [(1, SEND)]
     exchange.new_leader()
