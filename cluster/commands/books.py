@@ -166,7 +166,8 @@ def receipt(code: str) -> None:
             raise click.ClickException(f"no payment has the receipt {code}")
         payer_name = display_names.payer_name(caller, answer.payment)
     payment, outcome = answer.payment, answer.outcome
-    kind = payments_pb2.PaymentKind.Name(payment.kind).removeprefix("PAYMENT_KIND_").lower()
+    names = {number: name.removeprefix("PAYMENT_KIND_").lower() for name, number in payments_pb2.PaymentKind.items()}
+    kind = names.get(payment.kind, f"kind_{payment.kind}")  # the nodes may have a product that this command predates
     kind = kind if payment.kind else "manual_debit"
     payee = " ".join(part for part in (payment.payee, outcome.payee_name) if part)
     fee = currency_of(payment.currency).plain(outcome.fee_minor)

@@ -22,18 +22,21 @@ class FeeReturn(StrEnum):
     NEVER = "never"
 
 
-def parse_reversal_fees(body: bytes) -> dict[int, FeeReturn]:
-    """Return the policy for each `PaymentKind`. Raise ValueError, naming the field and the rule, if it is invalid."""
+def parse_reversal_fees(body: bytes, *, is_stored: bool = False) -> dict[int, FeeReturn]:
+    """Return the policy for each `PaymentKind`. Raise ValueError, naming the field and the rule, if it is invalid.
+
+    A stored document may name the kind of a product that this node does not have. That entry is ignored.
+    """
     table = parse_toml(body)
     # A voucher can be reversed once it has been redeemed into an account.
     kinds = (*(terms.kind for terms in KINDS.values() if terms.is_reversible), PaymentKind.SEND_TO_UNREGISTERED)
     reversible = {kind.name.lower(): kind for kind in kinds}
     for name, value in table.items():
-        if name not in reversible:
+        if name not in reversible and not is_stored:
             raise ValueError(f"{name[:40]!r}: must be a kind that can be reversed: {', '.join(reversible)}")
         if value not in tuple(FeeReturn):
             raise ValueError(f"{name}: must be one of {', '.join(FeeReturn)}")
-    return {reversible[name]: FeeReturn(value) for name, value in table.items()}
+    return {reversible[name]: FeeReturn(value) for name, value in table.items() if name in reversible}
 
 
 def check_document(key: str, body: bytes) -> str:

@@ -92,4 +92,5 @@ def test_a_product_in_one_folder_is_approved_priced_paid_and_listed(layout, tmp_
         again = donate(maker, payment_id)
         assert (again.duplicate, again.receipt) == (True, paid.receipt)
         assert find_account(maker, DONOR).balance_minor == before_minor - 50_200
+    assert f"{paid.receipt} kind_100 of KES 500.00" in kibubu(layout, "receipt", paid.receipt)
     assert "Donation given" in kibubu(layout, "statement", DONOR, "--for-customer")

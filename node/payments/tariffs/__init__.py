@@ -174,15 +174,19 @@ class DatedTariffs:
         return next((tariff.currency for tariff in self.dated if tariff.ledger == ledger), "")
 
 
-def tariff_of(body: bytes, name: str) -> Tariff:
-    """Parse a tariff from the TOML of a file or document. Raise TariffError if it is invalid."""
+def tariff_of(body: bytes, name: str, *, is_stored: bool = False) -> Tariff:
+    """Parse a tariff from the TOML of a file or document. Raise TariffError if it is invalid.
+
+    A stored tariff was validated when it was loaded. It may price a product that this node does not have. Such tables
+    are ignored, so that all other payments continue.
+    """
     try:
-        return parse_tariff(tomllib.loads(body.decode()), name)
+        return parse_tariff(tomllib.loads(body.decode()), name, is_stored=is_stored)
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError) as error:
         raise TariffError(f"{name}: {error}") from error
 
 
-def parse_tariff(raw: dict[str, Any], name: str) -> Tariff:
+def parse_tariff(raw: dict[str, Any], name: str, *, is_stored: bool = False) -> Tariff:
     def whole(key: str, low: int, high: int) -> int:
         value = raw.get(key)
         if not isinstance(value, int) or isinstance(value, bool) or not low <= value <= high:
@@ -190,7 +194,7 @@ def parse_tariff(raw: dict[str, Any], name: str) -> Tariff:
         return value
 
     unknown = sorted(set(raw) - _OTHER_KEYS - set(_KINDS))
-    if unknown:
+    if unknown and not is_stored:
         raise TariffError(f"{name}: {unknown[0]}: is not a kind of payment; the kinds are {', '.join(_KINDS)}")
     currency, effective = CURRENCIES.get(str(raw.get("currency"))), raw.get("effective_date")
     if currency is None:
@@ -200,7 +204,7 @@ def parse_tariff(raw: dict[str, Any], name: str) -> Tariff:
     if not isinstance(effective, date) or isinstance(effective, datetime):
         raise TariffError(f"{name}: effective_date: must be a date, is {effective!r}")
     tables = {kind: _parse_table(raw[key], f"{name}: {key}", currency) for key, kind in _KINDS.items() if key in raw}
-    if not tables:
+    if not tables and not is_stored:
         raise TariffError(f"{name}: has no table; one of {', '.join(_KINDS)} is needed")
     redeemed = tables.get(PaymentKind.REDEEM_VOUCHER)
     if redeemed is not None and any(redeemed.fees_minor + redeemed.payee_fees_minor):
@@ -209,13 +213,14 @@ def parse_tariff(raw: dict[str, Any], name: str) -> Tariff:
     if not isinstance(raw_commissions, dict):
         raise TariffError(f"{name}: commission: must be one table for each kind of payment, is {raw_commissions!r}")
     unknown = sorted(set(raw_commissions) - set(_KINDS))
-    if unknown:
+    if unknown and not is_stored:
         raise TariffError(
             f"{name}: commission.{unknown[0]}: is not a kind of payment; the kinds are {', '.join(_KINDS)}"
         )
     commissions = {
         _KINDS[key]: _parse_table(table, f"{name}: commission.{key}", currency, bearers=("customer",))
         for key, table in raw_commissions.items()
+        if key in _KINDS
     }
     return Tariff(
         name=str(raw.get("name", name)),

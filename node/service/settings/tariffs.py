@@ -7,14 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import date
-from functools import lru_cache
 
 from node.ledger.history import Document
 from node.payments.tariffs import DatedTariffs, Tariff, tariff_of
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "tariff"
-_parsed = lru_cache(maxsize=256)(tariff_of)  # Tariffs change only a few times a year.
 
 
 class TariffsInForce:
@@ -45,7 +43,7 @@ class TariffsInForce:
         found: list[Tariff] = []
         self._sources.clear()
         for document in documents:
-            tariff = tariff_of(document.body, f"tariff {document.key} version {document.version}")
+            tariff = tariff_of(document.body, f"tariff {document.key} version {document.version}", is_stored=True)
             source = f"document {document.key}, version {document.version} by {document.author}"
             self._sources[tariff.ledger, tariff.version] = source
             found.append(tariff)

@@ -40,7 +40,7 @@ def make_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     return order
 
 
-# 3. The approval: a second person must approve each new charity.
+# 3. The approval: a second approver must confirm each new charity.
 def summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     return Summary(f"Register {CHARITY.written_by(proposed.commands[0])} as a charity")
 

@@ -7,7 +7,8 @@ from datetime import UTC, datetime
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from node.payments.tariffs import DatedTariffs, tariff_of
+from node.payments.reversal_fees import parse_reversal_fees
+from node.payments.tariffs import DatedTariffs, TariffError, tariff_of
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Leader
@@ -53,3 +54,17 @@ async def test_payments_go_on_after_next_years_tariff_was_loaded(node: OneNode) 
     leader = Leader(node, tariffs=TariffsInForce(node.store, DatedTariffs.of([tariff_of(SAMPLE, "file")])))
     put(node, "2027-01-01")
     assert (await leader.pay(1)).status_name == "ok"
+
+
+def test_stored_settings_of_a_product_that_this_node_lacks_do_not_stop_payments(node: OneNode) -> None:
+    body = SAMPLE + b"\n[tip]\nbands = [[1, 100, 1]]\n[commission.tip]\nbands = [[1, 100, 1]]\n"
+    with pytest.raises(TariffError, match="tip: is not a kind of payment"):
+        tariff_of(body, "new")
+    node.command(put_document=raft_pb2.PutDocument(kind="tariff", key="KES/2023-07-29", body=body, author="amina"))
+    tariffs = TariffsInForce(node.store, DatedTariffs.of([]))
+    assert tariffs.in_force(404, 2 * 10**18).tables == tariff_of(SAMPLE, "sample").tables
+
+    fees = b'tip = "always"\nsend_money = "never"\n'
+    with pytest.raises(ValueError, match="tip"):
+        parse_reversal_fees(fees)
+    assert parse_reversal_fees(fees, is_stored=True) == {1: "never"}

@@ -14,7 +14,7 @@ from node.storage.books.ledger_store import StoredPayment
 def setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
     record = view.past.paid_by(original).record
     document = view.store.document(KIND, view.tariffs.currency_of(int(record["ledger"])))
-    settings = parse_reversal_fees(document.body) if document is not None else {}
+    settings = parse_reversal_fees(document.body, is_stored=True) if document is not None else {}
     return settings.get(int(record["kind"]), FeeReturn.ON_REQUEST)
 
 
