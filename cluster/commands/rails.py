@@ -15,7 +15,7 @@ _PAYMENT = click.argument("payment")
 
 @click.group()
 def rails() -> None:
-    """Follow payments to outside partners, such as airtime.
+    """Review payments to outside partners, such as airtime.
 
     The document `rails` names the partners and their routes. PAYMENT is a receipt or a payment ID."""
 

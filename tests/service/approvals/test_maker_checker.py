@@ -18,7 +18,7 @@ from node.service.approvals.summaries import Summary
 from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
-from node.service.products.rails.engine import Engine
+from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.servicer import RailsServicer
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
@@ -137,7 +137,7 @@ class Bank(Desk):
         await self._answer(who, approve=approve)
         write_for(None)
         await self.business.operations.rounds.settle()
-        await self.business.parts.shared(Engine).look()
+        await self.business.parts.shared(OutgoingEngine).look()
 
     async def _answer(self, who: str, *, approve: bool) -> None:
         policy, request_id = self.policy, self.request_id

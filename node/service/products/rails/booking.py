@@ -14,10 +14,13 @@ from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.service.payments.history import payment_id_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
-from node.service.products.rails.states import FOLLOW_UP, Outgoing, Standing, State, find
+from node.service.products.rails.states import FOLLOW_UP, Outgoing, OutgoingState, Standing, find
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
-_ENDS = {State.SETTLED: (b"provider:done", TransferFlag.POST), State.FAILED: (b"provider:refused", TransferFlag.VOID)}
+_ENDS = {
+    OutgoingState.SETTLED: (b"provider:done", TransferFlag.POST),
+    OutgoingState.FAILED: (b"provider:refused", TransferFlag.VOID),
+}
 _RETURNED_AS = {
     TransferCode.AIRTIME: TransferCode.REVERSAL,
     TransferCode.FEE: TransferCode.FEE_RETURNED,

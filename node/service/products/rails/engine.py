@@ -21,8 +21,8 @@ from node.service.payments.log_follower import LogFollower
 from node.service.product import NodeParts
 from node.service.products.rails import booking, states
 from node.service.products.rails.routes import Routes
-from node.service.products.rails.schedule import Schedule
-from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, Standing, State
+from node.service.products.rails.schedule import OutgoingSchedule
+from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.service.records.transaction import Transaction
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 
@@ -36,11 +36,11 @@ _CONNECTOR, _NODE = "connector", "kibubu"  # the authors of records
 _PROPOSAL_MARK = PROPOSAL.wire_name
 
 
-class Engine:
+class OutgoingEngine:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
         self.routes = Routes(self._store)
-        self.schedule = Schedule()
+        self.schedule = OutgoingSchedule()
         self._follower = LogFollower(
             self._store, (TransferCode.AIRTIME,), lambda new: new["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
             timed=False, on_commands=self._note_commands,
@@ -75,7 +75,7 @@ class Engine:
             # A cluster that has never had routes has no outgoing payments, so its leader need not read the log.
             term = self._admission.ready_term if self.routes.were_ever_loaded() else 0
             if self._term != term:
-                self._term, self.schedule, self._overdue_check_ns = term, Schedule(), 0
+                self._term, self.schedule, self._overdue_check_ns = term, OutgoingSchedule(), 0
                 self._follower.forget()
                 self._has_read_follow_ups = False
             if not term:
@@ -148,7 +148,7 @@ class Engine:
         def intend(transaction: Transaction) -> None:
             for standing in self._read(transaction, taken):
                 if standing.may_be_sent:
-                    sending = replace(standing.progress, state=State.SENDING, send_time_ns=transaction.now_ns)
+                    sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
                     transaction.put(PROGRESS, standing.payment.key, sending)
 
         written, _ = await self._write(_CONNECTOR, taken, intend)
@@ -229,14 +229,14 @@ class Engine:
         def flag(transaction: Transaction) -> None:
             for standing in self._read(transaction, overdue):
                 if self._is_overdue(standing, now_ns):
-                    flagged = replace(standing.progress, state=State.NEEDS_REVIEW)
+                    flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
                     transaction.put(PROGRESS, standing.payment.key, flagged)
 
         await self._write(_NODE, overdue, flag)
 
     def _is_overdue(self, standing: Standing, now_ns: int) -> bool:
         payment, progress = standing.payment, standing.progress
-        if progress.is_final or progress.state is State.NEEDS_REVIEW:
+        if progress.is_final or progress.state is OutgoingState.NEEDS_REVIEW:
             return False
         review_after_s = self.routes.partner(payment.currency, payment.partner, now_ns).review_after_s
         return now_ns >= (progress.send_time_ns or payment.create_time_ns) + review_after_s * 10**9

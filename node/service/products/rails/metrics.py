@@ -11,15 +11,15 @@ from prometheus_client.registry import Collector
 from kibubu_client.currencies import CURRENCIES
 from node.service.product import NodeParts
 from node.service.products.rails import routes
-from node.service.products.rails.engine import Engine
-from node.service.products.rails.states import State
+from node.service.products.rails.engine import OutgoingEngine
+from node.service.products.rails.states import OutgoingState
 
-_PENDING = (State.RESERVED, State.SENDING, State.ACCEPTED, State.NEEDS_REVIEW)
+_PENDING = (OutgoingState.RESERVED, OutgoingState.SENDING, OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW)
 
 
 class RailsMetrics(Collector):
     def __init__(self, parts: NodeParts) -> None:
-        self._engine, self._view, self._guard = parts.shared(Engine), parts.view, parts.guard
+        self._engine, self._view, self._guard = parts.shared(OutgoingEngine), parts.view, parts.guard
 
     def collect(self) -> Iterator[Metric]:
         pending = GaugeMetricFamily(
@@ -53,11 +53,11 @@ class RailsMetrics(Collector):
         return names
 
     def _add_queues(self, pending: GaugeMetricFamily, oldest: GaugeMetricFamily, names: set[str], now_ns: int) -> None:
-        counts, since_ns = Counter[tuple[str, State]](), dict.fromkeys(names, now_ns)
+        counts, since_ns = Counter[tuple[str, OutgoingState]](), dict.fromkeys(names, now_ns)
         for entry in [*self._engine.schedule.entries.values()]:  # a copy, because this runs in another thread
             standing, partner = entry.standing, entry.standing.payment.partner
             if standing.is_pending:
-                counts[partner, State.NEEDS_REVIEW if standing.needs_review else standing.progress.state] += 1
+                counts[partner, OutgoingState.NEEDS_REVIEW if standing.needs_review else standing.progress.state] += 1
                 since_ns[partner] = min(since_ns.get(partner, now_ns), standing.payment.create_time_ns)
         for partner, time_ns in since_ns.items():
             oldest.add_metric([partner], (now_ns - time_ns) / 1e9)

@@ -9,7 +9,7 @@ from node.service.config import NodeConfig
 from node.service.payments.extensions import OrderMaker
 from node.service.product import NodeParts, Notification, Product, Service, Setting
 from node.service.products.rails import booking, review, routes
-from node.service.products.rails.engine import Engine
+from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.metrics import RailsMetrics
 from node.service.products.rails.servicer import ConnectorServicer, RailsServicer
 from node.service.products.rails.states import FOLLOW_UP
@@ -19,7 +19,7 @@ from node.service.rpc.roles import ALL_METHODS, APPROVERS, CARE, CONNECTOR
 def _order_makers(parts: NodeParts, config: NodeConfig) -> dict[int, OrderMaker]:
     if config.airtime_provider != "connectors":
         return {}
-    return {PaymentKind.BUY_AIRTIME: parts.shared(Engine).routes.buy_airtime}
+    return {PaymentKind.BUY_AIRTIME: parts.shared(OutgoingEngine).routes.buy_airtime}
 
 
 PRODUCT = Product(
@@ -40,6 +40,6 @@ PRODUCT = Product(
         },
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.
-    jobs=lambda parts, consensus, config: [parts.shared(Engine).run()],
+    jobs=lambda parts, consensus, config: [parts.shared(OutgoingEngine).run()],
     collectors=lambda parts: [RailsMetrics(parts)],
 )

@@ -17,14 +17,14 @@ from node.service.payments.history import PaymentHistory, receipt_text, referenc
 from node.service.payments.view import LedgerView
 from node.service.products.rails import states
 from node.service.products.rails.booking import stored_of
-from node.service.products.rails.states import DETAIL_LENGTH_MAX, FOLLOW_UP, PROGRESS, Standing, State
+from node.service.products.rails.states import DETAIL_LENGTH_MAX, FOLLOW_UP, PROGRESS, OutgoingState, Standing
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
 
 
 def resolutions_of(standing: Standing) -> list[pb.Resolution.ValueType]:
-    if standing.progress.state is State.NEEDS_REVIEW:
+    if standing.progress.state is OutgoingState.NEEDS_REVIEW:
         return [pb.RESOLUTION_DELIVERED, pb.RESOLUTION_REFUND] if standing.may_have_left else [pb.RESOLUTION_REFUND]
     return [pb.RESOLUTION_CLOSE] if standing.follow_up.is_open and not standing.is_refund_automatic else []
 
@@ -32,13 +32,13 @@ def resolutions_of(standing: Standing) -> list[pb.Resolution.ValueType]:
 def _review_reason(standing: Standing) -> str:
     if not standing.needs_review:
         return ""
-    if standing.progress.state is State.NEEDS_REVIEW:
+    if standing.progress.state is OutgoingState.NEEDS_REVIEW:
         return "The partner has not confirmed the outcome." if standing.may_have_left else "No connector has sent it."
     if standing.is_refund_automatic:
         return "The partner reversed it, and the refund is not booked yet."
     if standing.follow_up.is_reversed:
         return "The partner reversed it, and the payer must be refunded by hand."
-    if standing.progress.state is State.SETTLED:
+    if standing.progress.state is OutgoingState.SETTLED:
         return "The payer was charged, but the partner later reported a failure."
     return "The payer was refunded, but the partner later reported delivery."
 
@@ -94,7 +94,7 @@ def resolving(
     if request.resolution == pb.RESOLUTION_CLOSE:
         closed = replace(standing.follow_up, is_open=False, detail=reason)
         return FOLLOW_UP.put(key, closed, author=maker, replaces_version=follow_up_version)
-    state = State.SETTLED if request.resolution == pb.RESOLUTION_DELIVERED else State.FAILED
+    state = OutgoingState.SETTLED if request.resolution == pb.RESOLUTION_DELIVERED else OutgoingState.FAILED
     resolved = replace(standing.progress, state=state, detail=reason)
     return PROGRESS.put(key, resolved, author=maker, replaces_version=progress_version)
 
@@ -103,7 +103,7 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     put = proposed.commands[0].put_document
     if put.kind == PROGRESS.name:
         progress = PROGRESS.decode(put.body)
-        action = "Charge the payer for" if progress.state is State.SETTLED else "Refund"
+        action = "Charge the payer for" if progress.state is OutgoingState.SETTLED else "Refund"
         reason, version = progress.detail, PROGRESS.version(store, put.key)
     else:
         action, reason, version = (

@@ -30,7 +30,7 @@ class Entry:
         return self.is_query_requested or (self.standing.may_have_left and not self.standing.progress.is_final)
 
 
-class Schedule:
+class OutgoingSchedule:
     def __init__(self) -> None:
         self.entries: dict[int, Entry] = {}  # by payment ID, like the following tables
         self.in_review: dict[int, Entry] = {}

@@ -17,7 +17,7 @@ from node.service.approvals.proposals import Proposals
 from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
 from node.service.products.rails import review, routes, states
-from node.service.products.rails.engine import BATCH_MAX, Engine
+from node.service.products.rails.engine import BATCH_MAX, OutgoingEngine
 from node.service.products.rails.schedule import LEASE_NS
 from node.service.products.rails.states import PROGRESS, Outgoing
 from node.service.rpc.auth import person_of
@@ -49,7 +49,7 @@ def _claim(payment: Outgoing, action: pb.Action.ValueType, provider_reference: s
 
 class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._engine, self._guard = parts.shared(Engine), parts.guard
+        self._engine, self._guard = parts.shared(OutgoingEngine), parts.guard
 
     async def ClaimPayments(self, request: pb.ClaimPaymentsRequest, context: Any) -> pb.ClaimPaymentsResponse:
         async with self._guard.call("ClaimPayments", context, leader_only=True):
@@ -77,7 +77,7 @@ class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
 
 class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._engine, self._guard, self._barrier = parts.shared(Engine), parts.guard, parts.barrier
+        self._engine, self._guard, self._barrier = parts.shared(OutgoingEngine), parts.guard, parts.barrier
         self._view, self._store = parts.view, parts.view.store
         self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 

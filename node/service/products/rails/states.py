@@ -31,7 +31,7 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 PROVIDER_REFERENCE_LENGTH_MAX, DETAIL_LENGTH_MAX = 100, 200
 
 
-class State(StrEnum):
+class OutgoingState(StrEnum):
     RESERVED = "reserved"
     SENDING = "sending"
     ACCEPTED = "accepted"
@@ -42,14 +42,14 @@ class State(StrEnum):
 
 class Progress(JsonRecord, frozen=True, kw_only=True):
     payment_id: str = ""  # in hexadecimal
-    state: State = State.RESERVED
+    state: OutgoingState = OutgoingState.RESERVED
     send_time_ns: int = 0  # when the intent to send was written; 0 before that
     provider_reference: str = ""
     detail: str = ""
 
     @property
     def is_final(self) -> bool:
-        return self.state in (State.SETTLED, State.FAILED)
+        return self.state in (OutgoingState.SETTLED, OutgoingState.FAILED)
 
 
 class FollowUp(JsonRecord, frozen=True, kw_only=True):
@@ -144,7 +144,7 @@ class Standing(Struct, frozen=True, gc=False):
 
     @property
     def needs_review(self) -> bool:
-        return self.progress.state is State.NEEDS_REVIEW or self.follow_up.is_open
+        return self.progress.state is OutgoingState.NEEDS_REVIEW or self.follow_up.is_open
 
     @property
     def needs_booking(self) -> bool:
@@ -155,7 +155,7 @@ class Standing(Struct, frozen=True, gc=False):
         return pb.STATE_REVERSED if self.follow_up.is_reversed else public_state(self.progress.state)
 
 
-def public_state(state: State) -> pb.State.ValueType:
+def public_state(state: OutgoingState) -> pb.State.ValueType:
     return pb.State.Value(f"STATE_{state.name}")
 
 
@@ -181,13 +181,13 @@ def after_report(progress: Progress, report: pb.Report) -> Progress:
     """Return the progress of a payment that has not ended, after a report. A repeated report changes nothing."""
     state = progress.state
     if report.outcome == pb.OUTCOME_SETTLED:
-        state = State.SETTLED
+        state = OutgoingState.SETTLED
     elif report.outcome in (pb.OUTCOME_FAILED, pb.OUTCOME_REVERSED):
-        state = State.FAILED
-    elif report.outcome == pb.OUTCOME_ACCEPTED and state is not State.NEEDS_REVIEW:
-        state = State.ACCEPTED
+        state = OutgoingState.FAILED
+    elif report.outcome == pb.OUTCOME_ACCEPTED and state is not OutgoingState.NEEDS_REVIEW:
+        state = OutgoingState.ACCEPTED
     # Later messages in one state are not stored, because each new version outdates a proposed resolution.
-    takes_detail = state is not progress.state or (not progress.detail and state is not State.NEEDS_REVIEW)
+    takes_detail = state is not progress.state or (not progress.detail and state is not OutgoingState.NEEDS_REVIEW)
     return replace(
         progress,
         state=state,
@@ -198,7 +198,7 @@ def after_report(progress: Progress, report: pb.Report) -> Progress:
 
 def after_late_report(progress: Progress, follow_up: FollowUp, report: pb.Report) -> FollowUp:
     """Return the follow-up of a payment that has ended, after a report. Only a reversal leads to a refund."""
-    is_settled = progress.state is State.SETTLED
+    is_settled = progress.state is OutgoingState.SETTLED
     is_reversal = is_settled and report.outcome == pb.OUTCOME_REVERSED
     is_opposite = report.outcome == (pb.OUTCOME_FAILED if is_settled else pb.OUTCOME_SETTLED)
     if follow_up.is_reversed or not (is_reversal or (is_opposite and not follow_up.is_contradicted)):

@@ -15,7 +15,7 @@ from node.service.fraud.rules import FraudRules
 from node.service.installed import APPROVAL_POLICIES
 from node.service.product import NodeParts
 from node.service.products.rails import routes
-from node.service.products.rails.engine import Engine
+from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.product import PRODUCT
 from node.service.products.rails.servicer import ConnectorServicer, RailsServicer
 from node.service.rpc.guard import Guard
@@ -41,7 +41,7 @@ balance_low_minor = 700
 
 async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
     """Buys airtime that no connector claims, and returns its ID once it needs review."""
-    engine, kind = parts.shared(Engine), payments_pb2.PAYMENT_KIND_BUY_AIRTIME
+    engine, kind = parts.shared(OutgoingEngine), payments_pb2.PAYMENT_KIND_BUY_AIRTIME
     parts.view.order_makers[kind] = engine.routes.buy_airtime
     street.town.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
     plan = PLAN.replace('"beta"', '"alpha"').encode()
@@ -77,7 +77,7 @@ class Exchange:
         self.parts = BusinessApi(view, leader.pipeline, *around).parts
         config: Any = SimpleNamespace(airtime_provider="connectors")
         view.order_makers.update(PRODUCT.order_makers(self.parts, config))
-        self.engine = self.parts.shared(Engine)
+        self.engine = self.parts.shared(OutgoingEngine)
         tariffs = TariffsInForce(store, view.tariffs)
         self._servicers = [
             (pb, ConnectorServicer(self.parts)),
