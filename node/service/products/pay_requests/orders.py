@@ -15,7 +15,7 @@ from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE, PIN_ALONE
 from node.payments.plan import content_hash, derived_id
 from node.service.operations import payment_orders, stored
-from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
+from node.service.payments.order import OK, Order, Posting, Request, Signing
 from node.service.payments.view import LedgerView
 from node.service.products.pay_requests.requests import REFUSED, PayRequests, payment_hash, problem_of, request_of
 
@@ -79,7 +79,8 @@ def _of_operation(
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
     if request.is_quote:
         requester = operation.transaction.requester
-        return replace(order, promise=Promise(requester=(requester.name, requester.number))).refused(problem())
+        promise = replace(order.promise, requester=(requester.name, requester.number))
+        return replace(order, promise=promise).refused(problem())
     number = stored.number_of(due.pay_request_id)
     return replace(order, signing=Signing(alone_on=number, last_look=problem, if_refused=partial(_ending, number)))
 

@@ -135,6 +135,18 @@ async def test_abroad_a_quotation_holds_its_rate_for_a_time(shop: Shop) -> None:
     assert shop.town.balance(nakato.account) == 68_000
 
 
+async def test_quote_of_a_requested_international_transfer_says_what_the_receiver_gets(shop: Shop) -> None:
+    (nakato,) = shop.town.parties([AccountKind.CUSTOMER], UGX)
+    order = pay(shop.customer, nakato, 100_000, purpose=pb.PURPOSE_INTERNATIONAL, payee_currency="UGX")
+    operation = await shop.run(order)
+    quote = shop.leader.quote(
+        kind=int(PaymentKind.PAY_REQUEST), payer_msisdn=shop.customer.phone, amount_minor=0,
+        pay_request_number=operation.request_number,
+    )  # fmt: skip
+    assert (quote.status_name, quote.payee_amount_minor) == ("ok", 28_000)
+    assert quote.requester_number == operation.transaction.requester.number != ""
+
+
 async def test_a_quotation_serves_one_payment_and_is_freed_if_that_fails(shop: Shop) -> None:
     (nakato,) = shop.town.parties([AccountKind.CUSTOMER], UGX)
     order = pay(shop.till, nakato, 100_000, purpose=pb.PURPOSE_INTERNATIONAL, payee_currency="UGX")
