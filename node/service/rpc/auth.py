@@ -17,6 +17,7 @@ from typing import Any
 from urllib.parse import unquote
 
 import grpc
+from kibubu.streams.v1 import streams_pb2
 
 from kibubu_client import reasons
 from kibubu_client.streams import ACCEPTED_KEY
@@ -39,7 +40,8 @@ PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to
 NODE_ACTIONS = frozenset({"Begin", "MoveToArchive", "TransferLeadership"})
 
 
-STREAMS_SERVICE = "kibubu.streams.v1.StreamsService"
+# Reflection can describe a service only if its module is loaded, and nothing else in a node imports this one.
+STREAMS_SERVICE: str = streams_pb2.DESCRIPTOR.services_by_name["StreamsService"].full_name
 _STREAMS = f"/{STREAMS_SERVICE}/"
 # A stream that repeats a unary method. It has no handler or roles of its own: each request goes through that method's.
 STREAMED: Mapping[str, str] = {
