@@ -11,14 +11,14 @@ import pytest
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.screens.v1.screens_pb2 import ReadResponse
 
-from node.ledger.columns import AccountKind
+from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.service import payments
 from node.service.payments import plain_orders
 from node.service.payments.calls import response_of
 from node.service.payments.extensions import ORDER_MAKERS, PRODUCT_RULES
 from node.service.payments.order import OK
-from node.service.payments.rules import OnFastPath, PaymentRule, Phase
+from node.service.payments.rules import Context, OnFastPath, PaymentRule, Phase
 from node.service.payments.stages.validation import RULES
 from node.service.servicers.screens.quotes import Quotes
 from tests.service.one_node import PIN, raw
@@ -86,6 +86,16 @@ async def test_undeclared_rule_holds_under_load(crowd: Crowd, phase: Phase) -> N
     ban(crowd.banned, phase=phase)
     assert await crowd.pay() == (EXPECTED, 0)
     assert crowd.town.balance(crowd.banned) == 0
+
+
+@pytest.mark.parametrize("phase", Phase)
+async def test_rule_sees_the_accounts_of_the_payment_that_it_checks(crowd: Crowd, phase: Phase) -> None:
+    def refuse_rich(_: Any, __: Any, context: Context) -> PaymentStatus:
+        return REFUSAL if context.payer[Column.CREDITS_POSTED] > 1_000_000 else OK
+
+    crowd.town.fund([(crowd.leader.view.parties.customer("KES", crowd.payments[0].payer_msisdn), 1_000_000)])
+    PRODUCT_RULES.append(PaymentRule("refuse rich payers", refuse_rich, phase))
+    assert await crowd.pay() == (EXPECTED, 0)
 
 
 @pytest.mark.parametrize("declared", [OnFastPath.CHECKED, OnFastPath.NOT_APPLICABLE])

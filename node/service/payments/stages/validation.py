@@ -222,6 +222,10 @@ def validate_all(view: LedgerView, payments: Sequence[StagedPayment], context: C
 
 
 def apply_risk_rules(view: LedgerView, payments: Sequence[StagedPayment], context: Context) -> None:
+    if any(rule.phase is Phase.RISK for rule in PRODUCT_RULES):
+        _run(view, payments, context, attrgetter("after_scoring"))
+        return
+    # The core's rules of this phase do not read the account rows in the context, so copying them is skipped.
     by_kind = _rules_by_kind(*PRODUCT_RULES)
     for payment in payments:
         for _, check in by_kind[payment.order.terms.kind].after_scoring:
