@@ -24,7 +24,7 @@ from console.navigation import STAFF
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_client.currencies import BY_NUMBER, Currency, currency_of
-from kibubu_client.errors import KibubuError
+from kibubu_client.errors import InvalidRequestError
 from kibubu_tables import values
 
 pages = Pages()
@@ -79,9 +79,7 @@ def _payment_named(ctx: RequestContext, query: Query) -> bytes:
     for request in [payments_pb2.LookupPaymentRequest(payment_id=query.payment_id)] if query.payment_id else requests:
         try:
             answer = ctx.ask(request)
-        except KibubuError as error:
-            if type(error) is not KibubuError:
-                raise
+        except InvalidRequestError:
             continue  # it looks like a receipt, but encodes no valid date
         if answer.found:
             return bytes(answer.payment.payment_id)

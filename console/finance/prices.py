@@ -19,7 +19,7 @@ from kibubu_admin.access.console_users import FINANCE
 from kibubu_admin.money import plain
 from kibubu_admin.tables.documents import read_document
 from kibubu_admin.vocabulary import COMMAND_WAITS
-from kibubu_client.errors import KibubuError
+from kibubu_client.errors import InvalidRequestError
 from kibubu_tables.problems import TableError
 from node.ledger.statuses import PaymentKind
 
@@ -58,9 +58,7 @@ def _propose_file(ctx: RequestContext) -> Response:
         brought = read_document(kind, path, saved_as(ctx))
     try:
         return propose_document(ctx, kind, "", brought.body)
-    except KibubuError as error:
-        if type(error) is not KibubuError:
-            raise
+    except InvalidRequestError as error:
         raise TableError(brought.with_lines(str(error).removeprefix("invalid argument: "))) from error
 
 
