@@ -7,6 +7,7 @@ import sqlite3
 from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_REVERSE, KeyAccount
+from kibubu.feed.v1 import feed_pb2
 from starlette.responses import Response
 
 from console import labels
@@ -26,6 +27,10 @@ from node.ledger.statuses import PaymentKind
 pages = Pages()
 _DOWNLOAD_S_MAX = 20.0
 _TITLES = (N_("Time"), N_("Receipt"), N_("Kind"), N_("Name"), N_("Number"), N_("Reference"), N_("State"), N_("Amount"))
+_CSV_STATES: dict[int, str] = {  # Programs read these values, so they do not follow the labels on the pages.
+    feed_pb2.PAYMENT_STATE_REFUSED: N_("Refused"),
+    feed_pb2.PAYMENT_STATE_HELD: N_("Reserved"),
+}
 
 
 class Line:
@@ -64,18 +69,19 @@ def today(ctx: RequestContext) -> Response:
     if not ctx.is_refresh:
         ctx.record("downloaded" if ending else "looked", f"/accounts/{number}", str(day))
     if ending:
-        return download(_sheet(ctx, account, str(day), lines), ending)
+        return download(_sheet(ctx, account, str(day), lines, ending), ending)
     return ctx.page(
         "business/today.html", key=key, account=account, found=balance_of(ctx, account), day=day, is_today=day == now,
         takings=takings, lines=lines, has_more=len(rows) == count, may_refund=RIGHT_REVERSE in key.rights,
     )  # fmt: skip
 
 
-def _sheet(ctx: RequestContext, account: KeyAccount, day: str, lines: list[Line]) -> Sheet:
+def _sheet(ctx: RequestContext, account: KeyAccount, day: str, lines: list[Line], ending: str) -> Sheet:
+    states = {state: label for state, (label, _) in labels.STATES.items()} | ({} if ending == "pdf" else _CSV_STATES)
     rows: list[list[Cell]] = [
         [
             time_text(one.row["time_ns"], account.currency), one.row["receipt"], ctx.say(labels.kind(one.row["kind"])),
-            one.name, one.number, one.row["reference"], ctx.say(labels.STATES[one.row["state"]][0]),
+            one.name, one.number, one.row["reference"], ctx.say(states[one.row["state"]]),
             Amount(one.amount_minor, currency_of(account.currency)),
         ]
         for one in reversed(lines)
