@@ -51,12 +51,17 @@ def expected(*kinds: type[Exception]) -> Iterator[None]:
 def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") -> Iterator[None]:
     """Wrap a call that moves money, so that any failure or interruption reports the ID to retry with.
 
+    A refusal gets no such advice, because the same ID would return the same refusal. Only a step-up challenge
+    continues under its ID.
+
     Set `has_begun` if an earlier step has changed something. The command then never exits as "not done".
     """
     advice = "\n  " + (how or f"to retry safely, run the same command with --id {request_id}")
     try:
         yield
     except KibubuError as error:
+        if getattr(error, "fields", {}).get("status") not in (None, "payment_challenged"):
+            raise CommandError(str(error), id=request_id) from error
         code = ExitCode.OUTCOME_UNKNOWN if has_begun and isinstance(error, NotAppliedError) else None
         doubt = _OUTCOME_UNKNOWN if isinstance(error, UnknownOutcomeError) else ""
         raise CommandError(f"{error}{doubt}{advice}", code, id=request_id) from error

@@ -9,6 +9,7 @@ from typing import Literal
 
 FILE = Path(__file__).with_name("status_texts.toml")
 StatusKind = Literal["PaymentStatus", "CustomerStatus", "Status", "CommandStatus"]
+_ID_WAS_USED = ("payment_id_used_for_another_payment", "id_used_for_another_transfer", "id_used_outside_this_chain")
 
 
 @functools.cache
@@ -32,10 +33,12 @@ def explanation(status: str, kind: StatusKind) -> str:
 def refusal_text(status: str, kind: StatusKind, detail: str = "", *, moves_money: bool = False) -> str:
     """Return the message for a refused request: the status name, any `detail` in brackets, and the explanation.
 
-    Set `moves_money` for a payment or a transfer. The message then also says that no money moved.
+    Set `moves_money` for a payment or a transfer. The message then also says whether money moved.
     """
     head = f"refused: {status} ({detail})" if detail else f"refused: {status}"
     words = explanation(status, kind)
-    if moves_money and words and not words.startswith("Pending:"):
+    if moves_money and status in _ID_WAS_USED:  # This may be a mistyped retry of a request that did pay.
+        words += " The earlier request with this ID may have moved money: check the statement before you use a new ID."
+    elif moves_money and words and not words.startswith("Pending:"):
         words += " This request moved no money."
     return f"{head}. {words}" if words else head

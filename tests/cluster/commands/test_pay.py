@@ -80,3 +80,23 @@ def test_who_leaves_a_question_open_learns_the_id_to_answer_with(monkeypatch: py
     answer_commands(monkeypatch, ScriptedCaller(QuotePayment=payments_pb2.QuotePaymentResponse(), MakePayment=question))
     error = error_of("-ojson", "pay", "send", "0712000001", "0712000002", 5, "--pin", PIN, "--yes")
     assert (error["exit_code"], f"--id {error['id']}" in error["message"]) == (1, True)
+
+
+@pytest.mark.usefixtures("node")
+def test_a_changed_retry_warns_that_the_first_attempt_may_have_paid() -> None:
+    pay(f"send 0712000001 0712000002 500 --id {ID}")
+    error = pay(f"send 0712000001 0712000002 50 --id {ID}")["error"]
+    assert (error["status"], error["exit_code"], error["id"]) == ("payment_id_used_for_another_payment", 1, ID)
+    assert "may have moved money" in error["message"]
+    assert "moved no money" not in error["message"]
+    assert "--id" not in error["message"]
+
+
+@pytest.mark.parametrize(("status", "keeps_id"), [("insufficient_funds", False), ("payment_challenged", True)])
+def test_the_same_id_is_advised_only_where_it_can_change_the_result(
+    monkeypatch: pytest.MonkeyPatch, status: str, keeps_id: bool
+) -> None:
+    refusal = payments_pb2.MakePaymentResponse(outcome={"status_name": status, "gsma_code": "genericError"})
+    answer_commands(monkeypatch, ScriptedCaller(QuotePayment=payments_pb2.QuotePaymentResponse(), MakePayment=refusal))
+    error = error_of("-ojson", "pay", "send", "0712000001", "0712000002", 5, "--pin", PIN, "--yes")
+    assert (error["status"], error["exit_code"], f"--id {error['id']}" in error["message"]) == (status, 1, keeps_id)
