@@ -96,7 +96,7 @@ def begin_log(service: str, *, as_json: bool) -> None:
     )
 
 
-def log_refusal(service: str, error: BaseException) -> None:
+def log_refusal(service: str, error: BaseException | str) -> None:
     """Report why the process cannot start or continue. In text format, this is a bare line for the operator."""
     if any(isinstance(handler.formatter, JsonLines) for handler in logging.root.handlers):
         _log.critical("%s", error)

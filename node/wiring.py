@@ -406,16 +406,15 @@ def run(config: NodeConfig) -> int:
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(_run(config))
+    except (ForeignDataError, RaftLogError, SnapshotError, BrokenHistoryError) as error:
+        log_refusal("node", f"{error} (for remedies, see docs/operate/troubleshooting.md)")
+        return 2
     except (
         FatalRaftError,
         KeyFileError,
         ConfigError,
         TariffError,
-        ForeignDataError,
-        RaftLogError,
-        SnapshotError,
         DamagedFolderError,
-        BrokenHistoryError,
         UnknownRulesError,
         OSError,
     ) as error:
