@@ -17,7 +17,7 @@ def parse_amount_minor(text: str, currency: Currency) -> int:
     if amount_minor is None:
         decimals = f"with at most {currency.exponent} decimals, such as 500 or 49.50"
         form = decimals if currency.exponent else "without decimals, such as 500"
-        raise AmountError(f"{text!r} is no amount: write {currency.letters} {form}")
+        raise AmountError(f"{text!r} is not an amount: write {currency.letters} {form}")
     if amount_minor == 0:
         raise AmountError("the amount must be more than zero")
     if amount_minor > AMOUNT_MINOR_MAX:

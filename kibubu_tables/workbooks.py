@@ -93,7 +93,12 @@ def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str) -> Any:
         found = [one for one in shown if not best_header(_lines(one), columns).missing(columns)] or shown[:1]
     if len(found) != 1:
         titles = ", ".join(quoted(one.title) for one in found or shown)
-        raise TableError(f"which of the sheets {titles} is meant? Name it with --sheet, or save it alone")
+        if not found:
+            missing = (
+                f"--sheet: there is no visible sheet {quoted(name)}" if name else "the workbook has no visible sheet"
+            )
+            raise TableError(f"{missing}; the visible sheets are {titles}" if titles else missing)
+        raise TableError(f"several sheets match: {titles}. Choose one with --sheet, or save it as a file of its own")
     return found[0]
 
 

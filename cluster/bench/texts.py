@@ -216,7 +216,9 @@ class DeliveryCheck:
     def problems(self, twice_max: int) -> list[str]:
         counts = {"lost": self.lost, "out of order": self.out_of_order, "of no payment": self.unknown}
         found = [f"{count:,} texts {what}" for what, count in counts.items() if count]
-        return found + ([f"{self.twice:,} texts twice, where {twice_max:,} may"] if self.twice > twice_max else [])
+        return found + (
+            [f"{self.twice:,} SMS were sent twice; at most {twice_max:,} are allowed"] if self.twice > twice_max else []
+        )
 
 
 def judged(owed: Owed, arrivals: Sequence[Arrival]) -> DeliveryCheck:

@@ -155,7 +155,7 @@ class CustomerTraffic:
                 return
             if screen.startswith("CON") and _QUESTION in screen and text.endswith(demo.DEMO_PIN):
                 if self._gives_up(paid):
-                    paid.outcome = Outcome.ACKNOWLEDGED  # nothing moved, and nothing will
+                    paid.outcome = Outcome.ACKNOWLEDGED  # no money moved, and none will
                     return
                 text = f"{text}*{self._typed(screen, paid)}"
                 continue

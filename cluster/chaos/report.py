@@ -83,7 +83,9 @@ class ChaosReport:
             self.trade["row_of_a_batch decided"] = rows
 
     def lines(self) -> list[str]:
-        lines = [f"scenario {self.scenario}, seed {self.seed}, {self.seconds:.0f} s, {len(self.events)} strikes"]
+        lines = [
+            f"scenario {self.scenario}, seed {self.seed}, {self.seconds:.0f} s, {len(self.events)} faults injected"
+        ]
         lines.append(f"load: {self.load}")
         for fault, reason in self.skipped.items():
             lines.append(f"SKIPPED {fault}: {reason}")

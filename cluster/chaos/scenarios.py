@@ -39,7 +39,7 @@ def scenarios() -> dict[str, Scenario]:
     mixes = [
         Scenario(DEFAULT, "every fault, in the seed's order", mixed),
         Scenario("tour", "one of every kind", tour),
-        Scenario("sidecar", "the fraud sidecar dies and hangs: every transfer is answered all the same", sidecar),
+        Scenario("sidecar", "the fraud sidecar dies and hangs: every transfer is still answered", sidecar),
     ]
     return {scenario.name: scenario for scenario in (*mixes, *alone)}
 

@@ -46,7 +46,7 @@ def check_lines(table: Table, file: Path, errors: Path | None) -> None:
     from kibubu_tables.problems import TableError, quoted
 
     if errors is not None and errors.exists() and errors.samefile(file):
-        raise TableError("--errors: must be another file than the input")
+        raise TableError("--errors: must not be the input file")
     if unread := [quoted(title) for title in table.unread().values() if title]:
         click.echo(f"columns that are not read: {', '.join(unread)}", err=True)
     output.result(wrong_lines=sorted(table.refused()))

@@ -102,7 +102,7 @@ def describe(caller: Caller, address: str) -> Report:
         f"probability of {answer.hold_threshold:.3f}"
     ]
     if answer.challenger_sha256:
-        lines.append(f"challenger {answer.challenger_sha256[:8]}, in the shadow")
+        lines.append(f"challenger {answer.challenger_sha256[:8]}, in shadow mode")
     if answer.previous_sha256:
         lines.append(f"previous {answer.previous_sha256[:8]}, for a roll-back")
     return Report("\n".join(lines), address=address, **fields_of(answer))

@@ -32,7 +32,11 @@ LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "auto", "c
 
 def show(caller: Caller, sidecars: Sequence[str] = ()) -> Report:
     version, table, author = _read(caller, sidecars)
-    head = f"version {version} by {author}" if version else "none was set; these are the defaults, and a model's costs"
+    head = (
+        f"version {version} by {author}"
+        if version
+        else "no thresholds were set; the defaults and the model's costs apply"
+    )
     return Report(
         "\n".join([head, *(f"  {name} = {value}" for name, value in table.items())]),
         version=version,

@@ -27,7 +27,9 @@ from kibubu_admin.layout import OPERATOR
 from kibubu_client.certificates import authority_id, caller_id, signers_of
 
 _SUCCESSOR, _SUCCESSOR_KEY = "successor.crt", "successor.key"
-_CUTS_OFF = "nothing was changed, since it would cut these off (--without NAME leaves out a host or a caller):"
+_CUTS_OFF = (
+    "nothing was changed, since it would disconnect the following (--without NAME leaves out a host or a caller):"
+)
 
 
 def is_under_way(plan: Plan) -> bool:

@@ -41,7 +41,7 @@ def broken_rule(chain: Certificates, trusted: Certificates, role: str, name: str
     if not _leads_to_root(own, [*chain[1:], *trusted], trusted):
         return "is not signed by a valid authority that leads to a root in ca.crt"
     if _is_authority(own):
-        return "is that of an authority, so its holder could take any role"
+        return "is a CA certificate, so its holder could take any role"
     if {one for one in _extension(own, x509.SubjectAlternativeName) or () if _gives_role(one)} != set(wanted):
         return f"must have the alternative names {', '.join(one.value for one in wanted)}, and none of another role"
     if not set(usages_for(role)) <= set(_extension(own, x509.ExtendedKeyUsage) or ()):

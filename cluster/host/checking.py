@@ -42,7 +42,7 @@ def check(root: Path = ROOT) -> list[Finding]:
         *or_ok(list(_ports(services, root)), "ports", "free, or in use by their services"),
         *or_ok(of_certificates, "certificates", "valid, each for its role"),
         *or_ok(list(files(manifest, root)), "files", "as installed, and closed to other users"),
-        *or_ok(list(_program(services, root)), "program", f"takes the settings of {', '.join(manifest.services)}"),
+        *or_ok(list(_program(services, root)), "program", f"accepts the settings of {', '.join(manifest.services)}"),
     ]
 
 
@@ -59,17 +59,20 @@ def certificate(service: Service, host: str, root: Path) -> Iterator[Finding]:
         chain, trusted = (x509.load_pem_x509_certificates((folder / name).read_bytes()) for name in (CERT, CA))
         key = load_pem_private_key((folder / KEY).read_bytes(), None)
     except (OSError, ValueError, TypeError):
-        yield Finding(PROBLEM, "certificates", f"those in {folder} cannot be read", _INSTALL)
+        yield Finding(PROBLEM, "certificates", f"the certificates in {folder} cannot be read", _INSTALL)
         return
     if key.public_key() != chain[0].public_key():
         yield Finding(PROBLEM, "certificates", f"{folder / KEY} is not the key of {CERT}", _INSTALL)
     elif rule := broken_rule(chain, trusted, service.role, host):
         yield Finding(PROBLEM, "certificates", f"{folder / CERT} {rule}", f"if the clock is right, {_MAKE}")
     elif ends_soon(chain[0]):
-        yield Finding(WARNING, "certificates", f"{folder / CERT} ends on {chain[0].not_valid_after_utc:%F}", _MAKE)
+        yield Finding(WARNING, "certificates", f"{folder / CERT} expires on {chain[0].not_valid_after_utc:%F}", _MAKE)
     elif all(map(ends_soon, trusted)):
         yield Finding(
-            WARNING, "certificates", f"the authority in {folder} ends soon", "renew it: docs/operate/hosts/keys.md"
+            WARNING,
+            "certificates",
+            f"the CA certificate in {folder} expires soon",
+            "renew it: docs/operate/hosts/keys.md",
         )
 
 
@@ -80,21 +83,25 @@ def files(manifest: Manifest, root: Path) -> Iterator[Finding]:
             yield Finding(PROBLEM, "files", f"{path} is missing", _INSTALL)
             continue
         if digest(path.read_bytes()) != expected:
-            yield Finding(WARNING, "files", f"{path} was changed by hand", "take the change into the plan")
+            yield Finding(WARNING, "files", f"{path} was changed by hand", "make the change in the plan instead")
         if service is not None:
             yield from _closed(path, service, root)
     for service in manifest.own_services():
         if under(root, service.data).exists():
             yield from _closed(under(root, service.data), service, root)
     for path in under(root, ETC).rglob("ca.key"):
-        yield Finding(PROBLEM, "files", f"{path} can give anybody any role", "keep it on the workstation alone")
+        yield Finding(
+            PROBLEM, "files", f"{path} can issue certificates for any role", "keep it only on the workstation"
+        )
 
 
 def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
     if (mode := stat.S_IMODE(path.stat().st_mode)) & 0o077:
         yield Finding(PROBLEM, "files", f"{path} is open to other users ({mode:04o})", f"chmod go= {path}")
     if root == ROOT and (not belongs_to(path, service.user) or holds_foreign_files(path, service.user)):
-        yield Finding(PROBLEM, "files", f"{path} is not all {service.user}'s", f"chown -R {service.user}: {path}")
+        yield Finding(
+            PROBLEM, "files", f"{path} is not entirely owned by {service.user}", f"chown -R {service.user}: {path}"
+        )
 
 
 def _program(services: list[Service], root: Path) -> Iterator[Finding]:
@@ -105,7 +112,7 @@ def _program(services: list[Service], root: Path) -> Iterator[Finding]:
         yield Finding(PROBLEM, "program", str(error), f"install Kibubu beside {PROGRAM}, and link that to it")
         return
     if root == ROOT and not all(path.stat().st_mode & stat.S_IXOTH for path in (release, release.parent)):
-        yield Finding(PROBLEM, "program", "is closed to the services' users", f"chmod -R a+rX {release.parent}")
+        yield Finding(PROBLEM, "program", "is not readable by the services' users", f"chmod -R a+rX {release.parent}")
     for service in services:
         extra = extras.OF_SERVICE[service.name]
         if lacking := extras.missing(extra):

@@ -70,7 +70,11 @@ def _of_pin_key(one: KeysInUse, key: bytes) -> str:
         return f"lacks the PIN key {newest}: install its bundle"
     if list(one.pin_keys)[-1] != newest:
         return "has a newer PIN key than this folder, which is an old copy"
-    return "" if one.pin_keys[newest] else f"has the PIN key {newest}, which waits until all nodes run and have it"
+    return (
+        ""
+        if one.pin_keys[newest]
+        else f"has the PIN key {newest}, which is used once all nodes are running and have it"
+    )
 
 
 def _pin_keys(plan: Plan) -> tuple[bytes, ...]:

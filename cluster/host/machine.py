@@ -40,7 +40,9 @@ def is_synchronised() -> bool:
 
 
 def clock(manifest: Manifest) -> list[Finding]:
-    found = [] if is_synchronised() else [Finding(WARNING, "clock", "no time server keeps it right", _SET_CLOCK)]
+    found = (
+        [] if is_synchronised() else [Finding(WARNING, "clock", "is not synchronised with a time server", _SET_CLOCK)]
+    )
     if (behind_s := manifest.create_time_ns / 1e9 - time.time()) > CLOCK_APART_S_MAX:
         text = f"is at least {behind_s:,.0f} s behind that of the machine that made the bundle"
         found.append(Finding(PROBLEM, "clock", text, _SET_CLOCK))
@@ -65,12 +67,12 @@ def disk(folder: Path, reserve_mib: int) -> list[Finding]:
     try:
         found = [of_room(folder, shutil.disk_usage(folder).free, reserve_mib), of_sync(folder, _sync_ms(folder))]
     except OSError as error:
-        return [Finding(PROBLEM, "disk", f"{folder}: {error.strerror}", "mount a disk with room there")]
+        return [Finding(PROBLEM, "disk", f"{folder}: {error.strerror}", "mount a disk with enough free space there")]
     mounts = {Path(one.mountpoint): one.fstype for one in psutil.disk_partitions(all=True)}
     kind = next((mounts[one] for one in (folder.resolve(), *folder.resolve().parents) if one in mounts), "")
     if kind in _UNFIT_FILE_SYSTEMS:
         text = f"{folder} is on {kind}, which may lose what was synced"
-        found.append(Finding(WARNING, "disk", text, "mount a disk of this machine there"))
+        found.append(Finding(WARNING, "disk", text, "mount a local disk there"))
     return found
 
 
@@ -103,7 +105,7 @@ def _sync_ms(folder: Path) -> float:
 
 
 def names(manifest: Manifest) -> list[Finding]:
-    found, remedy = [], "give the name its host's address, in DNS or /etc/hosts"
+    found, remedy = [], "map the name to its host's address in DNS or /etc/hosts"
     for host, name in manifest.addresses.items():
         try:
             address = str(socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)[0][4][0])

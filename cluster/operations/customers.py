@@ -94,7 +94,7 @@ def _lines(caller: Caller, found: customers_pb2.GetRegistrationResponse, currenc
 def _registrar(caller: Caller, registration: customers_pb2.Registration) -> str:
     if number := registration.agent_account:
         return f"agent {find_account(caller, f'#{number}').name} (#{number})"
-    return registration.operator or "the customer alone: nobody has seen the ID"
+    return registration.operator or "the customer (self-registered; nobody has checked the ID)"
 
 
 def _pin(found: customers_pb2.GetRegistrationResponse, currency: str) -> str:

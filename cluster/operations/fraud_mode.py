@@ -16,7 +16,7 @@ from kibubu_client.errors import KibubuError
 KIND, KEY = "fraud_mode", "all"
 WATCH, DECIDE = "watch", "decide"
 MEANINGS = {
-    WATCH: "the model watches, and only rules stop payments: `kibubu fraud impact` shows what it would stop",
+    WATCH: "the model only observes, and only rules stop payments: `kibubu fraud impact` shows what it would stop",
     DECIDE: "the model decides: it challenges, holds and refuses payments",
 }
 

@@ -69,8 +69,8 @@ def payments_line(found: Statuses) -> str:
     full = [node_id for node_id in short if answering[node_id].storage == "full"]
     if 2 * len(full) > len(found):
         return f"payments: not decided, most disks are full ({', '.join(full)})"
-    summary = summary or f"not known, {leader_id} leads and is of an older release"
-    return f"payments: {summary}" + (f"; little room is left at {', '.join(short)}" if short else "")
+    summary = summary or f"not known, {leader_id} is the leader and runs an older release"
+    return f"payments: {summary}" + (f"; disk space is low on {', '.join(short)}" if short else "")
 
 
 def _why_nobody_leads(found: Statuses, short: list[str]) -> str:
@@ -80,14 +80,14 @@ def _why_nobody_leads(found: Statuses, short: list[str]) -> str:
     if has_not_begun(found):
         return "no node has a ledger"
     if 2 * len(short) > len(found):  # Too few nodes can write to disk for an election.
-        return f"no node leads, for the disks are nearly full ({', '.join(short)})"
+        return f"no node leads, because the disks are nearly full ({', '.join(short)})"
     return "no node leads" + (f"; {', '.join(silent)}: no answer" if silent else "")
 
 
 def services_line(layout: Layout) -> str:
     """Return a line that shows which processes other than the nodes are running."""
     if not layout.is_local:
-        return "other services: Prometheus watches them, and `systemctl status 'kibubu-*'` shows a host's"
+        return "other services: Prometheus watches them, and `systemctl status 'kibubu-*'` lists those of one host"
     others = [name for name in layout.services if name not in layout.node_ids]
     states = {name: processes.find_process(layout.pid_file(name)) is not None for name in others}
     return "   ".join(f"{name} {'runs' if runs else 'not running'}" for name, runs in states.items())
@@ -137,7 +137,7 @@ def verify(
         )
         verdict.problems += [f"{node_id}: {problem}" for problem in answer.problems]
         if not answer.ok and not answer.problems:
-            verdict.problems.append(f"{node_id}: its books are not right, and it gives no reason")
+            verdict.problems.append(f"{node_id}: verification failed, and the node reported no reason")
     _compare_hashes(layout, caller, with_history(answers, verdict), verdict)
     return verdict
 
@@ -184,7 +184,7 @@ def with_history(
     """
     empty = [node_id for node_id, answer in answers.items() if not answer.position]
     if len(empty) < len(answers):
-        verdict.problems += [f"{node_id}: has applied nothing yet, so nothing of it is proven" for node_id in empty]
+        verdict.problems += [f"{node_id}: has applied nothing yet, so nothing could be verified" for node_id in empty]
     return {node_id: answer for node_id, answer in answers.items() if answer.position}
 
 
@@ -206,7 +206,7 @@ def _compare_hashes(
                 admin_pb2.GetStateHashRequest(position=position),
             )
         except KibubuError as error:
-            verdict.problems.append(f"{node_id}: gives no hash at position {position} ({error})")
+            verdict.problems.append(f"{node_id}: returned no hash at position {position} ({error})")
             continue
         if not found.found:
             verdict.problems.append(f"{node_id}: has no hash at position {position}")

@@ -64,7 +64,7 @@ def revoke(caller: Caller, name: str, since: datetime.datetime, author: str) -> 
         )  # fmt: skip
         answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
         if answer.status in COMMAND_DONE:
-            return f"{name}: certificates that began before {refused[uri]:%Y-%m-%d %H:%M:%S} UTC are refused"
+            return f"{name}: certificates that became valid before {refused[uri]:%Y-%m-%d %H:%M:%S} UTC are refused"
     raise KibubuError(
         f"{answer.status_name}: the list of revoked certificates kept changing, so nothing was revoked; try again"
     )

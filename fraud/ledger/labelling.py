@@ -73,7 +73,7 @@ def split_with_enough_frauds(history: SimulatedHistory) -> Split:
         try:
             split = Split(history, by_payments=True)
         except DataError:
-            found += ", but none in one part of the time"
+            found += ", but none in one of the time periods"
         else:
             counts = [int(history.fraud[part].sum()) for part in (split.earlier, split.middle, split.later)]
             if all(count >= least for count, least in zip(counts, FRAUDS_MIN.values(), strict=True)):

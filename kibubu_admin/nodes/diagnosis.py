@@ -80,9 +80,9 @@ def _of_node(layout: Layout, node_id: str, status: GetStatusResponse | None, com
     if status is None:
         return _of_process(layout, node_id)
     if status.role == "stuck":
-        return NodeProblem(f"{node_id} does not get on: its disk hangs")
+        return NodeProblem(f"{node_id} makes no progress: its disk hangs")
     if status.storage in ("low", "full"):
-        return NodeProblem(f"{node_id} has no room for new payments: make some on its disk", passes=False)
+        return NodeProblem(f"{node_id} has no room for new payments: free some space on its disk", passes=False)
     if not status.voter:
         return NodeProblem(f"{node_id} has no vote: its disk was lost, and it has not caught up yet")
     if status.applied_position < committed:
@@ -99,7 +99,7 @@ def _of_process(layout: Layout, node_id: str) -> NodeProblem:
         return NodeProblem(f"{node_id} does not run: `{command_name()} start {node_id}`", passes=False)
     if processes.is_paused(pid_file):
         return NodeProblem(f"{node_id} is paused: `{command_name()} resume {node_id}`", passes=False)
-    return NodeProblem(f"{node_id} runs, and does not answer yet ({layout.log_file(node_id)})")
+    return NodeProblem(f"{node_id} is running, but does not answer yet ({layout.log_file(node_id)})")
 
 
 def _between(found: list[GetStatusResponse]) -> list[NodeProblem]:
@@ -111,5 +111,5 @@ def _between(found: list[GetStatusResponse]) -> list[NodeProblem]:
     ]
     leaders = {status.leader_id for status in found}
     return alone or (
-        [] if len(leaders) == 1 and "" not in leaders else [NodeProblem("the nodes have no common leader")]
+        [] if len(leaders) == 1 and "" not in leaders else [NodeProblem("the nodes do not agree on a leader")]
     )

@@ -52,7 +52,7 @@ def restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say, comm
         except KeyboardInterrupt:
             say(f"{node_id} was being restarted, and may be down: `{line or f'{command_name()} start {node_id}'}`")
             raise
-        _wait_all_well(layout, caller, f"{node_id} was restarted, and no other one after it", say)
+        _wait_all_well(layout, caller, f"{node_id} was restarted, but the remaining nodes were not", say)
         if line and not _started_since(caller, addresses[node_id], began_s):
             raise ClusterError(f"`{line}` ended before {node_id} was restarted (no other node was touched after it)")
         took_s = time.monotonic() - began_s

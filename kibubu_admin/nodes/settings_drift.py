@@ -24,6 +24,6 @@ def differences(digests_of: Mapping[str, Mapping[str, str]]) -> list[str]:
             most, *others = sorted(groups.values(), key=len, reverse=True)
             odd = " and ".join(", ".join(one) for one in others)
             lines.append(
-                f"setting {name} is another at {odd} than at {', '.join(most)}: it must be the same on all nodes"
+                f"setting {name} differs between {odd} and {', '.join(most)}: it must be the same on all nodes"
             )
     return lines

@@ -136,8 +136,8 @@ class _Sums:
         )
         self.section_minor = 0
         if total_minor in (self.all_minor, section_minor):
-            return f"{subject} is right; it is no payment"
+            return f"{subject} is right; it is not a payment"
         if not self.is_complete and total_minor > section_minor:
-            return f"{subject} cannot be checked, because an amount above it cannot be read; it is no payment"
+            return f"{subject} cannot be checked, because an amount above it cannot be read; it is not a payment"
         added = money(self.currency, section_minor or self.all_minor)
         raise TableError(f"{subject} is not the sum of the lines above it, {added}: is a line missing, or changed?")

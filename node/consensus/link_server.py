@@ -103,7 +103,7 @@ class LinkServer(grpc.GenericRpcHandler):
         self._events: TransportEvents | None = None
         self._lock = threading.Lock()
         self._newest: dict[str, tuple[int, int]] = {}  # peer -> (incarnation, epoch) of its current stream
-        self._calls: dict[str, grpc.ServicerContext] = {}  # peer -> that stream
+        self._calls: dict[str, grpc.ServicerContext] = {}  # each peer's current stream
         self._logged: set[str] = set()
         workers = ThreadPoolExecutor(2 * len(config.peers) + 4, thread_name_prefix="link-server")
         self._server = grpc.server(workers, options=(*port_options(), *SERVER_OPTIONS))

@@ -78,7 +78,7 @@ class Quote:
 
 
 def verified_quote(key: bytes, sealed: bytes) -> Quote | None:
-    """Verify and decode a signed quote. Return None if this operator did not issue it."""
+    """Verify and decode a signed quote. Return None if its signature is invalid or its format version differs."""
     packed, seal = sealed[: _QUOTE.size], sealed[_QUOTE.size :]
     if len(packed) != _QUOTE.size or not hmac.compare_digest(seal, _seal(key, packed)):
         return None

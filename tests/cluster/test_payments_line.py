@@ -26,16 +26,16 @@ def leader(storage: str = "ok", payments: str = "taken") -> object:
         ((node(), node("candidate"), None), "refused, no node leads; n3: no answer"),
         (
             (node("candidate", "full"), node(storage="full"), None),
-            "refused, no node leads, for the disks are nearly full (n1, n2)",
+            "refused, no node leads, because the disks are nearly full (n1, n2)",
         ),
         ((node(), leader(), None), "taken"),
-        ((leader(), node(storage="low"), node()), "taken; little room is left at n2"),
+        ((leader(), node(storage="low"), node()), "taken; disk space is low on n2"),
         ((leader("low", FULL), node(storage="low"), node(storage="full")), f"{FULL} (n1, n2, n3)"),
         ((leader(), node(storage="full"), node(storage="full")), "not decided, most disks are full (n2, n3)"),
         ((leader(payments="refused, no tariff is in force"), node(), node()), "refused, no tariff is in force"),
         # nodes of release 0.1.0, which say less
         ((leader("low", ""), node(storage="low"), node()), "refused, the disks are nearly full (n1, n2)"),
-        ((leader(payments=""), node(), node()), "not known, n1 leads and is of an older release"),
+        ((leader(payments=""), node(), node()), "not known, n1 is the leader and runs an older release"),
     ],
 )
 def test_one_true_sentence(nodes: tuple[object, ...], line: str) -> None:

@@ -31,9 +31,10 @@ def test_amounts(text: str, minor: int) -> None:
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        ("", "is no amount"), ("-5", "is no amount"), ("1.234", "is no amount"), ("1e3", "is no amount"),
-        ("1,00,0", "is no amount"), (".5", "is no amount"), ("USD 5", "is no amount"), ("NaN", "is no amount"),
-        ("٥", "is no amount"), ("1" * 41, "is no amount"), ("0", "more than zero"), ("0.00", "more than zero"),
+        ("", "is not an amount"), ("-5", "is not an amount"), ("1.234", "is not an amount"),
+        ("1e3", "is not an amount"), ("1,00,0", "is not an amount"), (".5", "is not an amount"),
+        ("USD 5", "is not an amount"), ("NaN", "is not an amount"),
+        ("٥", "is not an amount"), ("1" * 41, "is not an amount"), ("0", "more than zero"), ("0.00", "more than zero"),
         ("92233720368547758.08", "more than the ledger can hold"),
     ],
 )  # fmt: skip

@@ -42,9 +42,11 @@ def test_an_encoding_is_not_guessed(path: Path, text: str, encoding: str) -> Non
 
 def test_a_sheet_is_not_guessed(path: Path) -> None:
     content = workbook(May=[["fee"], [5]], June=[["fee"], [6]])
-    with pytest.raises(TableError, match="'May', 'June' is meant"):
+    with pytest.raises(TableError, match="several sheets match: 'May', 'June'"):
         cells(path, content)
     assert cells(path, content, sheet="june") == ["6"]
+    with pytest.raises(TableError, match=r"no visible sheet 'July'; the visible sheets are .*'May', 'June'"):
+        cells(path, content, sheet="July")
 
 
 def test_a_decimal_mark_is_not_guessed(path: Path) -> None:

@@ -139,7 +139,11 @@ def test_the_newest_tariff_in_force_on_the_local_day_applies(tmp_path: Path) -> 
         ("send_money", {"bands": [[1, 100, 0.5]]}, "send_money.bands[0]: the fee must be whole KES or a text"),
         ("send_money", {"bands": [[1, 100, "0.505"]]}, "send_money.bands[0]: the fee KES has 2 decimals, is"),
         ("send_money", {"bands": [[1, 100, "much"]]}, "send_money.bands[0]: the fee must be an amount in KES"),
-        ("send_money", {"bands": [[1, 100, 7], [101, 200, 6]]}, "send_money.bands[1]: the fee must not be less than"),
+        (
+            "send_money",
+            {"bands": [[1, 100, 7], [101, 200, 6]]},
+            "send_money.bands[1]: the total fee must not be less than",
+        ),
         ("send_money", {"bands": [[1, 100, 7]], "bearers": 1}, "send_money.bearers: unknown; there are"),
         ("send_mony", {"bands": [[1, 100, 7]]}, "send_mony: is not a kind of payment"),
         ("send_money", {"bands": [[0, 100, 0]]}, "send_money.bands[0]: must go up from 1"),

@@ -36,7 +36,7 @@ def release_of(binary: Path) -> str:
     said = _run(binary, "version", wait_s=VERSION_WAIT_S)
     found = re.match(rf"TigerBeetle version ({_RELEASE})", said)
     if found is None:
-        raise PeerError(f"{binary} is no TigerBeetle: asked for its version, it says {said.strip()[:80]!r}")
+        raise PeerError(f"{binary} is not TigerBeetle: asked for its version, it says {said.strip()[:80]!r}")
     client = metadata.version("tigerbeetle")
     if [int(part) for part in found.groups()[1:]] < [int(part) for part in client.split(".")[:3]]:
         raise PeerError(f"{binary} is TigerBeetle {found[1]}, and its client here needs {client} or a later release")

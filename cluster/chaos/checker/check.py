@@ -195,7 +195,9 @@ def _check_repeats(evidence: Evidence, log: Records, verdict: Verdict) -> None:
         first = ids.row_in_log[ids.of_operation]
         order, before = order_of(repeats), order_of(log)
         for row in np.flatnonzero((first < 0) | (before[first] >= order)).tolist():
-            verdict.add(Rule.RETRY_DIFFERS, f"{node}: {id_at(repeats, row):032x} repeats nothing")
+            verdict.add(
+                Rule.RETRY_DIFFERS, f"{node}: {id_at(repeats, row):032x} is marked as a retry, but has no original"
+            )
         known = np.flatnonzero(first >= 0)
         fields = [*CONTENT, "status", *BALANCES]
         for at in np.flatnonzero(repeats[fields][known] != log[fields][first[known]]).tolist():

@@ -57,7 +57,7 @@ def check_terms(evidence: Evidence, verdict: Verdict) -> None:
     before = np.searchsorted(completed_ns[by_completion], invoked_ns, side="left")
     needed = np.where(before > 0, newest[np.maximum(before - 1, 0)], 0) if len(term) else newest
     for at in np.flatnonzero(needed > term).tolist():
-        text = f"term {term[at]}, though one of term {needed[at]} had come before it was asked"
+        text = f"term {term[at]}, although an answer of term {needed[at]} arrived before this request was sent"
         verdict.add(Rule.TERM_WENT_BACK, text)
     first = acknowledged & (operations["repeated"] == 0)
     position, term = (operations[name][first].astype(np.int64) for name in ("position", "term"))

@@ -19,7 +19,7 @@ class Rule(StrEnum):
     CONTENT_DIFFERS = "the log has other accounts, amount or flags than were sent"
     FAILED_BUT_APPLIED = "a transfer that surely did not happen is in the log"
     PHANTOM = "nobody sent a transfer that is in the log"
-    TIME_WENT_BACK = "the log's own clock went back"
+    TIME_WENT_BACK = "the log's timestamps went backwards"
     REAL_TIME_ORDER = "the log puts a transfer after one that began after it was answered"
     STALE_READ = "a read does not cover what was acknowledged before it began"
     READ_DIFFERS = "a read shows a balance or a version that the account never had at that time"
@@ -29,7 +29,7 @@ class Rule(StrEnum):
     STATUS_WRONG = "the ledger's decision breaks its own rules"
     BALANCE_WRONG = "the balances after a transfer are wrong"
     BELOW_ZERO = "an account was overdrawn although it may not be"
-    NOT_CONSERVED = "money was made or destroyed"
+    NOT_CONSERVED = "money was created or destroyed"
     FINAL_BALANCE_WRONG = "a final balance differs from the sum of the account's transfers"
 
 

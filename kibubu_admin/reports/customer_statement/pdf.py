@@ -57,7 +57,10 @@ class PdfDocument(FPDF):
 
 
 def _spelled(letter: str) -> str:
-    """Transliterate one character. Return "?" for an emoji, whose long name could make a row taller than a page."""
+    """Transliterate one character, or return "?" if the result is longer than a syllable.
+
+    Emoji transliterate to long names, which could make a row taller than a page.
+    """
     latin = anyascii(letter)
     return latin if len(latin) <= _SYLLABLE_LETTERS_MAX else "?"
 

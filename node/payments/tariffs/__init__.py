@@ -265,7 +265,7 @@ def _parse_table(raw: Any, where: str, currency: Currency, bearers: Sequence[str
         if min(fees) < 0:
             raise TariffError(f"{field}: the fee must not be negative, is {min(published)}")
         if sum(fees) < fees_before:
-            raise TariffError(f"{field}: the fee must not be less than in the band before")
+            raise TariffError(f"{field}: the total fee must not be less than in the previous band")
         expected, fees_before = high + 1, sum(fees)
         all_fees.append(fees)
     shares = [_shares(fees, bearer, percent) for fees in all_fees]

@@ -254,7 +254,7 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
     if not 0 <= probabilities.min() <= probabilities.max() <= 1:  # also refuses NaN
         raise BadAnswerError("a probability is not between 0 and 1")
     if answer.decisions.translate(None, _DECISIONS):
-        raise BadAnswerError("a decision is unknown")
+        raise BadAnswerError("the sidecar returned an unknown decision")
     challenges = answer.challenges or bytes(rows)  # A sidecar of an older release never requests challenges.
     if len(challenges) != rows or challenges.translate(None, b"\0\1"):
         raise BadAnswerError("challenges must contain one 0 or 1 for each row")

@@ -46,7 +46,10 @@ class Spans:
 
 
 def origins_of(requests: Sequence[MakePaymentRequest], orders: Sequence[Order | Result]) -> Origins:
-    """Return the origins of the orders, and end the trace of each request that did not become an order."""
+    """Map each order's ID to the caller's payment ID and parent span, for tracing.
+
+    If a request already has a result instead of an order, its "decide" span is recorded here.
+    """
     origins = {}
     for request, order in zip(requests, orders, strict=True):
         payment_id = request.payment.payment_id

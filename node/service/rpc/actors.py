@@ -99,7 +99,10 @@ def by_transfers(calls: Sequence[tuple[Actor | None, int]]) -> Actor | Divide | 
 
 
 def by_payment_id(actors: Mapping[int, Actor]) -> Divide:
-    """Return the attribution for a micro-batch of payments. A payment that is refused without logging has no share."""
+    """Return a function that finds who requested each payment of a micro-batch, for the audit log.
+
+    `actors` is keyed by payment ID. A refused payment that is not written to the log is attributed to nobody.
+    """
 
     def divide(payments: bytes | bytearray) -> list[Share]:
         rows = np.frombuffer(payments, PAYMENT)[["id_hi", "id_lo", "first_transfer", "legs"]].tolist()

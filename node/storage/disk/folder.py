@@ -103,7 +103,7 @@ class SystemFile:
         while written < len(data):
             more = os.pwrite(self._descriptor, data[written:], offset + written)
             if not more:
-                raise OSError(errno.EIO, "a write wrote nothing")
+                raise OSError(errno.EIO, "a write to the disk stored zero bytes")
             written += more
 
     def sync(self) -> None:

@@ -224,7 +224,7 @@ class RaftLog:
     def sync(self) -> None:
         """Make all changes so far durable. Any error means that the node must stop."""
         if self._failed:
-            raise RaftLogError("an earlier sync failed: what is on disk is unknown")
+            raise RaftLogError("an earlier sync failed: the journal's state on disk is unknown")
         if not self._dirty:
             return
         self._failed = True

@@ -159,7 +159,7 @@ class Segments:
 
     def _open_file(self) -> File:
         if self._file is None:
-            raise RuntimeError("no segment was begun")
+            raise RuntimeError("internal error: the journal has no open segment file")
         return self._file
 
     def _follow(self, segment: int) -> File:

@@ -66,7 +66,7 @@ def needs_client() -> None:
 @pytest.mark.parametrize(
     ("version", "told"),
     [
-        ("print('Python 3')", "is no TigerBeetle: asked for its version, it says 'Python 3'"),
+        ("print('Python 3')", "is not TigerBeetle: asked for its version, it says 'Python 3'"),
         ("sys.exit('illegal instruction')", "version: ended with 1: illegal instruction"),
         (
             "print('TigerBeetle version 0.9.99')",

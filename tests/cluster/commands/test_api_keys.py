@@ -75,7 +75,7 @@ async def test_mistakes_and_a_second_operator(api: Api) -> None:
     change = f"key change {api.credential.key_id}"
     for line, message in (
         (f"{change} --account 123456", "write an account as till:123456"),
-        (f"{change} --daily-max 1.234", "--daily-max: '1.234' is no amount"),
+        (f"{change} --daily-max 1.234", "--daily-max: '1.234' is not an amount"),
         (f"{change} --daily-max 5 --currency UGX", "no account in UGX"),
         ("key withdraw nobody", "there is no key nobody"),
     ):

@@ -111,7 +111,7 @@ async def test_a_script_pays_the_same_wages_each_week_and_is_warned(books: Books
 async def test_the_copy_of_the_errors_pays_once_however_it_is_mended(books: Books, tmp_path: Path) -> None:
     file, copy = saved(tmp_path, HEAD + "0712000001,500,\n07120002,600,=1+1\n254712000003,999999,"), tmp_path / "e.csv"
     assert "--errors FILE.csv" in await submit(file, "a", fails=True)
-    assert "another file" in await submit(file, "a", "--errors", file, fails=True)
+    assert "must not be the input file" in await submit(file, "a", "--errors", file, fails=True)
     for _ in range(2):
         await pay(file, "a", "--errors", copy)
     _, typo, unpriced = copy.read_text("utf-8").splitlines()

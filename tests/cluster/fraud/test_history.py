@@ -98,7 +98,7 @@ def as_if_own(folder: Path) -> Path:
 
 @pytest.fixture
 def _watching(cluster: Layout, operator: Caller) -> Iterator[None]:
-    assert "the model watches" in fraud(cluster, "mode", "watch").output
+    assert "the model only observes" in fraud(cluster, "mode", "watch").output
     yield
     fraud_mode.change(operator, fraud_mode.DECIDE, "test")
 

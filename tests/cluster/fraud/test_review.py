@@ -120,7 +120,7 @@ def test_models_change_while_the_sidecar_runs(cluster: Layout, operator: Caller,
     assert nothing.exit_code == 1
     assert "there is no model to roll back to" in nothing.output
     challenged = fraud(cluster, "model", "--challenge", str(SHIPPED))
-    assert f"challenger {first}, in the shadow" in challenged.output
+    assert f"challenger {first}, in shadow mode" in challenged.output
     used = fraud(cluster, "model", "--use", str(SHIPPED))
     assert f"previous {first}, for a roll-back" in used.output
     bad = fraud(cluster, "model", "--use", str(tmp_path))

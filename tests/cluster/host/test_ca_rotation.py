@@ -177,7 +177,7 @@ def test_a_pin_key_gets_a_successor_only_while_all_nodes_use_it(site: Site) -> N
     site.install("n1", "n2")
     site.run("pin-key", "--yes", refused="node on n3 lacks the PIN key")
     site.install("n3")
-    site.run("keys", "--check", refused="waits until all nodes")
+    site.run("keys", "--check", refused="is used once all nodes")
     former, successor = site.nodes["n3"][1].keys
     assert former == first
     bring_into_force(site.ledger, successor)

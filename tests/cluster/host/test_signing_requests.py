@@ -63,7 +63,7 @@ def test_one_wrong_answer_and_none_is_taken(tmp_path: Path, authority: Path) -> 
     assert "leads to a root" in refusal(signed(authority, request, by="stranger"))
     assert "is valid only" in refusal(signed(authority, request, days=0))
     assert "serverAuth" in refusal(signed(authority, request, extension="extendedKeyUsage=clientAuth"))
-    assert "of an authority" in refusal(signed(authority, request, extension="basicConstraints=CA:TRUE"))
+    assert "is a CA certificate" in refusal(signed(authority, request, extension="basicConstraints=CA:TRUE"))
     for names in (NAMES.replace("node/b", "node/c"), f"{NAMES},DNS:fraud.kibubu"):
         assert "alternative names" in refusal(signed(authority, request, extension=names))
     assert "matches no signing request" in refusal(authority / "middle.crt")

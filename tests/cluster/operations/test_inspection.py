@@ -27,6 +27,6 @@ def test_of_a_node_that_has_applied_nothing_yet_nothing_is_proven() -> None:
         Verification(),
     )
     assert with_history({"n1": full, "n2": empty, "n3": full}, verdict) == {"n1": full, "n3": full}
-    assert verdict.problems == ["n2: has applied nothing yet, so nothing of it is proven"]
+    assert verdict.problems == ["n2: has applied nothing yet, so nothing could be verified"]
     assert with_history({"n1": empty, "n2": empty}, verdict) == {}
     assert len(verdict.problems) == 1

@@ -70,11 +70,11 @@ def pause(layout: Layout, node_id: str) -> None:
 
 AILING: list[tuple[dict[str, Any], str]] = [
     ({"voter": False}, "n2 has no vote: its disk was lost, and it has not caught up yet"),
-    ({"storage": "low"}, "n2 has no room for new payments: make some on its disk"),
-    ({"role": "stuck"}, "n2 does not get on: its disk hangs"),
+    ({"storage": "low"}, "n2 has no room for new payments: free some space on its disk"),
+    ({"role": "stuck"}, "n2 makes no progress: its disk hangs"),
     ({"applied_position": 9}, "n2 is behind by 2,000 of the log's entries"),
     ({"peers_connected": 1}, "n2 is connected to 1 of 2 other nodes"),
-    ({"leader_id": "n3"}, "the nodes have no common leader"),
+    ({"leader_id": "n3"}, "the nodes do not agree on a leader"),
 ]
 
 
@@ -103,7 +103,7 @@ def test_a_silent_node_is_told_by_its_process(layout: Layout) -> None:
     nodes.said["n2"] = None
     assert str(*node_problems(layout, nodes)) == "n2 does not run: `kibubu start n2`"
     run(layout, "n2")
-    assert str(*node_problems(layout, nodes)) == f"n2 runs, and does not answer yet ({layout.log_file('n2')})"
+    assert str(*node_problems(layout, nodes)) == f"n2 is running, but does not answer yet ({layout.log_file('n2')})"
     pause(layout, "n2")
     assert str(*node_problems(layout, nodes)) == "n2 is paused: `kibubu resume n2`"
 

@@ -16,7 +16,7 @@ def test_the_odd_one_is_named() -> None:
     same = {"fraud.rules": "aa", "tariff.file": "bb"}
     assert differences({"n1": same, "n2": same, "n3": {}}) == []
     assert differences({"n1": same, "n2": same, "n3": same | {"fraud.rules": "ab"}}) == [
-        "setting fraud.rules is another at n3 than at n1, n2: it must be the same on all nodes"
+        "setting fraud.rules differs between n3 and n1, n2: it must be the same on all nodes"
     ]
 
 

@@ -120,5 +120,7 @@ class AirtimeRunner:
         try:
             return await asyncio.wait_for(self._provider.top_up(purchase), ANSWER_S)
         except Exception as error:
-            _log.warning("the airtime provider did not answer: %s", type(error).__name__)
+            _log.warning(
+                "the airtime provider failed or timed out; the top-up's outcome is unknown: %s", type(error).__name__
+            )
             return TopUp.UNKNOWN

@@ -168,7 +168,10 @@ class Batches:
         )  # fmt: skip
 
     def payouts(self, stored: BatchHeader, tries: Mapping[int, RowAttempts]) -> Iterator[tuple[int, Payout]]:
-        """Yield the rows whose payer, payee and reference are valid. For each of them, `order` finds no refusal."""
+        """Yield the row number and `Payout` of each row whose payer, payee and reference are valid.
+
+        `self.order()` would refuse none of these rows, so callers can skip that slower method.
+        """
         rows, parties, currency = self.rows(stored), self._view.parties, stored.batch.currency
         ledger, payer = self._view.tariffs.ledger_of(currency), self.payer_account(stored.batch)
         if not payer or parties.kind_of(payer) not in TERMS.payer_kinds:
