@@ -1,4 +1,4 @@
-"""Outgoing HTTP calls of the SMS gateway and the SMPP bridge."""
+"""Opens the connection pools for outgoing HTTP calls to gateways and providers."""
 
 from __future__ import annotations
 
