@@ -63,7 +63,7 @@ endif
 lint: setup  ## check formatting, lint, types and import directions
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
-	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables kibubu_admin ussd_edge api_edge fraud cluster console
+	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables kibubu_admin ussd_edge api_edge connectors fraud cluster console
 	$(VENV)/bin/lint-imports
 
 check: lint  ## run lint and the structure tests: generated files, links and import rules

@@ -27,6 +27,7 @@ COMMANDS = {
     "certificates": ".certificate:certificates",
     "chaos": "cluster.chaos.command:chaos",
     "completion": ".completion:completion",
+    "connector": ".connector:connector",
     "console": ".console:console",
     "document": ".documents:document",
     "down": ".local:down",
@@ -60,7 +61,7 @@ SECTIONS = {
     "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
     "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate"),
-    "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive"),
+    "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive", "connector"),
     "Testing and measuring": ("bench", "chaos", "simulate"),
 }
 

@@ -27,12 +27,17 @@ EDGE = "edge"
 SMS = "sms"
 REVIEW = "review"  # The console. Its service, certificate and metrics keep the name they had in release 0.1.0.
 API = "api"
+CONNECTORS = "connectors"
+SIMULATOR = "simulator"  # It plays the airtime providers of a demo.
 PROMETHEUS = "prometheus"
 GRAFANA = "grafana"  # Optional, so it is not in `Layout.services`.
 LOOPBACK = "127.0.0.1"
 OPERATOR = "operator"  # The role of staff certificates, and the default person.
 CURRENCY = "KES"
-_MODULES = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "console", API: "api_edge"}
+_MODULES = {
+    FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "console", API: "api_edge",
+    CONNECTORS: "connectors", SIMULATOR: "connectors.simulator",
+}  # fmt: skip
 # The free port search stays below the range that the kernel gives to outgoing connections.
 _FREE_PORT_LOW, _FREE_PORT_HIGH = 12_000, 30_000
 _FREE_PORT_TRIES_MAX, _CLAIMS_MAX = 200, 4
@@ -77,7 +82,13 @@ class Layout:
     @property
     def services(self) -> tuple[str, ...]:
         """Return the services in start order. They stop in reverse order."""
-        return (FRAUD, *NODE_IDS, EDGE, SMS, REVIEW, API, PROMETHEUS)
+        airtime = (SIMULATOR, CONNECTORS) if self.has_simulator else ()
+        return (FRAUD, *NODE_IDS, EDGE, SMS, REVIEW, API, *airtime, PROMETHEUS)
+
+    @property
+    def has_simulator(self) -> bool:
+        """Return whether this cluster sells airtime through a connector and the simulator of the providers."""
+        return self.simulator_secret_file.exists()
 
     def _node_port(self, node_id: str, offset: int) -> int:
         if node_id not in NODE_IDS:
@@ -104,6 +115,10 @@ class Layout:
             return self._address(name, self.port_base + 73)
         if name == API:
             return self._address(name, self.port_base + 83)
+        if name == CONNECTORS:
+            return self._address(name, self.port_base + 46)
+        if name == SIMULATOR:
+            return self._address(name, self.port_base + 48)
         return self._address(name, self._node_port(name, 3))
 
     @property
@@ -138,6 +153,15 @@ class Layout:
         return f"{LOOPBACK}:{self.port_base + 81}"
 
     @property
+    def connector_address(self) -> str:
+        """Return the address at which the connector takes the providers' callbacks."""
+        return f"{LOOPBACK}:{self.port_base + 45}"
+
+    @property
+    def simulator_address(self) -> str:
+        return f"{LOOPBACK}:{self.port_base + 47}"
+
+    @property
     def listener_port(self) -> int:
         """Return the default port of `kibubu api listen`."""
         return self.port_base + 85
@@ -164,6 +188,9 @@ class Layout:
             self.api_edge_address,
             self.prometheus_address,
         ]
+        if self.has_simulator:
+            addresses += self.connector_address, self.simulator_address
+            addresses += map(self.metrics_address, (CONNECTORS, SIMULATOR))
         return tuple(host_and_port(address)[1] for address in addresses)
 
     @property
@@ -177,6 +204,10 @@ class Layout:
     @property
     def session_key_file(self) -> Path:
         return self.home / "keys" / "session.key"
+
+    @property
+    def simulator_secret_file(self) -> Path:
+        return self.home / "keys" / "simulator.secret"
 
     @property
     def analysts_file(self) -> Path:

@@ -111,7 +111,8 @@ def _table(value: Any, kinds: dict[Any, type[Table]], key: str, folder: Path) ->
     if table is None:
         raise _mistake(f"{key}.kind", f"one of {', '.join(kinds)}", value.get("kind"))
     prefix = f"{key}." if key else ""
-    unknown = [name for name in value if name not in table.__struct_fields__]
+    known = (*table.__struct_fields__, "kind") if table.__struct_config__.tag else table.__struct_fields__
+    unknown = [name for name in value if name not in known]
     if unknown and table.__struct_config__.forbid_unknown_fields:
         raise ConfigError(f"{prefix}{unknown[0]}: unknown; there are {', '.join(table.__struct_fields__)}")
     fields = [field for field in msgspec.structs.fields(table) if field.required or field.name in value]

@@ -55,7 +55,7 @@ def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
 @certificate.command(short_help="Renew the CA's and all processes' certificates.")
 def renew() -> None:
     """Extend the validity of the certificate authority (CA) and of all processes' certificates, without downtime."""
-    from cluster.setup import api_edge
+    from cluster.setup import airtime, api_edge
     from cluster.setup.config_files import CERTIFIED
     from kibubu_admin.access.certificates import ensure_certificates, renew_authority
 
@@ -63,7 +63,9 @@ def renew() -> None:
         layout = existing_layout()
         folder = layout.certificates
         ends = renew_authority(folder)
-        wanted = [*CERTIFIED, *api_edge.certified(layout)] if layout.is_local else list(layout.certified)
+        wanted = list(layout.certified)
+        if layout.is_local:
+            wanted = [*CERTIFIED, *api_edge.certified(layout), *airtime.certified(layout)]
         made = ensure_certificates(folder, wanted)
     lines = [
         f"the certificate authority expires on {ends:%Y-%m-%d}; renewed: "

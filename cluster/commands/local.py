@@ -46,7 +46,7 @@ def up(*, prometheus: bool, empty: bool) -> None:
 
     layout = _layout()
     with _clear_errors():
-        lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty)
+        lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty, with_simulator=True)
         with operator_caller(layout) as caller:
             has_demo, mode = demo.is_there(caller), fraud_mode.read(caller)
     dashboard = grafana.up(layout, click.echo)
@@ -72,6 +72,8 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     has_api = processes.find_process(layout.pid_file(API)) is not None
     click.echo(f"  HTTP APIs   {f'http://{layout.api_edge_address}/docs' if has_api else 'left out'}")
     click.echo(f"  SMS         {layout.sms_file}   (and beside the phone in the browser)")
+    if layout.has_simulator:
+        click.echo(f"  airtime     http://{layout.simulator_address}/   (a simulator; it delivers no real airtime)")
     has_prometheus = processes.find_process(layout.pid_file(PROMETHEUS)) is not None
     click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {SERVICE_CODE})")
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")

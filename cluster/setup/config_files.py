@@ -102,6 +102,7 @@ def node_config(layout: Layout, node_id: str) -> str:
         for peer in NODE_IDS
         if peer != node_id
     )
+    airtime = '\n[airtime]\nprovider = "connectors"\n' if layout.has_simulator else ""
     return f"""node_id = {_quoted(node_id)}
 cluster_id = {_quoted(CLUSTER_ID)}
 data_dir = {_quoted(layout.data_dir(node_id))}
@@ -123,7 +124,7 @@ score_transfers = true
 
 [ledger]
 checkpoint_interval_s = {_CHECKPOINT_INTERVAL_S}
-{peers}"""
+{airtime}{peers}"""
 
 
 def write_fraud_config(layout: Layout) -> None:

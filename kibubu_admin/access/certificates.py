@@ -33,7 +33,10 @@ from kibubu_admin.vocabulary import CONSOLE_ROLES
 from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
 
 TRUST_DOMAIN = "kibubu"
-ROLES = ("edge", "operator", "auditor", "outbox", "review", "node", "fraud", "prometheus", "api", *CONSOLE_ROLES)
+ROLES = (
+    "edge", "operator", "auditor", "outbox", "review", "node", "fraud", "prometheus", "api", "connector",
+    *CONSOLE_ROLES,
+)  # fmt: skip
 SERVER_ROLES = (NODE, FRAUD)  # Only these roles get server certificates.
 PIN_KEY_BYTES = 32
 SESSION_KEY_BYTES = 32

@@ -16,7 +16,7 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu_admin import progress
 from kibubu_admin.access.certificates import TlsPaths
 from kibubu_admin.calls import Caller
-from kibubu_admin.layout import EDGE, FRAUD, PROMETHEUS, REVIEW, SMS, Layout
+from kibubu_admin.layout import CONNECTORS, EDGE, FRAUD, PROMETHEUS, REVIEW, SIMULATOR, SMS, Layout
 from kibubu_client.channels import COMMAND_TO_NODE, COMMAND_TO_SIDECAR, Callee, name_of
 from kibubu_client.errors import KibubuError
 from kibubu_client.proxies import open_cluster_url
@@ -104,6 +104,9 @@ def checks(layout: Layout, caller: Caller, *, prometheus: bool, sms: bool = Fals
     if sms:
         result[SMS] = lambda: listens(layout.metrics_address(SMS))
         result[REVIEW] = lambda: answers_http(f"http://{layout.review_address}/healthz")
+    if SIMULATOR in layout.services:
+        result[SIMULATOR] = lambda: listens(layout.simulator_address)
+        result[CONNECTORS] = lambda: listens(layout.connector_address)
     if prometheus:
         result[PROMETHEUS] = lambda: answers_http(f"http://{layout.prometheus_address}/-/ready")
     return result

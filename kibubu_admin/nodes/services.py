@@ -5,7 +5,19 @@ from __future__ import annotations
 import os
 import shutil
 
-from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
+from kibubu_admin.layout import (
+    API,
+    CONNECTORS,
+    EDGE,
+    FRAUD,
+    NODE_IDS,
+    PROJECT_ROOT,
+    PROMETHEUS,
+    REVIEW,
+    SIMULATOR,
+    SMS,
+    Layout,
+)
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import listens
 
@@ -51,6 +63,10 @@ def addresses(layout: Layout, name: str) -> tuple[str, ...]:
         return (layout.review_address, layout.metrics_address(REVIEW))
     if name == API:
         return (layout.api_edge_address, layout.metrics_address(API))
+    if name == CONNECTORS:
+        return (layout.connector_address, layout.metrics_address(CONNECTORS))
+    if name == SIMULATOR:
+        return (layout.simulator_address, layout.metrics_address(SIMULATOR))
     return (layout.prometheus_address,)
 
 

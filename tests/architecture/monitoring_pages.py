@@ -14,6 +14,7 @@ _PROCESSES = {
     "node": "Node",
     "ussd_edge": "USSD edge, SMPP bridge and SMS outbox",
     "api_edge": "API edge",
+    "connectors": "Connector",
     "fraud": "Fraud sidecar",
     "console": "Console",
     "kibubu_process": "All processes",

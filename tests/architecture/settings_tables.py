@@ -12,6 +12,7 @@ from msgspec.structs import FieldInfo, fields
 
 from api_edge.config import ApiFile
 from cluster.host.services import SERVICES
+from connectors.config import ConnectorFile
 from console.config import ConsoleFile
 from fraud.config import FraudFile
 from kibubu_process.config import Declaration, Table
@@ -26,6 +27,7 @@ DECLARED: dict[str, type[Table]] = {
     "ussd_edge.smpp": BridgeFile,
     "ussd_edge.sms": SmsFile,
     "api_edge": ApiFile,
+    "connectors": ConnectorFile,
     "fraud": FraudFile,
     "console": ConsoleFile,
 }
@@ -59,9 +61,7 @@ def rows_of(table: type[Table], prefix: str = "") -> Iterator[Row]:
     for field in fields(table):
         key, declared = prefix + field.name, Declaration(field.type)
         if len(declared.tables) > 1:
-            yield Row(f"{key}.kind", f"one of {', '.join(declared.tables)}", "required", declared.meaning)
-            for kind, one in declared.tables.items():
-                yield from (row._replace(meaning=f"{kind}: {row.meaning}") for row in rows_of(one, f"{key}."))
+            yield from _rows_of_kinds(declared.tables, key, declared.meaning)
         elif declared.tables:
             if declared.meaning:
                 yield Row(key, declared.rule, "", declared.meaning)
@@ -69,8 +69,16 @@ def rows_of(table: type[Table], prefix: str = "") -> Iterator[Row]:
         else:
             assert declared.meaning, f"{key} is declared without its meaning"
             yield Row(key, declared.rule, _default(field), declared.meaning)
-            if Declaration(declared.item).tables:
+            if len(kinds := Declaration(declared.item).tables) > 1:
+                yield from _rows_of_kinds(kinds, f"{key}.NAME", "The adapter.")
+            elif kinds:
                 yield from rows_of(declared.item, f"{key}.NAME." if declared.container is dict else f"{key}[].")
+
+
+def _rows_of_kinds(kinds: dict[str, type[Table]], key: str, meaning: str) -> Iterator[Row]:
+    yield Row(f"{key}.kind", f"one of {', '.join(kinds)}", "required", meaning)
+    for kind, one in kinds.items():
+        yield from (row._replace(meaning=f"{kind}: {row.meaning}") for row in rows_of(one, f"{key}."))
 
 
 def _default(field: FieldInfo) -> str:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import api_edge.config
+import connectors.config
 import console.config
 import fraud.config
 import node.service.config
@@ -32,6 +33,7 @@ READERS: dict[str, Callable[[Path], object]] = {
     "ussd_edge.smpp": ussd_edge.smpp.config.load_config,
     "ussd_edge.sms": ussd_edge.sms.config.load_config,
     "api_edge": api_edge.config.load_config,
+    "connectors": connectors.config.load_config,
     "fraud": fraud.config.load_config,
     "console": console.config.load_config,
 }
@@ -40,7 +42,7 @@ READERS: dict[str, Callable[[Path], object]] = {
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
     for name in re.findall(r'= "([\w.]+\.(?:key|secret))"', PAGE):
-        (tmp_path / name).write_bytes(bytes(range(32)))
+        (tmp_path / name).write_bytes(bytes(range(65, 97)))
         (tmp_path / name).chmod(0o400)
     return tmp_path
 
@@ -66,7 +68,7 @@ def test_writing_the_defaults_that_are_shown_changes_nothing(
     file.write_text(FILES[process], encoding="utf-8")
     for row in rows_of(DECLARED[process]):
         if row.default.startswith("`"):
-            *parents, name = row.key.replace("NAME", "hubtel").split(".")
+            *parents, name = row.key.replace("NAME", "reloadly" if process == "connectors" else "hubtel").split(".")
             table = content
             for parent in parents:
                 table = table.setdefault(parent, {})

@@ -33,6 +33,7 @@ PACKAGES = (
     "fraud",
     "cluster",
     "console",
+    "connectors",
     "tests",
     "proto",
 )

@@ -15,7 +15,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = (
     "node", "kibubu_client", "kibubu_process", "kibubu_tables", "kibubu_admin", "ussd_edge", "api_edge", "fraud",
-    "cluster", "console",
+    "cluster", "console", "connectors",
 )  # fmt: skip
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve", "dill", "cloudpickle", "jsonpickle"}
 FORBIDDEN_CALLS = {"eval", "exec", "compile", "__import__"}
@@ -80,6 +80,7 @@ PLANTED = {  # by contract: a folder, and a module that a new file in that folde
     "the reader of tables knows no process": ("kibubu_tables", "ussd_edge.app"),
     "the edge knows no node": ("ussd_edge", "node.ledger.statuses"),
     "the API edge knows neither node nor menu": ("api_edge", "node.ledger.statuses"),
+    "only the connector's configuration": ("connectors/simulator", "connectors.adapters.reloadly"),
     "nobody knows the console": ("kibubu_admin", "console.labels"),
     "a dialect is known only in its own folder": ("api_edge", "api_edge.dialects.mtn.codes"),
     "no dialect knows another": ("api_edge/dialects/mtn", "api_edge.dialects.daraja.codes"),

@@ -119,6 +119,7 @@ WITHOUT_A_QUESTION = {
     "bulk": "list review show submit",
     "certificate": "renew",
     "certificates": "renew",
+    "connector": "certificate open-account",
     "console": "invite people",
     "document": "list show",
     "fraud": "bands evaluate impact import-labels label labels queue show simulate train trial",

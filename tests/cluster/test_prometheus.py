@@ -28,6 +28,7 @@ GROUPS = {
     "archive": ("kibubu-archive",),
     "felt": ("kibubu-felt",),
     "callbacks": ("kibubu-callbacks",),
+    "rails": ("kibubu-rails",),
     "days": ("kibubu-days",),
 }
 """The file of tests of each group of rules: at the finest steps, all would take promtool a minute."""
@@ -40,7 +41,7 @@ WITHOUT_A_RULE = {
     # for `kibubu host keys` and `authority`
     "kibubu_authority_info", "kibubu_caller_info",
     # for who compares models, counts work or asks why
-    "kibubu_rules_version",
+    "kibubu_rules_version", "kibubu_connector_call_seconds", "kibubu_connector_callbacks", "kibubu_connector_results",
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share", "kibubu_fraud_watched",
     "kibubu_fraud_model_info", "kibubu_fraud_shadow", "kibubu_review_answers", "kibubu_review_verdicts",
     "kibubu_smpp_steps", "kibubu_sms_delivery_reports", "kibubu_ussd_sessions_ended",
@@ -222,7 +223,7 @@ def test_the_manual_lists_every_metric_that_we_serve() -> None:
 
 
 def served_metrics() -> set[str]:
-    folders = ("node", "fraud", "ussd_edge", "api_edge", "console", "kibubu_process")
+    folders = ("node", "fraud", "ussd_edge", "api_edge", "connectors", "console", "kibubu_process")
     files = [path for folder in folders for path in (RULES.parents[2] / folder).rglob("*.py")]
     metric = re.compile(r'(?:(?:Counter|[Gg]auge|Histogram|Family)\(\s*|\n +\()"(kibubu_[a-z_]+)"')
     return {name for path in files for name in metric.findall(path.read_text(encoding="utf-8"))}

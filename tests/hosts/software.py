@@ -42,7 +42,7 @@ def prepare_this_version(shelf: Path) -> None:
 
 
 def own_packages(site: Path) -> list[Path]:
-    patterns = ("kibubu*", "*_edge", "node", "fraud", "cluster", "console")
+    patterns = ("kibubu*", "*_edge", "node", "fraud", "cluster", "console", "connectors")
     return [path for pattern in patterns for path in site.glob(pattern)]
 
 

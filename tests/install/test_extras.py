@@ -23,7 +23,7 @@ for name in sys.argv[1:]:
 CODE = {
     "": "cluster.commands cluster.host cluster.setup kibubu_admin.tables kibubu_admin.nodes kibubu_tables",
     "node": "node",
-    "edge": "ussd_edge api_edge",
+    "edge": "ussd_edge api_edge connectors",
     "console": "console",
     "training": "fraud",
     "bench": "cluster.bench cluster.chaos cluster.harness",

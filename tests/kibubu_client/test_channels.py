@@ -114,6 +114,7 @@ def test_no_caller_and_no_server_has_credentials_or_options_of_its_own() -> None
         "fraud",
         "cluster",
         "console",
+        "connectors",
     )
     sources = [path for package in packages for path in (PROJECT / package).rglob("*.py")]
     found = {path.name for path in sources if of_its_own.search(path.read_text(encoding="utf-8"))}

@@ -140,5 +140,5 @@ def test_prometheus_takes_its_file_with_the_jobs_that_the_rules_know(tmp_path: P
         set(re.findall(r"job_name: (\w+)", one.read_text()))
         for one in (file, PROMETHEUS_SOURCES / "prometheus.yml.template")
     )
-    assert jobs ^ local == {"prometheus"}
+    assert jobs ^ local == {"prometheus", "connectors"}  # Host plans have no connector.
     assert set(re.findall(r"job_name: (\w+)\n +scrape_interval: 5s", file.read_text())) == jobs

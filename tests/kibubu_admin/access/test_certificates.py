@@ -18,7 +18,7 @@ from node.service.rpc.auth import role_of
 WANTED = [
     ("node", "n1"), ("edge", "edge"), ("operator", "anna"), ("fraud", "fraud"), ("prometheus", "prometheus"),
     ("auditor", "auditor"), ("outbox", "sms"), ("review", "review"), ("analyst", "amina"), ("api", "api"),
-    ("care", "zuri"), ("finance", "zuri"), ("operations", "zuri"), ("business", "zuri"),
+    ("care", "zuri"), ("finance", "zuri"), ("operations", "zuri"), ("business", "zuri"), ("connector", "one"),
 ]  # fmt: skip
 
 

@@ -1,0 +1,59 @@
+"""Run a connector: `python -m connectors --config FILE`.
+
+SIGTERM stops it after it has finished the payments that it has claimed.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import AsyncExitStack
+from typing import Any
+
+import uvloop
+from kibubu.rails.v1.rails_pb2_grpc import ConnectorServiceStub
+
+from connectors.callbacks import callback_app
+from connectors.config import ConnectorConfig, load_config
+from connectors.connector import Connector
+from connectors.metrics import Metrics
+from connectors.partner import Partner
+from connectors.serving import serving
+from kibubu_client.leader import LeaderCaller
+from kibubu_client.tls_source import source_of
+from kibubu_process.start import begin, refuse, until_stopped
+
+LEADER_DEADLINE_S = 20.0  # long, because a claim whose response is lost sends its payments to review
+
+
+async def serve(config: ConnectorConfig, metrics: Metrics) -> None:
+    leader = LeaderCaller(config.nodes, config.tls)
+    leader.skip_older_nodes()
+
+    async def call_leader(method: str, request: Any) -> Any:
+        is_claim = method == "ClaimPayments"  # A slow claim must not be abandoned for another node.
+        return await leader.call(ConnectorServiceStub, method, request, LEADER_DEADLINE_S, waits=is_claim)
+
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(leader.close)
+        partners = [Partner(name, table, make, metrics) for name, (table, make) in config.partners.items()]
+        for partner in partners:
+            stack.push_async_callback(partner.close)
+        connector = Connector(call_leader, partners)
+        if config.callbacks_address is not None:
+            await stack.enter_async_context(serving(callback_app(connector, metrics), config.callbacks_address))
+        await until_stopped(connector.run())
+
+
+def main() -> int:
+    config, registry = begin(
+        "connectors", "python -m connectors", __doc__, load_config, lambda config: source_of(config.tls)
+    )
+    try:
+        uvloop.run(serve(config, Metrics(registry)))
+    except OSError as error:
+        refuse("connectors", error)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,119 @@
+"""Sends airtime through Africa's Talking.
+
+The provider finds a transaction only by its own ID. If the answer to a send is lost, the status cannot be queried, and
+the payment goes to review.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Annotated
+from urllib.parse import parse_qs, urlencode
+
+import msgspec
+from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec import Struct
+from yarl import URL
+
+from connectors.adapter import BaseUrl, MakeAdapter, PartnerTable, Result, amount_of, text_secret, unknown
+from connectors.provider_http import Answer, ProviderHttp, Request, read_json
+from kibubu_process.settings import FilePath, Text
+
+_NOTHING = (None, "", "None")  # The provider writes an absent value as the text "None".
+_OUTCOMES = {
+    "Queued": pb.OUTCOME_ACCEPTED,
+    "Sent": pb.OUTCOME_ACCEPTED,  # handed to the network, but not yet delivered
+    "Success": pb.OUTCOME_SETTLED,
+    "Failed": pb.OUTCOME_FAILED,
+}
+
+
+class AfricasTalkingTable(PartnerTable, frozen=True, kw_only=True, tag="africastalking"):
+    username: Annotated[Text, "The user name of your Africa's Talking account."]
+    api_key_file: Annotated[FilePath, "The file with that account's API key."]
+
+    def load(self, key: str) -> MakeAdapter:
+        api_key = text_secret(self.api_key_file, f"{key}.api_key_file")
+        return lambda http: AfricasTalking(http, self.url, self.username, api_key)
+
+
+class _Entry(Struct, rename="camel"):
+    status: str | None = None
+    request_id: str | None = None
+    phone_number: str | None = None
+    error_message: str | None = None
+
+
+class _Sent(Struct, rename="camel"):
+    responses: list[_Entry] = []
+    error_message: str | None = None
+
+
+class _Found(_Entry):
+    data: _Entry | None = None
+
+
+class AfricasTalking:
+    def __init__(self, http: ProviderHttp, url: BaseUrl, username: str, api_key: str) -> None:
+        self._http, self._url, self._username = http, URL(url), username
+        self._headers = {"apiKey": api_key, "Accept": "application/json"}
+
+    async def prepare_send(self, claim: pb.Claim) -> Request:
+        recipient = {"phoneNumber": f"+{claim.airtime.msisdn}", "amount": f"{claim.currency} {amount_of(claim)}"}
+        form = urlencode({"username": self._username, "recipients": msgspec.json.encode([recipient])})
+        # Without a key, a second purchase of the same amount for the same number counts as a duplicate.
+        headers = {"Idempotency-Key": claim.payment_id.hex(), "Content-Type": "application/x-www-form-urlencoded"}
+        return Request("POST", self._url / "version1/airtime/send", self._headers | headers, form.encode())
+
+    def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
+        if answer.status == HTTPStatus.UNAUTHORIZED:
+            return Result(pb.OUTCOME_FAILED, "HTTP 401: the provider refused the API key", is_fault=True)
+        sent = read_json(answer.body, _Sent) if answer.is_success else None
+        if sent is None:
+            return unknown(f"HTTP {answer.status} without a readable result")
+        if len(sent.responses) != 1:
+            return unknown(_text(sent.error_message) or "the answer has no result for the recipient")
+        entry = sent.responses[0]
+        if "duplicate" in f"{sent.error_message} {entry.error_message}".lower():
+            return unknown("the provider reports a duplicate request")
+        return _result(claim, entry)
+
+    async def query(self, claim: pb.Claim) -> Result:
+        if not claim.provider_reference:
+            return Result(pb.OUTCOME_UNKNOWN, "the provider's ID is missing, so the status cannot be queried")
+        url = self._url / "query/transaction/find" % {
+            "username": self._username, "transactionId": claim.provider_reference,
+        }  # fmt: skip
+        return read_status(claim, await self._http.call(Request("GET", url, self._headers)))
+
+    def read_callback(self, body: bytes) -> pb.QueryRequest | None:
+        """The provider documents both JSON and a form."""
+        entry = read_json(body, _Entry)
+        reference = entry.request_id if entry else parse_qs(body.decode(errors="replace")).get("requestId", [""])[0]
+        return pb.QueryRequest(provider_reference=reference) if reference else None
+
+
+def read_status(claim: pb.Claim, answer: Answer) -> Result:
+    found = read_json(answer.body, _Found) if answer.is_success else None
+    if found is None:
+        return unknown(f"HTTP {answer.status} without a readable status")
+    # Beside `data` or an error message, the outer status describes the search and not the delivery.
+    if found.data is None and _text(found.error_message):
+        return unknown(_text(found.error_message))
+    entry = found.data or found
+    if _text(entry.request_id) not in ("", claim.provider_reference):
+        return unknown("the answer is about another transaction")
+    return _result(claim, entry)
+
+
+def _result(claim: pb.Claim, entry: _Entry) -> Result:
+    if entry.phone_number is not None and entry.phone_number.removeprefix("+") != claim.airtime.msisdn:
+        return unknown("the answer is about another phone number")
+    outcome = _OUTCOMES.get(entry.status or "", pb.OUTCOME_UNKNOWN)
+    detail = _text(entry.error_message) or entry.status or "the answer has no status"
+    is_fault = outcome == pb.OUTCOME_UNKNOWN or "insufficient" in detail.lower()
+    return Result(outcome, detail, _text(entry.request_id), is_fault)
+
+
+def _text(value: str | None) -> str:
+    return "" if value in _NOTHING else str(value)

@@ -1,0 +1,64 @@
+"""Defines the connector's configuration file, and loads and validates it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+from msgspec import Meta
+
+from connectors.adapter import MakeAdapter, PartnerTable
+from connectors.adapters.africastalking import AfricasTalkingTable
+from connectors.adapters.reloadly import ReloadlyTable
+from kibubu_client import TlsFiles
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.settings import Address, Listen, Log, Nodes, TlsPaths, Traces, host_and_port
+
+PARTNERS_MAX = 32
+_NAME = re.compile(r"[a-z][a-z0-9-]{0,19}")
+
+
+class ConnectorListen(Listen, frozen=True):
+    callbacks: Annotated[
+        Address, "The address that takes providers' callbacks at `/callbacks/NAME`, in plain HTTP behind a proxy."
+    ] = ""
+
+
+class ConnectorFile(Table, frozen=True):
+    nodes: Nodes
+    listen: ConnectorListen
+    tls: TlsPaths
+    partners: Annotated[
+        dict[str, AfricasTalkingTable | ReloadlyTable],
+        Meta(min_length=1, max_length=PARTNERS_MAX, title=f"1 to {PARTNERS_MAX} tables"),
+        "The partners that this connector serves, by their names in the `rails` document.",
+    ]
+    log: Log = Log()
+    traces: Traces = Traces()
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectorConfig:
+    metrics_address: tuple[str, int]
+    callbacks_address: tuple[str, int] | None
+    tls: TlsFiles
+    nodes: tuple[str, ...]
+    partners: Mapping[str, tuple[PartnerTable, MakeAdapter]]
+
+
+def load_config(path: Path) -> ConnectorConfig:
+    """Return the validated configuration, with the secrets read from their files. Raises ConfigError."""
+    with reading(path, ConnectorFile) as file:
+        for name in file.partners:
+            if not _NAME.fullmatch(name):
+                raise ConfigError(f"partners: a name must match {_NAME.pattern}, is {name!r}")
+        return ConnectorConfig(
+            metrics_address=host_and_port(file.listen.metrics),
+            callbacks_address=host_and_port(file.listen.callbacks) if file.listen.callbacks else None,
+            tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
+            nodes=file.nodes,
+            partners={name: (table, table.load(f"partners.{name}")) for name, table in file.partners.items()},
+        )

@@ -1,0 +1,112 @@
+"""Claims work from the leader, hands it to the partners, and reports the outcomes.
+
+The connector stores nothing. If it dies, the leader offers its payments again, but only for status queries.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import islice
+from typing import Any
+
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from connectors.partner import Partner
+from kibubu_client.errors import KibubuError
+
+BATCH_MAX = 200  # the leader's limit for one call
+NAMED_MAX = 2_000  # payments that callbacks have named and the leader has not yet received
+POLL_S = 0.1
+PAUSE_S = 1.0  # after the leader could not be reached
+STOP_GRACE_S = 30.0
+_log = logging.getLogger("kibubu.connectors")
+
+CallLeader = Callable[[str, Any], Awaitable[Any]]  # takes a method of ConnectorService and its request
+
+
+class Connector:
+    def __init__(
+        self, call_leader: CallLeader, partners: Sequence[Partner], clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._call_leader, self._clock = call_leader, clock
+        self.partners = {partner.name: partner for partner in partners}
+        self.calls: set[asyncio.Task[None]] = set()  # the sends and queries that are running
+        self._unreported: list[tuple[pb.Claim, pb.Report]] = []
+        self._named: dict[bytes, pb.QueryRequest] = {}  # by content, so that repeated callbacks count once
+        self._is_claiming = self._is_stopping = False
+
+    async def run(self) -> None:
+        """Work until cancelled. Then finish the claimed payments, because an abandoned send may need review."""
+        loops = [asyncio.create_task(_repeat(step)) for step in (self.claim, self.report, self.request_queries)]
+        try:
+            ended, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
+            ended.pop().result()  # A loop ends only with an unexpected error.
+        finally:
+            self._is_stopping, end_s = True, time.monotonic() + STOP_GRACE_S
+            while (self._is_claiming or self.calls or self._unreported) and time.monotonic() < end_s:
+                await asyncio.sleep(POLL_S)
+            tasks = [*loops, *self.calls]
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def claim(self) -> bool:
+        """Claim as much as can start at once, and start it. Return whether there was any work."""
+        if self._is_stopping:
+            return False
+        capacities = [partner.capacity(BATCH_MAX // len(self.partners)) for partner in self.partners.values()]
+        self._is_claiming, start_s = True, self._clock()
+        try:
+            response = await self._call_leader("ClaimPayments", pb.ClaimPaymentsRequest(capacities=capacities))
+        finally:
+            self._is_claiming = False
+        claims = [claim for claim in response.claims if claim.action in (pb.ACTION_SEND, pb.ACTION_QUERY)]
+        for claim in claims:
+            self.partners[claim.partner].in_flight[claim.action] += 1
+            task = asyncio.create_task(self._carry_out(claim, start_s + claim.lease_ms / 1_000))
+            self.calls.add(task)
+            task.add_done_callback(self.calls.discard)
+        return bool(claims)
+
+    async def _carry_out(self, claim: pb.Claim, lease_end_s: float) -> None:
+        report = await self.partners[claim.partner].carry_out(claim, lease_end_s)
+        self._unreported.append((claim, report))
+
+    async def report(self) -> bool:
+        """Report the oldest outcomes, and keep them if that fails. Return whether there were any."""
+        batch = self._unreported[:BATCH_MAX]
+        if batch:
+            await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(reports=[one for _, one in batch]))
+            del self._unreported[: len(batch)]
+            for claim, _ in batch:
+                self.partners[claim.partner].in_flight[claim.action] -= 1
+        return bool(batch)
+
+    def note_callback(self, query: pb.QueryRequest) -> bool:
+        """Remember to ask for a payment's status. Return False if too many requests are queued."""
+        if len(self._named) >= NAMED_MAX:
+            return False
+        self._named[query.SerializeToString()] = query
+        return True
+
+    async def request_queries(self) -> bool:
+        """Pass named payments to the leader. Return False, so that forged callbacks cannot raise the rate of calls."""
+        batch = dict(islice(self._named.items(), BATCH_MAX))
+        if batch:
+            await self._call_leader("RequestQueries", pb.RequestQueriesRequest(queries=batch.values()))
+            for key in batch:
+                del self._named[key]
+        return False
+
+
+async def _repeat(step: Callable[[], Awaitable[bool]]) -> None:
+    while True:
+        try:
+            if not await step():
+                await asyncio.sleep(POLL_S)
+        except KibubuError as error:
+            _log.warning("a call to the leader failed and will be repeated: %s", error)
+            await asyncio.sleep(PAUSE_S)

@@ -1,0 +1,24 @@
+"""Defines the connector's Prometheus metrics."""
+
+from __future__ import annotations
+
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+
+
+class Metrics:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self.results = Counter(
+            "kibubu_connector_results", "Sends and status queries, by outcome", ["partner", "action", "outcome"],
+            registry=registry,
+        )  # fmt: skip
+        self.seconds = Histogram(
+            "kibubu_connector_call_seconds", "Duration of a send or a status query", ["partner", "action"],
+            buckets=(0.1, 0.25, 0.5, 1, 2.5, 5, 10, 20, 45), registry=registry,
+        )  # fmt: skip
+        self.breaker_open = Gauge(
+            "kibubu_connector_breaker_open", "1 while a partner's circuit breaker is open", ["partner"],
+            registry=registry,
+        )  # fmt: skip
+        self.callbacks = Counter(
+            "kibubu_connector_callbacks", "Providers' callbacks, by outcome", ["partner", "outcome"], registry=registry
+        )

@@ -1,0 +1,179 @@
+"""Serves the airtime APIs of Africa's Talking and Reloadly, each under its own name, and sends their callbacks."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+from collections.abc import Awaitable, Callable
+from dataclasses import asdict
+from decimal import Decimal
+from typing import Any
+from urllib.parse import urlencode
+
+from aiohttp import web
+
+from connectors.simulator.network import Fate, Network, Reply, Script, Status, TopUp, demo_script
+
+AFRICAS_TALKING, RELOADLY = "africastalking", "reloadly"
+NOTICE = "This is Kibubu's simulator of airtime providers. It delivers no real airtime."
+LISTED_MAX = 100
+_AFRICAS_TALKING_STATUSES = {Status.PENDING: "Sent", Status.DELIVERED: "Success", Status.FAILED: "Failed"}
+_RELOADLY_STATUSES = {
+    Status.PENDING: "PROCESSING", Status.DELIVERED: "SUCCESSFUL", Status.FAILED: "FAILED", Status.REVERSED: "REFUNDED",
+}  # fmt: skip
+_OPERATOR_ID = 1
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+class Simulator:
+    def __init__(
+        self, secret: str, post_callback: Callable[[str, bytes], Awaitable[None]], script: Script = demo_script
+    ) -> None:
+        """`secret` is both the API key and the client secret. `post_callback` takes a provider's name and a body."""
+        self.network, self.script = Network(), script
+        self.remembers_keys = True
+        self.token = secrets.token_hex(16)
+        self._secret, self._post_callback = secret, post_callback
+
+    def app(self) -> web.Application:
+        app = web.Application(middlewares=[self._check])
+        app.add_routes([
+            web.get("/", self._overview),
+            web.post(f"/{AFRICAS_TALKING}/version1/airtime/send", self._send),
+            web.get(f"/{AFRICAS_TALKING}/query/transaction/find", self._find),
+            web.post("/reloadly-auth/oauth/token", self._log_in),
+            web.get(f"/{RELOADLY}/operators/auto-detect/phone/{{phone}}/countries/{{country}}", self._detect),
+            web.post(f"/{RELOADLY}/topups", self._top_up),
+            web.get(f"/{RELOADLY}/topups/reports/transactions", self._search),
+            web.get(f"/{RELOADLY}/topups/{{number}}/status", self._status),
+        ])  # fmt: skip
+        return app
+
+    async def advance(self) -> None:
+        """Let the network take one step, and send a callback for each change."""
+        for top_up in self.network.advance():
+            await self._post_callback(top_up.provider, callback_body(top_up))
+
+    @web.middleware
+    async def _check(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+        provider = request.path.split("/")[1]
+        if provider == AFRICAS_TALKING and request.headers.get("apiKey") != self._secret:
+            return web.Response(status=401, text="The API key is wrong.")
+        if provider == RELOADLY and request.headers.get("Authorization") != f"Bearer {self.token}":
+            return _problem(401, "TOKEN_EXPIRED")
+        with contextlib.suppress(ValueError, LookupError, TypeError, ArithmeticError, AttributeError):
+            return await handler(request)
+        return _problem(400, "INVALID_INPUT_PROVIDED")
+
+    async def _overview(self, request: web.Request) -> web.Response:
+        newest = [*self.network.top_ups.values()][-LISTED_MAX:]
+        return web.json_response({"notice": NOTICE, "top_ups": [asdict(one) for one in newest]})
+
+    async def _take(
+        self, request: web.Request, provider: str, key: str, msisdn: str, amount: str,
+        answer: Callable[[TopUp | None], web.Response],
+    ) -> web.Response:  # fmt: skip
+        """Carry out a request as the script says. `answer` gets None for a duplicate."""
+        if self.remembers_keys and key in self.network.by_key:
+            return answer(None)
+        fate, reply = self.script(msisdn)
+        if provider == AFRICAS_TALKING and fate is Fate.REVERSE:
+            fate = Fate.DELIVER
+        top_up = None if reply is Reply.LOSE_REQUEST else self.network.take(provider, key, msisdn, amount, fate)
+        response = answer(None if reply is Reply.DUPLICATE else top_up)
+        if reply is Reply.AFTER_CALLBACK:
+            await self.advance()
+        elif reply is Reply.SERVER_ERROR:
+            response = web.Response(status=502, text="Bad Gateway")
+        elif reply is Reply.UNREADABLE:
+            response = web.Response(text="<html>Please wait</html>")
+        elif reply in (Reply.LOSE_REQUEST, Reply.LOSE_ANSWER) and request.transport is not None:
+            request.transport.abort()
+        return response
+
+    # --- Africa's Talking ---------------------------------------------------------------------------------------------
+
+    async def _send(self, request: web.Request) -> web.Response:
+        (recipient,) = json.loads(str((await request.post())["recipients"]))
+        currency, number = recipient["amount"].split()
+        msisdn, amount = recipient["phoneNumber"].removeprefix("+"), f"{currency} {Decimal(number):.4f}"
+
+        def answer(top_up: TopUp | None) -> web.Response:
+            if top_up is None:
+                message = "A duplicate request was received within the last 5 minutes"
+                return web.json_response({"errorMessage": message, "numSent": 0, "responses": []}, status=201)
+            is_sent = top_up.status is Status.PENDING
+            entry = {
+                "phoneNumber": f"+{msisdn}", "amount": amount, "discount": f"{currency} 0.0000",
+                "status": _AFRICAS_TALKING_STATUSES[top_up.status],
+                "requestId": f"ATQid_{top_up.number}" if is_sent else "None",
+                "errorMessage": "None" if is_sent else "The simulator refuses this number",
+            }  # fmt: skip
+            body = {"errorMessage": "None", "numSent": int(is_sent), "totalAmount": amount, "responses": [entry]}
+            return web.json_response(body, status=201)
+
+        key = request.headers.get("Idempotency-Key", f"{msisdn} {amount}")
+        return await self._take(request, AFRICAS_TALKING, key, msisdn, amount, answer)
+
+    async def _find(self, request: web.Request) -> web.Response:
+        top_up = self._numbered(AFRICAS_TALKING, request.query["transactionId"].removeprefix("ATQid_"))
+        if top_up is None:
+            return web.json_response({"status": "Failed", "errorMessage": "The transaction was not found"})
+        return web.json_response({"status": _AFRICAS_TALKING_STATUSES[top_up.status]})
+
+    # --- Reloadly -----------------------------------------------------------------------------------------------------
+
+    async def _log_in(self, request: web.Request) -> web.Response:
+        login = await request.json()
+        if (login["client_secret"], login["grant_type"]) != (self._secret, "client_credentials"):
+            return _problem(401, "INVALID_CREDENTIALS")
+        return web.json_response({"access_token": self.token, "expires_in": 86_400, "token_type": "Bearer"})
+
+    async def _detect(self, request: web.Request) -> web.Response:
+        return web.json_response({"operatorId": _OPERATOR_ID, "name": "Simulated network"})
+
+    async def _top_up(self, request: web.Request) -> web.Response:
+        order = json.loads(await request.read(), parse_float=Decimal)
+        amount = f"{'local' if order.get('useLocalAmount') else 'USD'} {Decimal(order['amount']):.4f}"
+
+        def answer(top_up: TopUp | None) -> web.Response:
+            if top_up is None:
+                return _problem(400, "CUSTOM_IDENTIFIER_ALREADY_USED")
+            if top_up.fate is Fate.REFUSE:
+                return _problem(400, "INVALID_AMOUNT_FOR_OPERATOR")
+            return web.json_response(_transaction(top_up))
+
+        msisdn = str(order["recipientPhone"]["number"])
+        return await self._take(request, RELOADLY, str(order["customIdentifier"]), msisdn, amount, answer)
+
+    async def _status(self, request: web.Request) -> web.Response:
+        if (top_up := self._numbered(RELOADLY, request.match_info["number"])) is None:
+            return _problem(404, "TRANSACTION_NOT_FOUND")
+        return web.json_response({"status": _RELOADLY_STATUSES[top_up.status], "transaction": _transaction(top_up)})
+
+    async def _search(self, request: web.Request) -> web.Response:
+        top_up = self.network.by_key.get(request.query["customIdentifier"])
+        return web.json_response({"content": [_transaction(top_up)] if top_up else []})
+
+    def _numbered(self, provider: str, number: str) -> TopUp | None:
+        top_up = self.network.top_ups.get(int(number))
+        return top_up if top_up is not None and top_up.provider == provider else None
+
+
+def callback_body(top_up: TopUp) -> bytes:
+    if top_up.provider == RELOADLY:
+        return json.dumps({"data": _transaction(top_up)}).encode()
+    fields = {
+        "requestId": f"ATQid_{top_up.number}", "status": _AFRICAS_TALKING_STATUSES[top_up.status],
+        "phoneNumber": f"+{top_up.msisdn}", "value": top_up.amount,
+    }  # fmt: skip
+    return (json.dumps(fields) if top_up.number % 2 else urlencode(fields)).encode()  # Both forms are documented.
+
+
+def _transaction(top_up: TopUp) -> dict[str, Any]:
+    return {"transactionId": top_up.number, "customIdentifier": top_up.key, "status": _RELOADLY_STATUSES[top_up.status]}
+
+
+def _problem(status: int, code: str) -> web.Response:
+    return web.json_response({"errorCode": code, "message": NOTICE}, status=status)

@@ -1,0 +1,67 @@
+# Tests of the group kibubu-rails.
+rule_files:
+  - RULES
+evaluation_interval: 1m
+tests:
+  - name: KibubuConnectorDown fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'up{job="connectors"}', values: '1x4 0x15'}
+    alert_rule_test:
+      - {eval_time: 5m30s, alertname: KibubuConnectorDown, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuConnectorDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: connectors}
+            exp_annotations:
+              summary: "A connector is down. Without another one, airtime is not delivered."
+  - name: KibubuPartnerBreakerOpen fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_connector_breaker_open{partner="a"}', values: '0x4 1x15'}
+    alert_rule_test:
+      - {eval_time: 6m30s, alertname: KibubuPartnerBreakerOpen, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuPartnerBreakerOpen
+        exp_alerts:
+          - exp_labels: {severity: critical, partner: a}
+            exp_annotations:
+              summary: "Sends to the partner a keep failing, so its airtime purchases are not delivered."
+  - name: KibubuPartnerBalanceLow fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_partner_prepaid_minor{partner="a",currency="KES",node="n1"}', values: '700x4 699x15'}
+      - {series: 'kibubu_partner_prepaid_low_minor{partner="a",currency="KES",node="n1"}', values: '700x20'}
+    alert_rule_test:
+      - {eval_time: 9m30s, alertname: KibubuPartnerBalanceLow, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuPartnerBalanceLow
+        exp_alerts:
+          - exp_labels: {severity: warning, partner: a, currency: KES}
+            exp_annotations:
+              summary: "The prepaid KES balance with the partner a is low."
+  - name: KibubuOutgoingPaymentsNeedReview fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_outgoing_payments{partner="a",state="needs_review",node="n1"}', values: '0x4 2x15'}
+      - {series: 'kibubu_outgoing_payments{partner="a",state="accepted",node="n1"}', values: '9x20'}
+    alert_rule_test:
+      - {eval_time: 9m30s, alertname: KibubuOutgoingPaymentsNeedReview, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuOutgoingPaymentsNeedReview
+        exp_alerts:
+          - exp_labels: {severity: warning, partner: a}
+            exp_annotations:
+              summary: "Payments through the partner a have an unknown outcome and need review."
+  - name: KibubuOutgoingPaymentIsOld fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_outgoing_oldest_seconds{partner="a",node="n1"}', values: '86160+60x20'}
+    alert_rule_test:
+      - {eval_time: 9m30s, alertname: KibubuOutgoingPaymentIsOld, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuOutgoingPaymentIsOld
+        exp_alerts:
+          - exp_labels: {severity: critical, partner: a}
+            exp_annotations:
+              summary: "A payment through the partner a has kept a customer's money reserved for over a day."

@@ -1,0 +1,201 @@
+"""The connector's behaviour in single cases: outcomes, callbacks, limits and the circuit breaker."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+
+import pytest
+from aiohttp import web
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from connectors.callbacks import CALLBACK_BYTES_MAX
+from connectors.connector import NAMED_MAX
+from connectors.partner import FAULTS_TO_OPEN, OPEN_S
+from connectors.provider_http import ANSWER_BYTES_MAX
+from connectors.serving import serving
+from connectors.simulator.network import Fate, Reply
+from connectors.simulator.providers import AFRICAS_TALKING, RELOADLY
+from tests.connectors.rig import LOOPBACK, Rig
+from tests.service.products.rails.exchange import PRICE_MINOR
+
+BOTH = pytest.mark.parametrize("provider", [AFRICAS_TALKING, RELOADLY])
+
+
+async def run_to_the_end(rig: Rig) -> None:
+    for seconds in (1, 1, 1_000, 1_000):
+        await rig.work()
+        await rig.simulator.advance()
+        await rig.exchange.wait(seconds)
+
+
+@pytest.mark.parametrize(("provider", "amount"), [(AFRICAS_TALKING, "KES 50.0000"), (RELOADLY, "local 50.0000")])
+async def test_a_callback_leads_to_a_query_that_settles_the_payment(rig: Rig, provider: str, amount: str) -> None:
+    await rig.buy(provider, 1)
+    await rig.work()
+    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_ACCEPTED, (PRICE_MINOR, 0))
+    await rig.simulator.advance()
+    await rig.work()
+    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_SETTLED, (PRICE_MINOR, PRICE_MINOR))
+    assert [one.amount for one in rig.simulator.network.top_ups.values()] == [amount]
+
+
+@BOTH
+@pytest.mark.parametrize("fate", [Fate.REFUSE, Fate.FAIL])
+async def test_a_failed_purchase_is_refunded(rig: Rig, provider: str, fate: Fate) -> None:
+    rig.simulator.script = lambda _: (fate, Reply.NORMAL)
+    await rig.buy(provider, 1)
+    await run_to_the_end(rig)
+    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_FAILED, (0, 0))
+
+
+async def test_a_reversed_delivery_is_refunded(rig: Rig) -> None:
+    rig.simulator.script = lambda _: (Fate.REVERSE, Reply.NORMAL)
+    await rig.buy(RELOADLY, 1)
+    await run_to_the_end(rig)
+    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_REVERSED, (0, 0))
+
+
+@pytest.mark.parametrize("reply", [Reply.LOSE_ANSWER, Reply.SERVER_ERROR, Reply.UNREADABLE, Reply.DUPLICATE])
+async def test_without_an_answer_only_reloadly_can_be_queried(rig: Rig, reply: Reply) -> None:
+    rig.simulator.script = lambda _: (Fate.DELIVER, reply)
+    await rig.buy(AFRICAS_TALKING, 1)
+    await rig.buy(RELOADLY, 2)
+    await run_to_the_end(rig)
+    assert [await rig.state(1), await rig.state(2)] == [pb.STATE_NEEDS_REVIEW, pb.STATE_SETTLED]
+    assert len(rig.simulator.network.top_ups) == 2
+
+
+async def test_a_transaction_that_the_provider_cannot_find_is_not_refunded(rig: Rig) -> None:
+    await rig.buy(AFRICAS_TALKING, 1)
+    await rig.buy(RELOADLY, 2)
+    await rig.work()
+    rig.simulator.network.top_ups.clear()
+    await run_to_the_end(rig)
+    assert await rig.exchange.in_review() == [1, 2]
+
+
+@BOTH
+async def test_a_send_is_not_started_after_its_lease(rig: Rig, provider: str) -> None:
+    await rig.buy(provider, 1)
+    await rig.connector.claim()
+    rig.exchange.leader.now_ns += 61 * 10**9
+    await asyncio.gather(*rig.connector.calls)
+    await rig.connector.report()
+    assert (await rig.state(1), rig.simulator.network.top_ups) == (pb.STATE_FAILED, {})
+
+
+@BOTH
+async def test_a_refused_connection_is_refunded(rig: Rig, provider: str) -> None:
+    with socket.socket() as closed:
+        closed.bind(LOOPBACK)
+        rig.urls[provider] = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        await rig.restart()
+        await rig.buy(provider, 1)
+        await rig.work()
+    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_FAILED, (0, 0))
+
+
+@BOTH
+async def test_a_wrong_secret_is_refunded_and_not_shown(
+    rig: Rig, provider: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    rig.secret = "a-wrong-secret"
+    await rig.restart()
+    await rig.buy(provider, 1)
+    await rig.work()
+    payment = await rig.exchange.shown(1)
+    assert payment.state == pb.STATE_FAILED
+    assert "HTTP 401" in caplog.text
+    assert rig.secret not in caplog.text + payment.detail
+
+
+async def test_an_expired_token_is_replaced_without_failing_a_purchase(rig: Rig) -> None:
+    for number in (1, 2):
+        await rig.buy(RELOADLY, number)
+        await rig.work()
+        rig.simulator.token += "0"
+    assert [await rig.state(1), await rig.state(2)] == [pb.STATE_ACCEPTED] * 2
+
+
+async def test_an_open_breaker_claims_no_sends_until_a_trial_succeeds(rig: Rig) -> None:
+    def is_open() -> float | None:
+        return rig.registry.get_sample_value("kibubu_connector_breaker_open", {"partner": "alpha"})
+
+    rig.simulator.script = lambda _: (Fate.DELIVER, Reply.SERVER_ERROR)
+    for number in range(1, FAULTS_TO_OPEN + 1):
+        assert is_open() == 0
+        await rig.buy(AFRICAS_TALKING, number)
+        await rig.work()
+    rig.simulator.script = lambda _: (Fate.DELIVER, Reply.NORMAL)
+    for provider, number in ((AFRICAS_TALKING, 11), (AFRICAS_TALKING, 12), (RELOADLY, 13)):
+        await rig.buy(provider, number)
+    await rig.work()
+    assert (is_open(), await rig.state(11), await rig.state(13)) == (1, pb.STATE_RESERVED, pb.STATE_ACCEPTED)
+    await rig.exchange.wait(OPEN_S + 1)
+    await rig.work()
+    assert (is_open(), await rig.state(11), await rig.state(12)) == (0, pb.STATE_ACCEPTED, pb.STATE_RESERVED)
+
+
+async def test_refused_numbers_do_not_open_the_breaker(rig: Rig) -> None:
+    rig.simulator.script = lambda _: (Fate.REFUSE, Reply.NORMAL)
+    for number in range(1, 2 * FAULTS_TO_OPEN + 3):
+        await rig.buy([AFRICAS_TALKING, RELOADLY][number % 2], number)
+        await rig.work()
+        assert await rig.state(number) == pb.STATE_FAILED
+
+
+async def test_a_hanging_provider_takes_only_its_own_capacity(rig: Rig) -> None:
+    rig.concurrency = 2
+    with socket.create_server(LOOPBACK) as silent:
+        rig.urls[AFRICAS_TALKING] = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        await rig.restart()
+        for number in (1, 2, 3):
+            await rig.buy(AFRICAS_TALKING, number)
+        await rig.connector.claim()
+        hanging = set(rig.connector.calls)
+        await rig.buy(RELOADLY, 4)
+        await rig.connector.claim()
+        await asyncio.gather(*rig.connector.calls - hanging)
+        await rig.connector.report()
+        states = [await rig.state(number) for number in (1, 2, 3, 4)]
+    assert states == [pb.STATE_SENDING, pb.STATE_SENDING, pb.STATE_RESERVED, pb.STATE_ACCEPTED]
+
+
+@pytest.mark.parametrize(("excess", "state"), [(0, pb.STATE_ACCEPTED), (1, pb.STATE_SENDING)])
+async def test_an_oversized_answer_is_unknown(rig: Rig, excess: int, state: int) -> None:
+    async def answer(request: web.Request) -> web.Response:
+        return web.Response(text='{"responses": [{"status": "Sent"}]}'.ljust(ANSWER_BYTES_MAX + excess))
+
+    app = web.Application()
+    app.router.add_post("/version1/airtime/send", answer)
+    async with serving(app, LOOPBACK) as port:
+        rig.urls[AFRICAS_TALKING] = f"http://127.0.0.1:{port}"
+        await rig.restart()
+        await rig.buy(AFRICAS_TALKING, 1)
+        await rig.work()
+    assert await rig.state(1) == state
+
+
+async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
+    def stop(msisdn: str) -> tuple[Fate, Reply]:
+        running.cancel()
+        return Fate.DELIVER, Reply.NORMAL
+
+    rig.simulator.script = stop
+    await rig.buy(AFRICAS_TALKING, 1)
+    running = asyncio.create_task(rig.connector.run())
+    with pytest.raises(asyncio.CancelledError):
+        await running
+    assert await rig.state(1) == pb.STATE_ACCEPTED
+
+
+async def test_bad_and_excess_callbacks_are_refused(rig: Rig) -> None:
+    assert await rig.post_callback("gamma", b"requestId=1") == 404
+    assert await rig.post_callback("alpha", b"\xff") == 400
+    assert await rig.post_callback("alpha", b"requestId=1&".ljust(CALLBACK_BYTES_MAX + 1)) == 413
+    for number in range(NAMED_MAX):
+        assert rig.connector.note_callback(pb.QueryRequest(partner="alpha", provider_reference=str(number)))
+    assert await rig.post_callback("alpha", b"requestId=x") == 503
+    await rig.connector.request_queries()
+    assert await rig.post_callback("alpha", b"requestId=x") == 200
