@@ -10,6 +10,7 @@ import pytest
 from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
 
 from cluster.operations import lifecycle
+from cluster.setup.airtime import PREPAID_MINOR
 from cluster.setup.demo import DEMO_PIN, OPENING_MINOR
 from kibubu_admin.calls import operator_caller
 from kibubu_admin.layout import CONNECTORS, Layout, free_port_base
@@ -28,7 +29,7 @@ DELIVERED, FAILING, LATER = "254712000555", "254733000998", "254733000556"
 def demo(tmp_path: Path) -> Iterator[Layout]:
     layout = Layout(home=tmp_path / "home", port_base=free_port_base())
     try:
-        lifecycle.up(layout, lambda _: None, with_prometheus=False, with_api=False, with_simulator=True)
+        assert "a simulator; it delivers no real airtime" in kibubu(layout, "up", "--no-prometheus")
         yield layout
     finally:
         lifecycle.down(layout, lambda _: None)
@@ -55,19 +56,25 @@ def test_airtime_is_delivered_once_or_refunded_despite_crashes(demo: Layout) -> 
         buy(demo, FAILING, 30)
         wait_for(lambda: pending_states() <= {rails_pb2.STATE_ACCEPTED}, 60)
         assert processes.kill(demo.pid_file(CONNECTORS))
+        kibubu(demo, "up", "--no-prometheus")  # starts the connector again, and prepays nothing twice
+        wait_for(lambda: not pending_states(), 150)  # A query that died with the connector is leased for a minute.
+
+        assert processes.kill(demo.pid_file(CONNECTORS))
         buy(demo, LATER, 20)
         leader = find_leader(operator, demo)
         assert processes.kill(demo.pid_file(leader))
         start_service(demo, CONNECTORS)
-
-        wait_for(lambda: not pending_states(), 150)  # A new leader waits for the leases of the last minute.
+        wait_for(lambda: not pending_states(), 150)
+        assert balance_minor(operator, "system:KES/partner-reloadly") == 2_000 - PREPAID_MINOR
         assert balance_minor(operator, PAYER) == OPENING_MINOR - 7_000
-    for parts in (("bought", "50.00"), ("bought", "20.00"), ("30.00",)):
+    for parts in (("bought", "50.00"), ("bought", "20.00"), ("30.00", "The money is back")):
         wait_for(lambda parts=parts: has_sms(demo, *parts), 60)
     assert not has_sms(demo, "bought", "30.00")
     top_ups = httpx.get(f"http://{demo.simulator_address}/", trust_env=False).json()["top_ups"]
     assert sorted((one["msisdn"], one["status"]) for one in top_ups) == [
         (DELIVERED, "delivered"), (LATER, "delivered"), (FAILING, "failed"),
     ]  # fmt: skip
+    kibubu(demo, "start", leader)
+    kibubu(demo, "verify")
     for _ in range(2):
         assert "system:KES/partner-third" in kibubu(demo, "connector", "open-account", "third")
