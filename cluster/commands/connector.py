@@ -22,7 +22,7 @@ def _checked_name(context: click.Context, parameter: click.Parameter, name: str)
 
 @click.group(short_help="Prepare a connector and its partners.")
 def connector() -> None:
-    """Prepare a connector, which sends airtime purchases to outside providers."""
+    """Prepare a connector, which sends airtime to providers."""
 
 
 @connector.command("open-account", short_help="Open a partner's prepaid account.")
@@ -43,7 +43,9 @@ def open_account(name: str, currency: str | None, person: str) -> None:
 @connector.command(short_help="Issue or renew a connector's certificate.")
 @click.argument("name", callback=_checked_name)
 def certificate(name: str) -> None:
-    """Issue the certificate of the connector NAME, or renew it if it expires soon. This needs the CA's key."""
+    """Issue the certificate of the connector NAME.
+
+    An existing one is renewed if it expires soon. This needs the CA's key."""
     from cluster.setup.airtime import CONNECTOR_ROLE
     from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 

@@ -24,7 +24,7 @@ def rails() -> None:
 @click.option("--partner", default="", help="List only this partner's payments.")
 @click.option("--review", is_flag=True, help="List only the payments that need review.")
 def pending(partner: str, *, review: bool) -> None:
-    """List the payments that have not ended or need review, oldest first."""
+    """List the payments that have not ended or need review."""
     from cluster.operations import outgoing
 
     with caller_as(OPERATOR) as caller:
@@ -62,7 +62,7 @@ def resolve(payment: str, resolution: str, evidence: str, person: str) -> None:
 @click.option("--day", type=click.DateTime(["%Y-%m-%d"]), help="The day in UTC. The default is yesterday.")
 @IN_CURRENCY
 def report(partner: str, day: datetime | None, currency: str) -> None:
-    """List a partner's payments of one day, with totals, for reconciliation."""
+    """List a partner's payments of one day, for reconciliation."""
     from cluster.operations import outgoing
 
     day = day or datetime.now(UTC) - timedelta(days=1)
