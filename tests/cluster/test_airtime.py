@@ -67,9 +67,9 @@ def test_airtime_is_delivered_once_or_refunded_despite_crashes(demo: Layout) -> 
         wait_for(lambda: not pending_states(), 150)
         assert balance_minor(operator, "system:KES/partner-reloadly") == 2_000 - PREPAID_MINOR
         assert balance_minor(operator, PAYER) == OPENING_MINOR - 7_000
-    for parts in (("bought", "50.00"), ("bought", "20.00"), ("30.00", "The money is back")):
+    for parts in (("bought Ksh50.00",), ("bought Ksh20.00",), ("of Ksh30.00", "The money is back")):
         wait_for(lambda parts=parts: has_sms(demo, *parts), 60)
-    assert not has_sms(demo, "bought", "30.00")
+    assert not has_sms(demo, "bought Ksh30.00")
     top_ups = httpx.get(f"http://{demo.simulator_address}/", trust_env=False).json()["top_ups"]
     assert sorted((one["msisdn"], one["status"]) for one in top_ups) == [
         (DELIVERED, "delivered"), (LATER, "delivered"), (FAILING, "failed"),
