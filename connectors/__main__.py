@@ -22,7 +22,7 @@ from kibubu_client.leader import LeaderCaller
 from kibubu_client.tls_source import source_of
 from kibubu_process.start import begin, refuse, until_stopped
 
-LEADER_DEADLINE_S = 20.0  # long, because a claim whose response is lost sends its payments to review
+LEADER_DEADLINE_S = 20.0  # for all attempts of one call; the client gives each attempt at most 3 s
 
 
 async def serve(config: ConnectorConfig, metrics: Metrics) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.records import TransferFlag
+from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.service.payments.history import payment_id_of
@@ -24,7 +24,7 @@ _ENDS = {
 _RETURNED_AS = {
     TransferCode.AIRTIME: TransferCode.REVERSAL,
     TransferCode.FEE: TransferCode.FEE_RETURNED,
-    TransferCode.EXCISE_DUTY: TransferCode.EXCISE_RETURNED,
+    TransferCode.PAYEE_FEE: TransferCode.FEE_RETURNED,  # The payer paid it as part of the amount.
 }
 
 
@@ -51,9 +51,17 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
             reference=view.past.counted_day(stored) if code is TransferCode.REVERSAL else 0,
         )
         for number, leg in enumerate(stored.transfers)
-        if (code := _RETURNED_AS.get(TransferCode(int(leg["code"])))) is not None
+        if (code := _returned_as(view, leg)) is not None
     ]  # fmt: skip
     return pack_chain(_refund_group_id(payment), legs)
+
+
+def _returned_as(view: LedgerView, leg: Records) -> TransferCode | None:
+    """Return the code of the transfer that refunds this leg, or None if the payer did not pay the leg."""
+    _, excise = view.parties.operators(int(leg["ledger"]))
+    if int(leg["credit_account"]) == excise:  # This includes the duty on the payee's share of the fee.
+        return TransferCode.EXCISE_RETURNED
+    return _RETURNED_AS.get(TransferCode(int(leg["code"])))
 
 
 def find_refund(view: LedgerView, payment: Outgoing) -> tuple[int, StoredTransfer | None]:

@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from itertools import islice
 
+from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
@@ -47,7 +49,8 @@ class OutgoingEngine:
         )  # fmt: skip
         self._following = asyncio.Lock()
         self._term = 0  # the term for which the schedule was built
-        self._has_read_follow_ups = self._has_new_decisions = False
+        self._has_read_follow_ups = False
+        self._decided: list[int] = []  # payments whose records an approval has written since the last look
         self._overdue_check_ns = 0
 
     # --- following the log --------------------------------------------------------------------------------------------
@@ -84,13 +87,17 @@ class OutgoingEngine:
             if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
                 self._has_read_follow_ups = True
                 ids += await asyncio.to_thread(self._open_follow_ups)
+            ids, self._decided = ids + self._decided, []
             self._refresh(filter(None, (states.find(self._view, one) for one in ids)))
-            if self._has_new_decisions:
-                self._has_new_decisions = False
-                self._refresh([entry.standing.payment for entry in self.schedule.in_review.values()])
 
     def _note_commands(self, commands: bytes) -> None:
-        self._has_new_decisions |= _PROPOSAL_MARK in commands
+        """Note the payments that staff have resolved. The whole review queue can be too long to read again."""
+        if _PROPOSAL_MARK not in commands:
+            return
+        for put in (one.put_document for one in raft_pb2.Commands.FromString(commands).commands):
+            if put.kind in (PROGRESS.name, FOLLOW_UP.name):
+                record = PROGRESS.decode(put.body) if put.kind == PROGRESS.name else FOLLOW_UP.decode(put.body)
+                self._decided.append(int(record.payment_id, 16))
 
     def _open_follow_ups(self) -> list[int]:
         follow_ups = (one.value for page in FOLLOW_UP.pages(self._store) for one in page)
@@ -175,8 +182,9 @@ class OutgoingEngine:
                 break
         else:
             raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
-        for payment_id in payments:
-            self.schedule.end_lease(payment_id, self._view.time_ns())
+        answered = {one.payment_id for one in reports if one.outcome != pb.OUTCOME_UNKNOWN}
+        for number in payments:
+            self.schedule.end_lease(number, self._view.time_ns(), is_answered=number.to_bytes(16, "big") in answered)
         await self._book()
         standings = {number: states.standing_of(self._store, payment) for number, payment in payments.items()}
         for standing in standings.values():
@@ -222,24 +230,28 @@ class OutgoingEngine:
         now_ns = self._view.time_ns()
         if now_ns < self._overdue_check_ns:
             return
+
+        @cache  # After a partner's outage, many thousands of payments can be pending.
+        def sent_by_ns(currency: str, partner: str) -> int:
+            return now_ns - self.routes.partner(currency, partner, now_ns).review_after_s * 10**9
+
+        def is_overdue(standing: Standing) -> bool:
+            payment, progress = standing.payment, standing.progress
+            if progress.state is OutgoingState.NEEDS_REVIEW or progress.is_final:
+                return False
+            return (progress.send_time_ns or payment.create_time_ns) <= sent_by_ns(payment.currency, payment.partner)
+
         standings = (entry.standing for entry in self.schedule.entries.values())
-        overdue = [*islice((one.payment for one in standings if self._is_overdue(one, now_ns)), BATCH_MAX)]
+        overdue = [*islice((one.payment for one in standings if is_overdue(one)), BATCH_MAX)]
         self._overdue_check_ns = now_ns + OVERDUE_CHECK_NS if len(overdue) < BATCH_MAX else 0
 
         def flag(transaction: Transaction) -> None:
             for standing in self._read(transaction, overdue):
-                if self._is_overdue(standing, now_ns):
+                if is_overdue(standing):
                     flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
                     transaction.put(PROGRESS, standing.payment.key, flagged)
 
         await self._write(_NODE, overdue, flag)
-
-    def _is_overdue(self, standing: Standing, now_ns: int) -> bool:
-        payment, progress = standing.payment, standing.progress
-        if progress.is_final or progress.state is OutgoingState.NEEDS_REVIEW:
-            return False
-        review_after_s = self.routes.partner(payment.currency, payment.partner, now_ns).review_after_s
-        return now_ns >= (progress.send_time_ns or payment.create_time_ns) + review_after_s * 10**9
 
     async def _book(self) -> None:
         """End the reservations of payments in a final state, and refund those that a partner has reversed."""

@@ -81,11 +81,16 @@ class OutgoingSchedule:
                     leased.append(entry.standing)
         return leased
 
-    def end_lease(self, payment_id: int, now_ns: int) -> None:
-        """Plan the next query after a report, with exponential backoff."""
+    def end_lease(self, payment_id: int, now_ns: int, *, is_answered: bool) -> None:
+        """Plan the next query after a report, with exponential backoff.
+
+        A requested query without an answer is repeated until the pause reaches its maximum. Otherwise one failed call
+        would hide the reversal of a payment that has ended.
+        """
         if (entry := self.entries.get(payment_id)) is None:
             return
-        entry.is_query_requested &= not entry.query_pause_ns  # A callback arrived during the lease.
+        has_new_callback = not entry.query_pause_ns  # It arrived during the lease.
+        entry.is_query_requested &= has_new_callback or (not is_answered and entry.query_pause_ns < QUERY_PAUSE_NS_MAX)
         self._plan_query(entry, now_ns + entry.query_pause_ns, is_leased=False)
         entry.query_pause_ns = min(max(2 * entry.query_pause_ns, QUERY_PAUSE_NS_MIN), QUERY_PAUSE_NS_MAX)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from datetime import UTC, datetime
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from kibubu.feed.v1 import feed_pb2
@@ -26,7 +27,7 @@ from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stages.intake import order_of
 from node.service.products.airtime.delivery import AirtimeRunner
 from node.service.products.airtime.providers import SimulatedProvider
-from node.service.products.rails import routes, servicer
+from node.service.products.rails import routes, servicer, states
 from node.service.products.rails.engine import BATCH_MAX
 from node.service.products.rails.metrics import RailsMetrics
 from node.service.settings.changes import DocumentChanges
@@ -113,7 +114,7 @@ async def test_bad_routes_are_refused(exchange: Exchange, old: str, new: str, na
         await exchange.call("PutDocument", "operator/amina", request_id=raw(10**9), kind="rails", body=body)
 
 
-async def test_routes_are_refused_while_an_older_release_couldstart(node: OneNode) -> None:
+async def test_routes_are_refused_while_an_older_release_could_lead(node: OneNode) -> None:
     node.put_rules(ruleset.SAFEGUARDS - 1)
     unused: Any = None
     with pytest.raises(ValueError, match="older release"):
@@ -228,6 +229,26 @@ async def test_callback_makes_a_query_due_also_after_settlement(sent: Exchange) 
     assert not sent.engine.schedule.entries
 
 
+async def test_query_after_settlement_is_repeated_until_the_partner_answers(sent: Exchange) -> None:
+    await sent.report(1, pb.OUTCOME_SETTLED)
+    await sent.call("RequestQueries", queries=[{"partner": "alpha", "payment_id": raw(1)}])
+    for outcome in (pb.OUTCOME_UNKNOWN, pb.OUTCOME_UNKNOWN, pb.OUTCOME_REVERSED):
+        assert await sent.claim() == [(1, QUERY)]
+        await sent.report(1, outcome)
+        await sent.wait(10)
+    assert (sent.money(), sent.engine.schedule.entries) == (REFUNDED, {})
+
+
+async def test_unanswered_queries_after_settlement_come_to_an_end(sent: Exchange) -> None:
+    await sent.report(1, pb.OUTCOME_SETTLED)
+    await sent.call("RequestQueries", queries=[{"partner": "alpha", "payment_id": raw(1)}])
+    for _ in range(10):
+        assert await sent.claim() == [(1, QUERY)]
+        await sent.report(1, pb.OUTCOME_UNKNOWN)
+        await sent.wait(600)
+    assert (await sent.claim(), sent.money(), sent.engine.schedule.entries) == ([], CHARGED, {})
+
+
 @pytest.mark.parametrize(
     ("method", "fields"),
     [
@@ -274,6 +295,17 @@ async def test_resolution_needs_a_second_person(sent: Exchange, resolution: int,
     assert (await sent.call("GetOutgoingPayment", receipt=receipt)).changes[-1].author == "amina and baraka"
 
 
+async def test_long_queue_is_not_read_again_for_each_check_or_decision(exchange: Exchange) -> None:
+    for number in range(1, 11):
+        await exchange.buy(number, amount_minor=PRICE_MINOR + 100 * number)
+    with patch.object(exchange.engine.routes, "partner", wraps=exchange.engine.routes.partner) as settings_read:
+        await exchange.wait(OVERDUE_S)
+    with patch.object(states, "standing_of", wraps=states.standing_of) as payments_read:
+        await exchange.approve(await exchange.propose(3, pb.RESOLUTION_REFUND))
+    assert {call.args[1].payment_id for call in payments_read.call_args_list} == {3}
+    assert (settings_read.call_count, len(await exchange.in_review())) == (1, 9)
+
+
 async def test_partners_answer_overrides_a_pending_resolution(sent: Exchange) -> None:
     await sent.wait(OVERDUE_S)
     proposal_id = await sent.propose(1, pb.RESOLUTION_REFUND)
@@ -309,22 +341,32 @@ async def test_contradiction_moves_no_money_and_goes_to_staff(
 # --- reversals and reconciliation -------------------------------------------------------------------------------------
 
 
-async def test_reversal_refunds_a_frozen_payer_once_with_the_fee(node: OneNode) -> None:
+@pytest.mark.parametrize(
+    ("fee", "charged"),
+    [
+        ("bands = [[1, 10000, 3]]", (PRICE_MINOR + 300, PRICE_MINOR)),
+        ('bearer = "business"\nbands = [[1, 10000, 3]]', (PRICE_MINOR, PRICE_MINOR - 300)),
+        ('bearer = "shared"\nbands = [[1, 10000, 3, 2]]', (PRICE_MINOR + 300, PRICE_MINOR - 200)),
+    ],
+)
+async def test_reversal_refunds_a_frozen_payer_once_with_the_fee(
+    node: OneNode, fee: str, charged: tuple[int, int]
+) -> None:
     text = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_text(encoding="utf-8")
     start = text.index("bands", text.index("[buy_airtime]"))
-    text = text[:start] + "bands = [[1, 10000, 3]]" + text[text.index("]]", start) + 2 :]
+    text = text[:start] + fee + text[text.index("]]", start) + 2 :]
     exchange = Exchange(node, tariffs=DatedTariffs([tariff_of(text.encode(), "with a fee")]))
     await exchange.buy(1)
     await exchange.claim()
     await exchange.report(1, pb.OUTCOME_SETTLED)
-    assert exchange.money() == (PRICE_MINOR + 300, PRICE_MINOR)
+    assert exchange.money() == charged
     node.set_flags(exchange.accounts["wanjiku"], AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.FROZEN)
     for _ in range(2):
         assert await exchange.report(1, pb.OUTCOME_REVERSED, pb.OUTCOME_SETTLED) == pb.STATE_REVERSED
         exchange.new_leader()
     assert (exchange.money(), await exchange.in_review()) == (REFUNDED, [])
     recent = recent_payments(exchange.leader.view, exchange.accounts["wanjiku"], 2, with_reserved=True)
-    assert [one.amount_minor for one in recent] == [PRICE_MINOR + 300, -PRICE_MINOR - 300]
+    assert [one.amount_minor for one in recent] == [charged[0], -charged[0]]
     _, _, refund = events(exchange)
     assert (refund.state, refund.payer_available_minor) == (feed_pb2.PAYMENT_STATE_CANCELLED, FUNDS_MINOR)
 
