@@ -53,8 +53,11 @@ def up(
     if not running(layout):
         with contextlib.suppress(CertificateError):  # There is no CA yet, or its key is kept elsewhere.
             renew_authority(layout.certificates)
-    if is_new_demo and with_simulator:
-        airtime.switch_on(layout)
+    # Only a cluster without any data changes its provider. A single node may just have lost its disk.
+    if not any(layout.data_dir(node_id).exists() for node_id in NODE_IDS):
+        layout.simulator_secret_file.unlink(missing_ok=True)
+        if is_new_demo and with_simulator:
+            airtime.switch_on(layout)
     prepare(layout)
     if layout.has_simulator:
         airtime.prepare(layout)
