@@ -105,7 +105,8 @@ def test_help_lists_the_standard_name_and_the_old_name_still_works(group: str, n
     def page(*words: str) -> str:
         result = CliRunner().invoke(main, [*group.split(), *words, "--help"])
         assert result.exit_code == 0
-        return result.output
+        # Click caches a command's help option, so its names depend on which test used the command first.
+        return "".join(line for line in result.output.splitlines(keepends=True) if "--help  " not in line)
 
     assert f"\n  {name} " in page()
     assert f"\n  {old_name} " not in page()
