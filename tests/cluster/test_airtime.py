@@ -18,7 +18,9 @@ from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.nodes.services import start_service
 from tests.cluster.command import kibubu
-from tests.cluster.phone import balance_minor, dial, wait_for
+from tests.cluster.grafana.dashboard import rules
+from tests.cluster.phone import balance_minor, dial, promql, wait_for
+from tests.cluster.test_watching import needs_a_connector, questions_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 PAYER = "254712000001"
@@ -78,3 +80,13 @@ def test_airtime_is_delivered_once_or_refunded_despite_crashes(demo: Layout) -> 
     kibubu(demo, "verify")
     for _ in range(2):
         assert "system:KES/partner-third" in kibubu(demo, "connector", "open-account", "third")
+
+
+@pytest.mark.long
+def test_prometheus_has_data_for_every_rule_about_outgoing_payments(demo: Layout) -> None:
+    kibubu(demo, "up")  # adds Prometheus
+    checked = [rule for rule in rules() if needs_a_connector(rule)]
+    assert checked
+    buy(demo, DELIVERED, 50)
+    for question in {question for rule in checked for question in questions_of(rule["expr"], is_alert=True)}:
+        wait_for(lambda question=question: promql(demo, f"count({question})") > 0, 120)

@@ -122,6 +122,11 @@ def questions_of(expression: str, *, is_alert: bool) -> set[str]:
     return {expression, *series}
 
 
+def needs_a_connector(rule: dict) -> bool:
+    """This cluster has none, so test_airtime.py checks these rules."""
+    return bool(re.search(r'job="connectors"|kibubu_(connector|partner|outgoing)_', rule["expr"]))
+
+
 def use_the_rarer_parts(cluster: Layout, operator: Caller) -> None:
     body = b'rate = "0.7"\nage_s_max = 86400'
     rate = config_pb2.PutDocumentRequest(request_id=new_id(), kind="rates", key="UGX/TZS", body=body)
@@ -141,7 +146,8 @@ def test_prometheus_has_data_for_every_panel_and_every_rule(
         return promql(cluster, f"count({expression})") > 0
 
     panels = json.loads(DASHBOARD.read_bytes())["panels"]
-    sources = [*rules(), *(target for panel in panels for target in panel.get("targets", ()))]
+    here = [rule for rule in rules() if not needs_a_connector(rule)]
+    sources = [*here, *(target for panel in panels for target in panel.get("targets", ()))]
     missing = {question for one in sources for question in questions_of(one["expr"], is_alert="alert" in one)}
     assert len(missing) > len(sources) > 80
     use_the_rarer_parts(cluster, operator)
