@@ -21,6 +21,7 @@ PASSKEYS_MAX = 10
 QUERY_CHARACTERS_MAX = 200
 ROWS_SHOWN_MAX = 25
 LONG_LIST_MAX = 100
+PAGE_ROWS = 50  # in one page of a list
 INDEX_READ_S_MAX = 2.0  # for one query of the search index
 INDEX_FRESH_S = 10.0  # if the index is further behind, pages that use it show a warning
 REPORT_DAYS_MAX = 366
