@@ -115,12 +115,16 @@ class Table:
             complaints.setdefault(problem.line, []).append(f"{problem.column}: {problem.rule}")
         front = {PROBLEM: lambda line: " / ".join(complaints[line.number]), **added}
         replaced = {self.places.get(column) for column in front}
+        phones = {at for column, at in self.places.items() if column.name == "phone"}
         writer = csv.writer(file, delimiter=self.separator)
 
         def write(first: Iterable[str], cells: list[str]) -> None:
-            writer.writerow(
-                map(for_spreadsheet, [*first, *(one for at, one in enumerate(cells) if at not in replaced)])
+            kept = (
+                for_spreadsheet(one) if at in phones else values.as_text(one)
+                for at, one in enumerate(cells)
+                if at not in replaced
             )
+            writer.writerow([*map(values.as_text, first), *kept])
 
         write((column.name for column in front), self.header.titles)
         for line in self.lines:
@@ -129,7 +133,10 @@ class Table:
 
 
 def for_spreadsheet(cell: str) -> str:
-    """Escape a cell so that a spreadsheet neither runs it as a formula nor rounds a phone number to 2.54712E+11."""
+    """Escape a phone number so that a spreadsheet neither runs it as a formula nor rounds it to 2.54712E+11.
+
+    The spaces that this adds do not change a phone number, but they would change any other identifier.
+    """
     long = _LONG_NUMBER.fullmatch(cell)
     return values.as_text(" ".join(long.groups()) if long else cell)
 

@@ -1,5 +1,6 @@
-"""This module exports a table as CSV or PDF. Text that a user entered is never interpreted as a formula or as
-markup.
+"""This module exports a table as CSV, .xlsx or PDF.
+
+Identifiers are exported unchanged, and text that a user entered is never interpreted as a formula or as markup.
 """
 
 from __future__ import annotations
@@ -7,8 +8,10 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
+from itertools import islice
 
 from starlette.responses import Response
 
@@ -18,10 +21,13 @@ from console.limits import PDF_ROWS_MAX, SHEET_ROWS_MAX
 from kibubu_admin import extras
 from kibubu_admin.money import plain
 from kibubu_client.currencies import Currency
-from kibubu_tables.table import for_spreadsheet
+from kibubu_tables.values import as_text
 
 PDF_CELL_CHARACTERS_MAX = 240  # this many fit on a page in the narrowest column, and a row cannot span pages
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffe\uffff]")
+_INTERNATIONAL_NUMBER = re.compile(r"\+[0-9]{7,15}")  # starts like a formula, but cannot run anything
+_SPREADSHEET_DIGITS_MAX = 15  # a spreadsheet rounds longer numbers
+_COLUMN_WIDTH_MAX = 50
 _FORMULA_WITHIN = re.compile(r';(?="?[=+@-])')  # a French spreadsheet starts a new cell at each semicolon
 _NOT_OF_FILE_NAME = re.compile(r"[^0-9A-Za-z._-]")
 
@@ -32,7 +38,8 @@ class Amount:
     currency: Currency
 
 
-Cell = str | int | Amount
+Cell = str | int | Amount  # an identifier is a str, even if it has only digits
+Rows = Sequence[Sequence[Cell]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,17 +47,24 @@ class Sheet:
     name: str  # the file name without its extension
     heading: str
     titles: Sequence[str]
-    rows: Sequence[Sequence[Cell]]
+    rows: Iterable[Sequence[Cell]]  # may be a generator, which is read only up to the format's limit
 
 
 def download(sheet: Sheet, ending: str) -> Response:
+    """Return the sheet as a file. An unknown `ending` means CSV. A sheet with too many rows is refused, never cut."""
+    ending = ending if ending in ("xlsx", "pdf") else "csv"
     rows_max = PDF_ROWS_MAX if ending == "pdf" else SHEET_ROWS_MAX
-    if len(sheet.rows) > rows_max:
+    rows = list(islice(sheet.rows, rows_max + 1))
+    if len(rows) > rows_max:
         raise RefusedError(
             N_("A download in this format is limited to {count} rows. Choose a shorter period."), count=f"{rows_max:,}"
         )
-    body, kind = (_pdf(sheet), "application/pdf") if ending == "pdf" else (_csv(sheet), "text/csv")
-    return attachment(body, kind, f"{sheet.name}.{'pdf' if ending == 'pdf' else 'csv'}")
+    write, media_type = {
+        "csv": (_csv, "text/csv"),
+        "xlsx": (_xlsx, "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"),
+        "pdf": (_pdf, "application/pdf"),
+    }[ending]
+    return attachment(write(sheet, rows), media_type, f"{sheet.name}.{ending}")
 
 
 def attachment(body: bytes, media_type: str, file_name: str) -> Response:
@@ -58,17 +72,59 @@ def attachment(body: bytes, media_type: str, file_name: str) -> Response:
     return Response(body, media_type=media_type, headers={"content-disposition": f'attachment; filename="{file_name}"'})
 
 
-def _csv(sheet: Sheet) -> bytes:
+def _csv(sheet: Sheet, rows: Rows) -> bytes:
     """Return the CSV with a byte order mark, without which Excel misreads accents."""
     text = io.StringIO()
-    csv.writer(text).writerows([_for_programs(cell) for cell in row] for row in (sheet.titles, *sheet.rows))
+    csv.writer(text).writerows([_for_programs(cell) for cell in row] for row in (sheet.titles, *rows))
     return text.getvalue().encode("utf-8-sig")
 
 
 def _for_programs(cell: Cell) -> str:
     if isinstance(cell, Amount):
         return plain(cell.minor, cell.currency)
-    return for_spreadsheet(_FORMULA_WITHIN.sub("; ", _one_line(cell))) if isinstance(cell, str) else str(cell)
+    if not isinstance(cell, str) or _INTERNATIONAL_NUMBER.fullmatch(cell):
+        return str(cell)
+    return as_text(_FORMULA_WITHIN.sub("; ", _CONTROL.sub(" ", cell).strip()))
+
+
+def _xlsx(sheet: Sheet, rows: Rows) -> bytes:
+    """Return a workbook in which each cell has a type, so that text needs no escape and keeps its leading zeros."""
+    from openpyxl import Workbook  # slow to import
+    from openpyxl.cell import WriteOnlyCell
+    from openpyxl.utils import get_column_letter
+
+    book = Workbook(write_only=True)
+    page = book.create_sheet("Kibubu")
+    page.freeze_panes = "A2"
+    for number, column in enumerate(zip(sheet.titles, *rows[:100], strict=False), 1):
+        width = max(len(_for_people(cell)) for cell in column) + 2
+        page.column_dimensions[get_column_letter(number)].width = min(width, _COLUMN_WIDTH_MAX)
+
+    def typed(cell: Cell) -> object:
+        value, number_format = _for_spreadsheets(cell)
+        written = WriteOnlyCell(page, value)
+        written.number_format = number_format
+        if isinstance(value, str):
+            written.data_type = "s"  # openpyxl takes "=1+1" for a formula and "#N/A" for an error
+        return written
+
+    for row in (sheet.titles, *rows):
+        page.append([None if cell == "" else typed(cell) for cell in row])
+    file = io.BytesIO()
+    book.save(file)
+    return file.getvalue()
+
+
+def _for_spreadsheets(cell: Cell) -> tuple[str | Decimal, str]:
+    """Return a cell's value and its number format."""
+    if isinstance(cell, str):
+        return _CONTROL.sub(" ", cell), "@"
+    number = Decimal(_for_programs(cell))
+    if len(number.as_tuple().digits) > _SPREADSHEET_DIGITS_MAX:
+        return str(number), "@"
+    if isinstance(cell, Amount):
+        return number, f"#,##0.{'0' * cell.currency.exponent}".rstrip(".")
+    return number, "0"
 
 
 def _for_people(cell: Cell) -> str:
@@ -85,7 +141,7 @@ def _shortened(text: str) -> str:
     return text if len(text) <= PDF_CELL_CHARACTERS_MAX else f"{text[: PDF_CELL_CHARACTERS_MAX - 1]}…"
 
 
-def _pdf(sheet: Sheet) -> bytes:
+def _pdf(sheet: Sheet, rows: Rows) -> bytes:
     if advice := extras.lacking("pdf"):
         raise RefusedError("{advice}", status=501, advice=advice)
     from fpdf.enums import TableCellFillMode  # slow to import, and an optional dependency
@@ -101,12 +157,12 @@ def _pdf(sheet: Sheet) -> bytes:
     pdf.set_font(FONT, "B", 14)
     pdf.multi_cell(0, 9, text=pdf.legible(sheet.heading), new_x="LMARGIN", new_y="NEXT")
     pdf.set_font(FONT, size=8)
-    sides = ["LEFT" if isinstance(cell, str) else "RIGHT" for cell in (sheet.rows or [sheet.titles])[0]]
+    sides = ["LEFT" if isinstance(cell, str) else "RIGHT" for cell in (rows or [sheet.titles])[0]]
     with pdf.table(
         text_align=tuple(sides), line_height=5, borders_layout="NONE",
         headings_style=FontFace(emphasis="BOLD", fill_color=(225, 230, 238)), cell_fill_color=(245, 247, 250),
         cell_fill_mode=TableCellFillMode.ROWS,
     ) as table:  # fmt: skip
-        for row in (sheet.titles, *sheet.rows):
+        for row in (sheet.titles, *rows):
             table.row([_shortened(pdf.legible(_for_people(cell))) for cell in row])
     return bytes(pdf.output())

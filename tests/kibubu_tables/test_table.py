@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import subprocess
 import sys
 import zipfile
@@ -122,3 +123,12 @@ def test_a_bomb_is_not_unpacked(path: Path) -> None:
 def test_the_command_starts_without_the_libraries() -> None:
     asked = "import sys, cluster.cli; print({'openpyxl', 'tomli_w', 'defusedxml', 'phonenumbers'} & set(sys.modules))"
     assert subprocess.check_output([sys.executable, "-c", asked], text=True) == "set()\n"
+
+
+def test_the_file_of_faulty_lines_changes_no_identifier(tmp_path):
+    phone, meter = Column("phone", is_needed=True), Column("meter")
+    (tmp_path / "a.csv").write_text("phone,meter\n254712000001,14235678901\n")
+    table, written = read_table(tmp_path / "a.csv", [phone, meter]), io.StringIO()
+    table.refuse(table.lines[0], phone, "unknown")
+    table.write_errors(written, {})
+    assert written.getvalue().splitlines()[1] == "phone: unknown,254 712 000001,14235678901"
