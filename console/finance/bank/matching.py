@@ -87,7 +87,7 @@ class Reconciliation:
             (self._currency, name, str(account.first_day), str(account.last_day), account.opening_minor,
              account.closing_minor),
         )  # fmt: skip
-        rows = ((self._currency, name, str(line.day), *line[1:]) for line in new)
+        rows = ((self._currency, name, str(line.day), *line[1:4]) for line in new)
         db.executemany("INSERT INTO bank_lines VALUES (NULL, ?, ?, ?, ?, ?, ?, NULL, 0)", rows)
         return len(new)
 

@@ -21,6 +21,7 @@ class BankLine(NamedTuple):
     amount_minor: int  # negative for a debit
     reference: str
     text: str
+    parts: tuple[BankLine, ...] = ()  # the single payments of a batch entry, which add up to its amount
 
 
 @dataclass(frozen=True, slots=True)
