@@ -25,6 +25,7 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "nft": "nftables",
     "npm": "npm",  # Installs axe-core, which checks the console's accessibility.
     "nsenter": "util-linux",
+    "pg_ctlcluster": "postgresql",  # The console's tests start their own server.
     "restic": "restic",
     "scp": "openssh-client",
     "openssl": "openssl",

@@ -20,7 +20,7 @@ _NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3"
 _EDGE = (*_HTTP_SERVER, "redis", "smpplib", "certifi", "falcon", "swagger-ui-bundle", "aiohttp", "aiohappyeyeballs")
 _CONSOLE = (
     *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
-    "webauthn", "authlib", "httpx2",
+    "webauthn", "authlib", "httpx2", "sqlalchemy", "alembic", "psycopg",
 )  # fmt: skip
 _FRAUD = (*_MODEL, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
 LIBRARIES = {
@@ -30,7 +30,7 @@ LIBRARIES = {
     "console": _CONSOLE,
     "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # matplotlib supplies the fonts.
     "training": (*_MODEL, "polars", "pyarrow", "lightgbm", "scikit-learn", "matplotlib"),
-    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "psycopg", "tigerbeetle"),  # Benchmarks start whole clusters.
+    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "tigerbeetle"),  # Benchmarks start whole clusters.
 }
 OF_SERVICE = {
     "node": "node", "backup": "node", "fraud": "fraud", "review": "console",

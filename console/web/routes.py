@@ -11,6 +11,7 @@ import sqlite3
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from sqlalchemy.exc import SQLAlchemyError
 from starlette.concurrency import run_in_threadpool
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
@@ -29,7 +30,7 @@ from kibubu_tables.problems import TableError
 Page = Callable[[RequestContext], Response]
 ANYBODY = None
 _ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
-_EXPECTED = (RefusedError, KibubuError, TableError, ConsoleUserError, sqlite3.Error)
+_EXPECTED = (RefusedError, KibubuError, TableError, ConsoleUserError, sqlite3.Error, SQLAlchemyError)
 _UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
 _MAY_BE_DONE = "may_be_done"  # marks a form that was sent before with an unknown outcome
 _log = logging.getLogger("kibubu.console")

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from contextlib import closing
 
 import httpx
 import pytest
@@ -11,10 +12,12 @@ from prometheus_client import CollectorRegistry
 from console.access import factors
 from console.app import application
 from console.config import load_config
+from console.records import Records
 from console.state import AppState
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_admin.calls import Caller
 from kibubu_client.errors import NotAppliedError
+from tests.console import postgres
 from tests.console.access.invited import Invited
 from tests.console.client import Client
 
@@ -26,6 +29,33 @@ def authority_folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("certificates")
     ensure_certificates(folder, [("review", "review")])
     return folder
+
+
+@pytest.fixture(scope="session")
+def postgres_server():
+    with postgres.running() as server:
+        yield server
+
+
+@pytest.fixture
+def postgres_place(postgres_server):
+    with postgres_server.database() as database:
+        yield database
+
+
+@pytest.fixture(params=["sqlite", "postgresql"])
+def place(request, tmp_path):
+    """An empty place for the records and the search index. The test runs once on each database."""
+    if request.param == "postgresql":
+        return request.getfixturevalue("postgres_place")
+    (tmp_path / "data").mkdir(exist_ok=True)
+    return tmp_path / "data"
+
+
+@pytest.fixture
+def records(place):
+    with closing(Records(place)) as opened:
+        yield opened
 
 
 @pytest.fixture

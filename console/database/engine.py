@@ -1,0 +1,143 @@
+"""This module connects to SQLite or PostgreSQL, and opens transactions that behave in the same way on both.
+
+Every failure of a database is a SQLAlchemyError. Its message never contains the values of a statement.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.exc import SQLAlchemyError
+
+CONNECTIONS_KEPT, CONNECTIONS_MAX = 4, 20  # for each Database
+WAIT_S = 30  # for a connection or a lock
+STALLED_S = 60  # PostgreSQL ends a transaction that is idle for this long, which releases a stalled console's locks
+_CONNECT_S = 5
+
+
+class UnusableDatabaseError(SQLAlchemyError):
+    """The database can be reached, but this release must not use it. Nothing was changed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Postgres:
+    """A PostgreSQL database. `url` is a connection URI of libpq."""
+
+    url: str
+    password: str = field(default="", repr=False)
+
+
+class _Current(threading.local):
+    db: sa.Connection | None = None
+    is_writing = False
+
+
+class Database:
+    """A SQLite file, a PostgreSQL database, or, for None, a SQLite database in memory.
+
+    `pragmas` are run on each new SQLite connection. `schema` holds the tables on PostgreSQL.
+    """
+
+    def __init__(self, place: Path | Postgres | None, *, pragmas: Sequence[str] = (), schema: str = "") -> None:
+        self.place, self.is_postgres = place, isinstance(place, Postgres)
+        self._current = _Current()
+        # SQLite polls for its write lock, so the threads of one process queue here instead.
+        self._writer: AbstractContextManager[object] = nullcontext() if self.is_postgres else threading.Lock()
+        pool: dict[str, Any] = {
+            "poolclass": sa.QueuePool,
+            "pool_size": CONNECTIONS_KEPT,
+            "max_overflow": CONNECTIONS_MAX - CONNECTIONS_KEPT,
+            "pool_timeout": WAIT_S,
+        }
+        if isinstance(place, Postgres):
+            url, connect = "postgresql+psycopg://", partial(_connect_postgres, place, schema)
+            pool["pool_pre_ping"] = True  # replaces the connections that a restart or a failover has closed
+        else:
+            url, connect = "sqlite://", partial(_connect_sqlite, place, pragmas)
+            if place is None:
+                pool = {"poolclass": sa.StaticPool}
+        self.engine = sa.create_engine(url, creator=connect, hide_parameters=True, **pool)
+
+    @contextmanager
+    def transaction(self, lock: str = "") -> Iterator[sa.Connection]:
+        """Open a write transaction, which commits unless the block raises. A nested call joins the outer transaction.
+
+        Transactions that name the same `lock` run one after another, in all consoles, and each sees what the previous
+        one wrote. Name a lock whenever a write depends on a read. SQLite runs all write transactions in this way.
+        """
+        if (outer := self._current.db) is not None:
+            assert self._current.is_writing, "a write transaction cannot begin inside a snapshot"
+            self._take(outer, lock)
+            yield outer
+            return
+        with self._writer, self._begun(is_writing=True) as db:
+            self._take(db, lock)
+            yield db
+
+    @contextmanager
+    def reading(self) -> Iterator[sa.Connection]:
+        """Open a consistent snapshot, which blocks no writer. Inside a transaction, join that transaction."""
+        if self._current.db is not None:
+            yield self._current.db
+            return
+        with self._writer if self.place is None else nullcontext(), self._begun(is_writing=False) as db:
+            yield db
+
+    @contextmanager
+    def _begun(self, *, is_writing: bool) -> Iterator[sa.Connection]:
+        with self.engine.connect() as db:
+            if self.is_postgres and not is_writing:
+                db.execution_options(isolation_level="REPEATABLE READ", postgresql_readonly=True)
+            with db.begin():
+                if not self.is_postgres:
+                    db.exec_driver_sql("BEGIN IMMEDIATE" if is_writing else "BEGIN")
+                self._current.db, self._current.is_writing = db, is_writing
+                try:
+                    yield db
+                finally:
+                    self._current.db = None
+
+    def _take(self, db: sa.Connection, lock: str) -> None:
+        if lock and self.is_postgres:
+            key = int.from_bytes(hashlib.blake2b(lock.encode(), digest_size=8).digest(), signed=True)
+            db.execute(sa.select(sa.func.pg_advisory_xact_lock(sa.literal(key, sa.BigInteger))))
+
+    def close(self) -> None:
+        self.engine.dispose()
+
+
+def _connect_sqlite(path: Path | None, pragmas: Sequence[str]) -> sqlite3.Connection:
+    connection = sqlite3.connect(path or ":memory:", timeout=WAIT_S, check_same_thread=False, isolation_level=None)
+    try:
+        for pragma in ("journal_mode = WAL", *pragmas):
+            connection.execute(f"PRAGMA {pragma}").fetchall()
+    except sqlite3.Error:
+        connection.close()
+        raise
+    return connection
+
+
+def _connect_postgres(place: Postgres, schema: str) -> Any:
+    import psycopg  # slow to import, and not needed with SQLite
+
+    defaults = {"connect_timeout": _CONNECT_S, "application_name": "kibubu-console", "tcp_user_timeout": WAIT_S * 1_000}
+    given: dict[str, Any] = defaults | psycopg.conninfo.conninfo_to_dict(place.url)
+    if place.password:
+        given["password"] = place.password
+    # Without prepared statements, each query is planned for its own values, and skips the partitions that it can.
+    connection = psycopg.connect(**given, client_encoding="utf8", prepare_threshold=None)
+    connection.execute(
+        f"SET lock_timeout = '{WAIT_S}s'; SET idle_in_transaction_session_timeout = '{STALLED_S}s'; SET jit = off"
+        + (f"; SET search_path = {schema}" if schema else "")
+    )
+    connection.commit()
+    return connection

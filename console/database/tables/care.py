@@ -1,0 +1,1 @@
+"""This module declares the tables of customer care and fraud cases."""
