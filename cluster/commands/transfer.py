@@ -19,16 +19,21 @@ from kibubu_client.currencies import currency_of_ledger
 @click.argument("credit")
 @click.argument("amount_minor", metavar="AMOUNT")  # Parsed later, in the currency of DEBIT.
 @click.option("--id", "transfer_id", type=ID, help="The idempotency key (32 hex digits). Reuse it to retry safely.")
+@click.option("--bank-reference", help="Issue or redeem float for this bank reference, which can be used only once.")
 @AS
 @YES
-def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | None, person: str, *, yes: bool) -> None:
+def transfer(
+    debit: str, credit: str, amount_minor: str, transfer_id: bytes | None, bank_reference: str | None, person: str, *,
+    yes: bool,
+) -> None:  # fmt: skip
     """Move AMOUNT from DEBIT to CREDIT (phone numbers, till:..., system:..., #number), in the currency of DEBIT.
 
     Say why with --reason. A debit of a customer, an agent or a business gets a receipt, and both parties get an SMS.
+    With --bank-reference, either DEBIT or CREDIT must be the issuance account, such as system:KES/issuance.
     """
     from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-    from cluster.operations import proposals
+    from cluster.operations import floats, proposals
     from cluster.operations.accounts import find_account
     from kibubu_admin.ids import new_id
     from kibubu_admin.reports.display_names import party_text
@@ -50,6 +55,9 @@ def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | No
         confirm_at_terminal(f"This moves {money(currency.letters, moved_minor)} {parties}.", yes=yes)
         output.result(id=raw_id, amount_minor=moved_minor, currency=currency.letters)
         with repeatable_with(raw_id.hex()):
+            if bank_reference is not None:
+                output.result(floats.move(caller, raw_id, debit_account, credit_account, moved_minor, bank_reference))
+                return
             answer = caller.leader(
                 lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers,
                 ledger_pb2.CreateTransfersRequest(transfers=[request]),

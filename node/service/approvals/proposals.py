@@ -13,7 +13,7 @@ import hashlib
 import re
 import time
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import islice
@@ -25,7 +25,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX
 from node.ledger.history import Int64s
-from node.ledger.records import TRANSFER, TRANSFER_WORDS
+from node.ledger.records import TRANSFER, TRANSFER_WORDS, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import STATES, rejection_reason
@@ -197,8 +197,14 @@ class Proposals:
         result.status, result.status_name, result.proposal_id = status, CommandStatus(status).name.lower(), proposal_id
         return number
 
-    async def decide(self, stored: StoredProposal, decision: Decision) -> config_pb2.Proposal:
-        """Apply a decision, and return the proposal with the decision that came first. Raises a ServiceError."""
+    async def decide(
+        self, stored: StoredProposal, decision: Decision,
+        check_transfers: Callable[[bytes], Awaitable[None]] | None = None,
+    ) -> config_pb2.Proposal:  # fmt: skip
+        """Apply a decision, and return the proposal with the decision that came first. Raises a ServiceError.
+
+        `check_transfers` may refuse an otherwise valid approval by raising an error.
+        """
         request = (policy := self._policy_of(stored)).request_of(self._store, stored)
         _check_role(policy, stored, decision)
         found = objections(policy, request, decision, self._time_ns())
@@ -207,10 +213,12 @@ class Proposals:
         if found:
             raise InvalidRequestError(next(text for objection, text in _ERRORS.items() if objection in found))
         key, commands, transfers = f"{stored.header.key}/decision", stored.proposed.commands, stored.proposed.transfers
+        if decision.approve and check_transfers is not None:
+            await check_transfers(transfers)
         if decision.approve:
             verdict, effects = _APPROVE, [_by_both(one, decision.person) for one in commands]
         else:
-            verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], _ids_used_up(transfers)
+            verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], ids_used_up(transfers)
         written = write_once(PROPOSAL, key, verdict, decision.person, PROPOSAL.name)
         await self._admission.submit(commands=[written, *effects], transfers=transfers)
         return self.described(StoredProposal(stored.header, stored.proposed, PROPOSAL.newest(self._store, key)))
@@ -281,6 +289,13 @@ def _recent(store: LedgerStore, now_ns: int) -> Iterator[StoredProposal]:
         yield from filter(None, (_find(store, one.key) for one in page))
 
 
+def pending_transfers(store: LedgerStore, now_ns: int) -> Iterator[tuple[str, Records]]:
+    """Yield the ID and the transfers of each proposal that can still be approved."""
+    for one in _recent(store, now_ns):
+        if one.decision is None and now_ns < one.header.timestamp_ns + EXPIRY_DAYS * _DAY_NS:
+            yield one.header.key, np.frombuffer(one.proposed.transfers, TRANSFER)
+
+
 def _day(time_ns: int) -> str:
     return f"{datetime.fromtimestamp(time_ns // 10**9, UTC):%Y%m%d}"
 
@@ -307,7 +322,7 @@ def _ids(transfers: bytes) -> Int64s:
     return np.frombuffer(transfers, "<i8").reshape(-1, TRANSFER_WORDS)[:, :2]
 
 
-def _ids_used_up(transfers: bytes) -> bytes:
+def ids_used_up(transfers: bytes) -> bytes:
     """Return malformed transfers with the same IDs, which the ledger refuses and remembers."""
     ids = _ids(transfers)
     used = np.zeros((len(ids), TRANSFER_WORDS), "<i8")

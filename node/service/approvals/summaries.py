@@ -13,8 +13,9 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger import usage
-from node.ledger.columns import AccountFlag, Column
+from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import TRANSFER, Records, TransferFlag
+from node.ledger.statuses import TransferCode
 from node.storage.books.ledger_store import LedgerStore
 
 
@@ -29,7 +30,8 @@ class Summary:
 
 def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     if proposed.transfers:
-        return _of_transfers(store, np.frombuffer(proposed.transfers, TRANSFER))
+        transfers = np.frombuffer(proposed.transfers, TRANSFER)
+        return _of_float(store, transfers) or _of_transfers(store, transfers)
     (command,) = proposed.commands
     kind = command.WhichOneof("action") or ""
     action: Any = getattr(command, kind)
@@ -65,6 +67,26 @@ def _of_document(store: LedgerStore, put: raft_pb2.PutDocument) -> Summary:
     replaced = store.document_versions(put.kind, put.key, put.replaces_version + 1, 1) if put.replaces_version else []
     now = replaced[0].body.decode(errors="replace") if replaced else ""
     return Summary(f"document {put.kind} {put.key}", now, put.body.decode(errors="replace"))
+
+
+def _of_float(store: LedgerStore, transfers: Records) -> Summary | None:
+    """Describe one issue or redemption of e-money. Return None for any other transfers."""
+    one = transfers[0]
+    debit, credit = int(one["debit_account"]), int(one["credit_account"])
+    if len(transfers) > 1 or one["code"] != TransferCode.ISSUE or one["flags"]:
+        return None
+    if max(debit, credit) > store.accounts_total:
+        return None
+    is_issue, is_redemption = (store.columns[side, Column.KIND] == AccountKind.ISSUANCE for side in (debit, credit))
+    if is_issue == is_redemption:
+        return None
+    amount = money_text(int(one["ledger"]), int(one["amount_minor"]))
+    what = (
+        f"Issue {amount} of e-money to {account_text(store, credit)}" if is_issue
+        else f"Redeem {amount} of e-money from {account_text(store, debit)}"
+    )  # fmt: skip
+    reference = bytes(one["narrative"]).rstrip(b"\0").decode(errors="replace")
+    return Summary(what, "", f"{what}\n" + (f"Bank reference: {reference}\n" if reference else "No bank reference\n"))
 
 
 def _of_transfers(store: LedgerStore, transfers: Records) -> Summary:

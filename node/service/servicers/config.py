@@ -26,6 +26,7 @@ from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import BUILT_IN, Proposals
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
+from node.service.products.treasury.public import BankReferences
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size
@@ -63,6 +64,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self._guard = guard
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns, policies)
+        self._bank_references = BankReferences(store, admission, time_ns)
         self._policies = [*BUILT_IN, *policies]
         if len({one.name for one in self._policies}) < len(self._policies):
             raise ValueError("policies: two approval policies have the same name")
@@ -182,7 +184,8 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")
             decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
-            return config_pb2.DecideProposalResponse(proposal=await self._proposals.decide(stored, decision))
+            decided = await self._proposals.decide(stored, decision, self._bank_references.check_approval)
+            return config_pb2.DecideProposalResponse(proposal=decided)
 
     async def ListApprovals(
         self, request: config_pb2.ListApprovalsRequest, context: Any

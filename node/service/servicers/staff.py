@@ -11,6 +11,7 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2 as pb
 from kibubu.staff.v1 import staff_pb2_grpc
 
+from kibubu_client.bank_references import narrative_of
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
@@ -23,6 +24,7 @@ from node.service.limits import INTEREST_ATTEMPTS_MAX, TEXT_COPIES_MAX
 from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.notices import TEXT_COPY
 from node.service.products.treasury import interest
+from node.service.products.treasury.public import BankReferences
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import AuthContext, person_of, role_of
 from node.service.rpc.codec import id_from_bytes, pack_transfers, status_name
@@ -32,6 +34,7 @@ from node.service.rpc.read_barrier import ReadBarrier
 from node.service.transfers.pipeline import TransferPipeline
 from node.storage.books.ledger_store import LedgerStore
 
+_REFERENCE_CHARACTERS_MAX = 140
 _WITHOUT_FLOAT = (0, AccountKind.CUSTOMER, AccountKind.ISSUANCE, AccountKind.SUSPENSE)
 
 
@@ -45,12 +48,20 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
         self._allowances = Allowances(store, admission, time_ns)
+        self._references = BankReferences(store, admission, time_ns)
 
     async def MoveFloat(self, request: pb.MoveFloatRequest, context: Any) -> pb.MoveFloatResponse:
         async with self._guard.call("MoveFloat", context, leader_only=True):
             await self._barrier()
             transfer, shown = self._float_transfer(request), context.auth_context()
             packed = pack_transfers([transfer])
+            if request.reference:
+                transfer_id, is_deposit = int.from_bytes(transfer.id, "big"), request.amount_minor > 0
+                other = await self._references.claim(
+                    transfer.ledger, request.reference, transfer_id, is_deposit=is_deposit
+                )
+                if other is not None:
+                    return pb.MoveFloatResponse(status_name=other.status_name, proposal_id=other.proposal_id)
             proposal_id, status = "", Status.OK
             if not await self._may_move_alone(transfer, packed, shown):
                 proposal_id, status = await self._proposals.propose_transfers(person_of(shown), packed)
@@ -76,6 +87,8 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             raise InvalidRequestError("transfer_id: must not be zero")
         if not request.reference.isprintable():  # A line break could forge a line in the approver's summary.
             raise InvalidRequestError("reference: must contain only printable characters")
+        if len(request.reference) > _REFERENCE_CHARACTERS_MAX:
+            raise InvalidRequestError(f"reference: must be at most {_REFERENCE_CHARACTERS_MAX} characters")
         if staff_rules.kind_of(self._store, number) in _WITHOUT_FLOAT:
             raise InvalidRequestError("account_number: must be the account of an agent, a business or the operator")
         if not 0 < abs(request.amount_minor) < 1 << 63:
@@ -86,7 +99,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         debit, credit = (self._issuance(currency), number)[:: 1 if request.amount_minor > 0 else -1]
         return ledger_pb2.Transfer(
             id=request.transfer_id, debit_account=debit, credit_account=credit, amount_minor=abs(request.amount_minor),
-            ledger=currency.number, code=TransferCode.ISSUE, narrative=request.reference,
+            ledger=currency.number, code=TransferCode.ISSUE, narrative=narrative_of(request.reference),
         )  # fmt: skip
 
     def _issuance(self, currency: Currency) -> int:

@@ -56,9 +56,7 @@ def test_float_and_the_banks_statement(desk, town, at_desk, tmp_path):
     assert town.account(f"agent:{agent}").balance_minor == 0
     desk.log_in("operations")
     desk.go(proposal)
-    assert f"KES 50,000.00 from E-money issued system:KES/issuance (#1) to Duka la Otieno agent:{agent}" in desk.see(
-        "approvals-float"
-    )
+    assert f"Issue KES 50,000.00 of e-money to Duka la Otieno agent:{agent}" in desk.see("approvals-float")
     desk.press('[value="approve"]')
     assert town.account(f"agent:{agent}").balance_minor == 5_000_000
 

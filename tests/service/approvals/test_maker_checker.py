@@ -46,7 +46,7 @@ PRODUCT_POLICY = ProposalPolicy(
 )
 SUMMARIES = {
     "configuration": "document rates KES/UGX",
-    "float": "1 transfer of KES 500.00",
+    "float": "Issue KES 500.00 of e-money to Agent",
     "transfer": "1 transfer of KES 500.00",
     "motto": "Motto: Haba na haba",
     "reversal": "Return KES 500.00 from ",

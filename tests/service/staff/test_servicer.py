@@ -29,7 +29,7 @@ async def test_float_that_is_asked_for_again_moves_and_counts_once(desk: Desk) -
 async def test_float_waits_for_another_person_and_moves_once(desk: Desk) -> None:
     own = desk.new_id()
     asked = await desk.move(-5_000, transfer_id=own, reference="FT2611")
-    assert (await desk.shown(asked.proposal_id)).asked.startswith("KES 50.00 from Agent")
+    assert (await desk.shown(asked.proposal_id)).asked.startswith("Redeem KES 50.00 of e-money from Agent")
     with pytest.raises(AbortedError, match="another person"):
         await desk.second(asked.proposal_id, "operations/Amina")
     assert desk.gained_minor(desk.agent) == 0

@@ -1,1 +1,1 @@
-"""Shares the interest on the trust account among the holders of e-money."""
+"""Ties float to bank references, and shares the interest on the trust account among the holders of e-money."""

@@ -33,7 +33,9 @@ class MoveFloatRequest(_message.Message):
     amount_minor: _builtins.int
     """negative = redeem e-money from the account and pay its owner's bank"""
     reference: _builtins.str
-    """the reference on the bank statement; at most 32 bytes"""
+    """The reference on the bank statement, of at most 140 characters. It can be used once for each currency and direction,
+    however it is spelt.
+    """
     def __init__(
         self,
         *,
@@ -57,8 +59,9 @@ class MoveFloatResponse(_message.Message):
     STATUS_NAME_FIELD_NUMBER: _builtins.int
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
     status_name: _builtins.str
-    """the name of the ledger's Status"""
+    """The name of the ledger's Status, or bank_reference_already_used, or bank_reference_is_pending."""
     proposal_id: _builtins.str
+    """with bank_reference_is_pending, the other proposal, if there is one"""
     def __init__(
         self,
         *,

@@ -1,0 +1,5 @@
+"""The only names of the treasury product that other products and the feed may import."""
+
+from node.service.products.treasury.references import PENDING, USED, BankReferences, Conflict
+
+__all__ = ["PENDING", "USED", "BankReferences", "Conflict"]
