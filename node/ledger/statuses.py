@@ -233,6 +233,11 @@ class PaymentKind(IntEnum):
     REMITTANCE = 14
     PAY_REQUEST = 15
     BULK_PAYOUT = 16
+    PAY_UTILITY = 17  # this and the following kinds go through an outside partner
+    SEND_TO_WALLET = 18
+    SEND_TO_BANK = 19
+    SETTLE_TO_BANK = 20
+    RECEIVE_FROM_PARTNER = 21
 
 
 class TransferCode(IntEnum):
@@ -254,6 +259,7 @@ class TransferCode(IntEnum):
     REVERSAL_END = 14  # posts or voids a reversal's reservation; the narrative names who decided
     PROVIDER_END = 15  # posts or voids a purchase's reservation, according to the provider's response
     CONVERTED = 16  # the leg of a remittance in the destination currency
+    PARTNER_DISCOUNT = 17  # a prepaid partner's discount, booked as revenue or taken back after a reversal
     STOP_END = 50  # posts a send whose cancellation period has ended, or voids a cancelled one
 
 

@@ -11,6 +11,7 @@ from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.consents.v1 import consents_pb2 as _consents_pb2
 from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
+from kibubu.rails.v1 import rails_pb2 as _rails_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -533,6 +534,7 @@ class Event(_message.Message):
     CONSENT_FIELD_NUMBER: _builtins.int
     COPY_FIELD_NUMBER: _builtins.int
     MANUAL_DEBIT_FIELD_NUMBER: _builtins.int
+    TOKEN_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
@@ -573,6 +575,10 @@ class Event(_message.Message):
     def manual_debit(self) -> Global___PaymentEvent:
         """a notice: an operator has debited an account by hand; the payment has no kind"""
 
+    @_builtins.property
+    def token(self) -> _rails_pb2.Token:
+        """a notice: a biller has issued a prepaid token"""
+
     def __init__(
         self,
         *,
@@ -589,12 +595,13 @@ class Event(_message.Message):
         consent: Global___ConsentEvent | None = ...,
         copy: Global___TextCopy | None = ...,
         manual_debit: Global___PaymentEvent | None = ...,
+        token: _rails_pb2.Token | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 

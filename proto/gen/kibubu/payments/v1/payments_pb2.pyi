@@ -59,6 +59,19 @@ class _PaymentKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PaymentKi
     """original: the request, which gives merchant, amount and reference; amount 0 = the requested amount"""
     PAYMENT_KIND_BULK_PAYOUT: _PaymentKind.ValueType  # 16
     """only as a row of an approved batch (kibubu.bulk.v1)"""
+    PAYMENT_KIND_PAY_UTILITY: _PaymentKind.ValueType  # 17
+    """The next four kinds leave through an outside partner (kibubu.rails.v1). Their money stays reserved, with the status
+    provider_has_not_answered, until the partner confirms delivery or failure.
+    institution: a biller; payee: the meter or account number there
+    """
+    PAYMENT_KIND_SEND_TO_WALLET: _PaymentKind.ValueType  # 18
+    """institution: another provider, or empty to choose by prefix; payee: a phone"""
+    PAYMENT_KIND_SEND_TO_BANK: _PaymentKind.ValueType  # 19
+    """institution: a bank; payee: the account number"""
+    PAYMENT_KIND_SETTLE_TO_BANK: _PaymentKind.ValueType  # 20
+    """payer: a till, paybill or agent; the payee is its registered bank account"""
+    PAYMENT_KIND_RECEIVE_FROM_PARTNER: _PaymentKind.ValueType  # 21
+    """money from a bank or another provider; only a connector can report it"""
 
 class PaymentKind(_PaymentKind, metaclass=_PaymentKindEnumTypeWrapper):
     """The kinds of payment. The kind determines what Payment's payer and payee fields identify."""
@@ -96,6 +109,19 @@ PAYMENT_KIND_PAY_REQUEST: PaymentKind.ValueType  # 15
 """original: the request, which gives merchant, amount and reference; amount 0 = the requested amount"""
 PAYMENT_KIND_BULK_PAYOUT: PaymentKind.ValueType  # 16
 """only as a row of an approved batch (kibubu.bulk.v1)"""
+PAYMENT_KIND_PAY_UTILITY: PaymentKind.ValueType  # 17
+"""The next four kinds leave through an outside partner (kibubu.rails.v1). Their money stays reserved, with the status
+provider_has_not_answered, until the partner confirms delivery or failure.
+institution: a biller; payee: the meter or account number there
+"""
+PAYMENT_KIND_SEND_TO_WALLET: PaymentKind.ValueType  # 18
+"""institution: another provider, or empty to choose by prefix; payee: a phone"""
+PAYMENT_KIND_SEND_TO_BANK: PaymentKind.ValueType  # 19
+"""institution: a bank; payee: the account number"""
+PAYMENT_KIND_SETTLE_TO_BANK: PaymentKind.ValueType  # 20
+"""payer: a till, paybill or agent; the payee is its registered bank account"""
+PAYMENT_KIND_RECEIVE_FROM_PARTNER: PaymentKind.ValueType  # 21
+"""money from a bank or another provider; only a connector can report it"""
 Global___PaymentKind: _TypeAlias = PaymentKind  # noqa: Y015
 
 class _Question:
@@ -235,6 +261,7 @@ class Payment(_message.Message):
     AS_OF_NS_FIELD_NUMBER: _builtins.int
     SAVE_BILLER_FIELD_NUMBER: _builtins.int
     QUOTED_PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    INSTITUTION_FIELD_NUMBER: _builtins.int
     question_max: Global___Question.ValueType
     """the highest Question that the caller can display; every caller must support those up to 4"""
     payment_id: _builtins.bytes
@@ -261,7 +288,7 @@ class Payment(_message.Message):
     original_number: _builtins.int
     """for a reversal, instead of the ID or receipt: the number from ListReturnable"""
     quote: _builtins.bytes
-    """remittance: the quote that QuotePayment returned for this payment"""
+    """the quote that QuotePayment returned for a remittance, or that QuoteOutgoingPayment returned for this payment"""
     payee_currency: _builtins.str
     """remittance: the currency that the payee receives"""
     pay_request_number: _builtins.int
@@ -286,6 +313,8 @@ class Payment(_message.Message):
     """The quote's `payee_account`. If the payee's number belongs to another account by now, nothing is paid and the status
     is quote_has_expired. 0 = pay whoever holds the number.
     """
+    institution: _builtins.str
+    """the ID of a biller, bank or other provider, from ListInstitutions (kibubu.rails.v1)"""
     def __init__(
         self,
         *,
@@ -310,10 +339,11 @@ class Payment(_message.Message):
         as_of_ns: _builtins.int = ...,
         save_biller: _builtins.bool = ...,
         quoted_payee_account: _builtins.int = ...,
+        institution: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "quoted_fee_minor", b"quoted_fee_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "quoted_payee_account", b"quoted_payee_account", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "institution", b"institution", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "quoted_payee_account", b"quoted_payee_account", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__quoted_fee_minor: _TypeAlias = _typing.Literal["quoted_fee_minor"]  # noqa: Y015
     _WhichOneofArgType__quoted_fee_minor: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor"]  # noqa: Y015
@@ -363,6 +393,7 @@ class Outcome(_message.Message):
     REQUEST_REFERENCE_FIELD_NUMBER: _builtins.int
     REQUEST_KIND_FIELD_NUMBER: _builtins.int
     BALANCE_IS_WITHHELD_FIELD_NUMBER: _builtins.int
+    INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -424,6 +455,8 @@ class Outcome(_message.Message):
     """
     balance_is_withheld: _builtins.bool
     """a retry without the right PIN gets neither the balance nor a voucher's secret"""
+    institution_name: _builtins.str
+    """the biller, bank or other provider of a payment through a partner"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment:
         """set with status same_payment_was_just_made"""
@@ -467,10 +500,11 @@ class Outcome(_message.Message):
         request_reference: _builtins.str = ...,
         request_kind: Global___PaymentKind.ValueType = ...,
         balance_is_withheld: _builtins.bool = ...,
+        institution_name: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -569,6 +603,7 @@ class QuotePaymentResponse(_message.Message):
     REQUEST_REFERENCE_FIELD_NUMBER: _builtins.int
     PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     IS_NAME_WITHHELD_FIELD_NUMBER: _builtins.int
+    INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     status_name: _builtins.str
     payee_name: _builtins.str
@@ -615,6 +650,8 @@ class QuotePaymentResponse(_message.Message):
     """`payee_name` is empty, because the payer's PIN is locked or the payer has looked up too many people without paying
     them. Only quotes for an edge's certificate are limited.
     """
+    institution_name: _builtins.str
+    """as in Outcome"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment: ...
     def __init__(
@@ -650,10 +687,11 @@ class QuotePaymentResponse(_message.Message):
         request_reference: _builtins.str = ...,
         payee_account: _builtins.int = ...,
         is_name_withheld: _builtins.bool = ...,
+        institution_name: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015

@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from kibubu.payments.v1 import payments_pb2 as _payments_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -139,6 +140,70 @@ RESOLUTION_CLOSE: Resolution.ValueType  # 3
 """for a payment that has ended: the difference was corrected by hand, so move no money"""
 Global___Resolution: _TypeAlias = Resolution  # noqa: Y015
 
+class _LookupResult:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _LookupResultEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_LookupResult.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    LOOKUP_RESULT_UNSPECIFIED: _LookupResult.ValueType  # 0
+    LOOKUP_RESULT_FOUND: _LookupResult.ValueType  # 1
+    LOOKUP_RESULT_NOT_FOUND: _LookupResult.ValueType  # 2
+    """no such account"""
+    LOOKUP_RESULT_REFUSED: _LookupResult.ValueType  # 3
+    """the account exists but cannot take this payment"""
+    LOOKUP_RESULT_UNAVAILABLE: _LookupResult.ValueType  # 4
+    """the partner gave no usable answer"""
+
+class LookupResult(_LookupResult, metaclass=_LookupResultEnumTypeWrapper):
+    """The result of a look-up."""
+
+LOOKUP_RESULT_UNSPECIFIED: LookupResult.ValueType  # 0
+LOOKUP_RESULT_FOUND: LookupResult.ValueType  # 1
+LOOKUP_RESULT_NOT_FOUND: LookupResult.ValueType  # 2
+"""no such account"""
+LOOKUP_RESULT_REFUSED: LookupResult.ValueType  # 3
+"""the account exists but cannot take this payment"""
+LOOKUP_RESULT_UNAVAILABLE: LookupResult.ValueType  # 4
+"""the partner gave no usable answer"""
+Global___LookupResult: _TypeAlias = LookupResult  # noqa: Y015
+
+class _IncomingResult:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _IncomingResultEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_IncomingResult.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    INCOMING_RESULT_UNSPECIFIED: _IncomingResult.ValueType  # 0
+    """GetReceivedPayment: this reference has not been received"""
+    INCOMING_RESULT_CREDITED: _IncomingResult.ValueType  # 1
+    INCOMING_RESULT_IN_SUSPENSE: _IncomingResult.ValueType  # 2
+    INCOMING_RESULT_REFUSED: _IncomingResult.ValueType  # 3
+    """nothing was credited; `status` gives the reason"""
+    INCOMING_RESULT_DIFFERS: _IncomingResult.ValueType  # 4
+    """the reference was used with other content, and nothing was credited now"""
+    INCOMING_RESULT_INVALID: _IncomingResult.ValueType  # 5
+    """a field breaks a rule that `detail` names, and nothing was recorded"""
+    INCOMING_RESULT_TRY_AGAIN: _IncomingResult.ValueType  # 6
+    """the outcome is unknown, or an account is not ready; repeat it later"""
+
+class IncomingResult(_IncomingResult, metaclass=_IncomingResultEnumTypeWrapper):
+    """What became of an incoming payment. Every result except the first and the last is permanent."""
+
+INCOMING_RESULT_UNSPECIFIED: IncomingResult.ValueType  # 0
+"""GetReceivedPayment: this reference has not been received"""
+INCOMING_RESULT_CREDITED: IncomingResult.ValueType  # 1
+INCOMING_RESULT_IN_SUSPENSE: IncomingResult.ValueType  # 2
+INCOMING_RESULT_REFUSED: IncomingResult.ValueType  # 3
+"""nothing was credited; `status` gives the reason"""
+INCOMING_RESULT_DIFFERS: IncomingResult.ValueType  # 4
+"""the reference was used with other content, and nothing was credited now"""
+INCOMING_RESULT_INVALID: IncomingResult.ValueType  # 5
+"""a field breaks a rule that `detail` names, and nothing was recorded"""
+INCOMING_RESULT_TRY_AGAIN: IncomingResult.ValueType  # 6
+"""the outcome is unknown, or an account is not ready; repeat it later"""
+Global___IncomingResult: _TypeAlias = IncomingResult  # noqa: Y015
+
 @_typing.final
 class ClaimPaymentsRequest(_message.Message):
     """Asks for work."""
@@ -227,6 +292,11 @@ class Claim(_message.Message):
     PROVIDER_REFERENCE_FIELD_NUMBER: _builtins.int
     CREATE_TIME_NS_FIELD_NUMBER: _builtins.int
     AIRTIME_FIELD_NUMBER: _builtins.int
+    BILL_FIELD_NUMBER: _builtins.int
+    WALLET_FIELD_NUMBER: _builtins.int
+    BANK_FIELD_NUMBER: _builtins.int
+    SENDER_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     """16 bytes; give it to the partner as the idempotency key"""
     partner: _builtins.str
@@ -240,8 +310,20 @@ class Claim(_message.Message):
     provider_reference: _builtins.str
     """empty until a report has named it"""
     create_time_ns: _builtins.int
+    receipt: _builtins.str
+    """not set for airtime"""
     @_builtins.property
     def airtime(self) -> Global___Airtime: ...
+    @_builtins.property
+    def bill(self) -> Global___Destination: ...
+    @_builtins.property
+    def wallet(self) -> Global___Destination: ...
+    @_builtins.property
+    def bank(self) -> Global___Destination: ...
+    @_builtins.property
+    def sender(self) -> Global___Sender:
+        """not set for airtime"""
+
     def __init__(
         self,
         *,
@@ -254,16 +336,93 @@ class Claim(_message.Message):
         provider_reference: _builtins.str = ...,
         create_time_ns: _builtins.int = ...,
         airtime: Global___Airtime | None = ...,
+        bill: Global___Destination | None = ...,
+        wallet: Global___Destination | None = ...,
+        bank: Global___Destination | None = ...,
+        sender: Global___Sender | None = ...,
+        receipt: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["airtime", b"airtime", "delivery", b"delivery"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["airtime", b"airtime", "bank", b"bank", "bill", b"bill", "delivery", b"delivery", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "airtime", b"airtime", "amount_minor", b"amount_minor", "create_time_ns", b"create_time_ns", "currency", b"currency", "delivery", b"delivery", "lease_ms", b"lease_ms", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "airtime", b"airtime", "amount_minor", b"amount_minor", "bank", b"bank", "bill", b"bill", "create_time_ns", b"create_time_ns", "currency", b"currency", "delivery", b"delivery", "lease_ms", b"lease_ms", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_delivery: _TypeAlias = _typing.Literal["airtime"]  # noqa: Y015
+    _WhichOneofReturnType_delivery: _TypeAlias = _typing.Literal["airtime", "bill", "wallet", "bank"]  # noqa: Y015
     _WhichOneofArgType_delivery: _TypeAlias = _typing.Literal["delivery", b"delivery"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_delivery) -> _WhichOneofReturnType_delivery | None: ...
 
 Global___Claim: _TypeAlias = Claim  # noqa: Y015
+
+@_typing.final
+class Destination(_message.Message):
+    """An account at a biller, another provider or a bank."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CODE_FIELD_NUMBER: _builtins.int
+    ACCOUNT_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    RECEIVE_MINOR_FIELD_NUMBER: _builtins.int
+    RECEIVE_CURRENCY_FIELD_NUMBER: _builtins.int
+    NOTE_FIELD_NUMBER: _builtins.int
+    code: _builtins.str
+    """the institution's code at the partner, from the `rails` document; may be empty for a wallet"""
+    account: _builtins.str
+    """a meter or account number, or a phone number with the country code and without a plus sign"""
+    name: _builtins.str
+    """the holder's name that the payer saw; empty if the payer had no quote"""
+    receive_minor: _builtins.int
+    """What the payer was promised would arrive; 0 = no promise. If the partner now offers less, do not send, and report
+    OUTCOME_FAILED.
+    """
+    receive_currency: _builtins.str
+    note: _builtins.str
+    """the payer's reference, at most 20 bytes"""
+    def __init__(
+        self,
+        *,
+        code: _builtins.str = ...,
+        account: _builtins.str = ...,
+        name: _builtins.str = ...,
+        receive_minor: _builtins.int = ...,
+        receive_currency: _builtins.str = ...,
+        note: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "code", b"code", "name", b"name", "note", b"note", "receive_currency", b"receive_currency", "receive_minor", b"receive_minor"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Destination: _TypeAlias = Destination  # noqa: Y015
+
+@_typing.final
+class Sender(_message.Message):
+    """The payer, as a partner must know it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    IS_BUSINESS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    number: _builtins.str
+    """a phone number with the country code, or a till, paybill or agent number"""
+    is_business: _builtins.bool
+    """true if `number` is not a phone number"""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        number: _builtins.str = ...,
+        is_business: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_business", b"is_business", "name", b"name", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Sender: _TypeAlias = Sender  # noqa: Y015
 
 @_typing.final
 class Airtime(_message.Message):
@@ -322,6 +481,9 @@ class Report(_message.Message):
     OUTCOME_FIELD_NUMBER: _builtins.int
     PROVIDER_REFERENCE_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
+    UNITS_FIELD_NUMBER: _builtins.int
+    DISCOUNT_MINOR_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     partner: _builtins.str
     """a report about another partner's payment is ignored"""
@@ -330,6 +492,18 @@ class Report(_message.Message):
     """the first one is kept; cut to 100 printable characters"""
     detail: _builtins.str
     """the partner's code or message, for staff; cut to 200 printable characters"""
+    units: _builtins.str
+    """what the tokens buy, such as "79.9 kWh"; cut to 20 printable characters"""
+    discount_minor: _builtins.int
+    """With OUTCOME_ACCEPTED or OUTCOME_SETTLED: the part of the amount that a prepaid partner does not charge, in the
+    payment's currency. It is booked as revenue. More than a quarter of the amount is ignored.
+    """
+    @_builtins.property
+    def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """With OUTCOME_SETTLED: the prepaid tokens, in the order in which the customer must enter them. At most 4 are kept,
+        each cut to 40 printable characters.
+        """
+
     def __init__(
         self,
         *,
@@ -338,10 +512,13 @@ class Report(_message.Message):
         outcome: Global___Outcome.ValueType = ...,
         provider_reference: _builtins.str = ...,
         detail: _builtins.str = ...,
+        tokens: _abc.Iterable[_builtins.str] | None = ...,
+        units: _builtins.str = ...,
+        discount_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -464,13 +641,17 @@ class OutgoingPayment(_message.Message):
     DETAIL_FIELD_NUMBER: _builtins.int
     REVIEW_REASON_FIELD_NUMBER: _builtins.int
     RESOLUTIONS_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
+    RECIPIENT_NAME_FIELD_NUMBER: _builtins.int
+    DISCOUNT_MINOR_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     receipt: _builtins.str
     partner: _builtins.str
     state: Global___State.ValueType
     payer_account: _builtins.int
     recipient: _builtins.str
-    """the phone number that gets the airtime"""
+    """a phone, meter or account number"""
     amount_minor: _builtins.int
     currency: _builtins.str
     create_time_ns: _builtins.int
@@ -481,6 +662,11 @@ class OutgoingPayment(_message.Message):
     """the partner's last recorded message, or the reason that staff gave"""
     review_reason: _builtins.str
     """why staff must look at the payment; empty if they need not"""
+    kind: _payments_pb2.PaymentKind.ValueType
+    institution_name: _builtins.str
+    """empty for airtime"""
+    recipient_name: _builtins.str
+    discount_minor: _builtins.int
     @_builtins.property
     def resolutions(self) -> _containers.RepeatedScalarFieldContainer[Global___Resolution.ValueType]:
         """those that staff may propose now"""
@@ -502,10 +688,14 @@ class OutgoingPayment(_message.Message):
         detail: _builtins.str = ...,
         review_reason: _builtins.str = ...,
         resolutions: _abc.Iterable[Global___Resolution.ValueType] | None = ...,
+        kind: _payments_pb2.PaymentKind.ValueType = ...,
+        institution_name: _builtins.str = ...,
+        recipient_name: _builtins.str = ...,
+        discount_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "create_time_ns", b"create_time_ns", "currency", b"currency", "detail", b"detail", "partner", b"partner", "payer_account", b"payer_account", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "recipient", b"recipient", "resolutions", b"resolutions", "review_reason", b"review_reason", "send_time_ns", b"send_time_ns", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "create_time_ns", b"create_time_ns", "currency", b"currency", "detail", b"detail", "discount_minor", b"discount_minor", "institution_name", b"institution_name", "kind", b"kind", "partner", b"partner", "payer_account", b"payer_account", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "recipient", b"recipient", "recipient_name", b"recipient_name", "resolutions", b"resolutions", "review_reason", b"review_reason", "send_time_ns", b"send_time_ns", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -708,7 +898,7 @@ class GetPartnerReportRequest(_message.Message):
     partner: _builtins.str
     currency: _builtins.str
     day: _builtins.str
-    """YYYY-MM-DD, in UTC"""
+    """YYYY-MM-DD, in the time zone of the currency's country"""
     page_token: _builtins.str
     def __init__(
         self,
@@ -738,7 +928,7 @@ class GetPartnerReportResponse(_message.Message):
     next_page_token: _builtins.str
     """empty on the last page"""
     prepaid_minor: _builtins.int
-    """the current prepaid balance, less what is reserved"""
+    """the current prepaid balance, less what is reserved; negative = we owe the partner"""
     @_builtins.property
     def payments(self) -> _containers.RepeatedCompositeFieldContainer[Global___OutgoingPayment]:
         """at most 200, oldest first"""
@@ -757,3 +947,952 @@ class GetPartnerReportResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetPartnerReportResponse: _TypeAlias = GetPartnerReportResponse  # noqa: Y015
+
+@_typing.final
+class ClaimLookupsRequest(_message.Message):
+    """Asks for look-ups."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTNERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def partners(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """at most 64"""
+
+    def __init__(
+        self,
+        *,
+        partners: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partners", b"partners"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClaimLookupsRequest: _TypeAlias = ClaimLookupsRequest  # noqa: Y015
+
+@_typing.final
+class ClaimLookupsResponse(_message.Message):
+    """The look-ups, each of which is given to one connector only."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOOKUPS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def lookups(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lookup]:
+        """at most 200"""
+
+    def __init__(
+        self,
+        *,
+        lookups: _abc.Iterable[Global___Lookup] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lookups", b"lookups"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClaimLookupsResponse: _TypeAlias = ClaimLookupsResponse  # noqa: Y015
+
+@_typing.final
+class Lookup(_message.Message):
+    """Asks a partner who holds an account, and how much of an amount would arrive. It must move no money."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOOKUP_ID_FIELD_NUMBER: _builtins.int
+    PAYMENT_FIELD_NUMBER: _builtins.int
+    TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    lookup_id: _builtins.bytes
+    timeout_ms: _builtins.int
+    """after this time, nobody waits for the answer"""
+    @_builtins.property
+    def payment(self) -> Global___Claim:
+        """The payment as it would be claimed. It has no ID, action, lease or receipt, and its destination has no name and no
+        `receive_minor`.
+        """
+
+    def __init__(
+        self,
+        *,
+        lookup_id: _builtins.bytes = ...,
+        payment: Global___Claim | None = ...,
+        timeout_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["payment", b"payment"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lookup_id", b"lookup_id", "payment", b"payment", "timeout_ms", b"timeout_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Lookup: _TypeAlias = Lookup  # noqa: Y015
+
+@_typing.final
+class LookupAnswer(_message.Message):
+    """A partner's answer to one look-up."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOOKUP_ID_FIELD_NUMBER: _builtins.int
+    RESULT_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    RECEIVE_MINOR_FIELD_NUMBER: _builtins.int
+    AMOUNT_MIN_MINOR_FIELD_NUMBER: _builtins.int
+    CODE_FIELD_NUMBER: _builtins.int
+    lookup_id: _builtins.bytes
+    result: Global___LookupResult.ValueType
+    name: _builtins.str
+    """cut to 60 printable characters"""
+    receive_minor: _builtins.int
+    """in the destination's `receive_currency`; 0 = the whole amount, in the same currency"""
+    amount_min_minor: _builtins.int
+    """the smallest amount that this account takes; 0 = unknown"""
+    code: _builtins.str
+    """for a destination without a code: the one that the partner found"""
+    def __init__(
+        self,
+        *,
+        lookup_id: _builtins.bytes = ...,
+        result: Global___LookupResult.ValueType = ...,
+        name: _builtins.str = ...,
+        receive_minor: _builtins.int = ...,
+        amount_min_minor: _builtins.int = ...,
+        code: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_min_minor", b"amount_min_minor", "code", b"code", "lookup_id", b"lookup_id", "name", b"name", "receive_minor", b"receive_minor", "result", b"result"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LookupAnswer: _TypeAlias = LookupAnswer  # noqa: Y015
+
+@_typing.final
+class AnswerLookupsRequest(_message.Message):
+    """Reports answers to look-ups."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ANSWERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def answers(self) -> _containers.RepeatedCompositeFieldContainer[Global___LookupAnswer]:
+        """at most 200"""
+
+    def __init__(
+        self,
+        *,
+        answers: _abc.Iterable[Global___LookupAnswer] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers", b"answers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AnswerLookupsRequest: _TypeAlias = AnswerLookupsRequest  # noqa: Y015
+
+@_typing.final
+class AnswerLookupsResponse(_message.Message):
+    """The result of AnswerLookups."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AnswerLookupsResponse: _TypeAlias = AnswerLookupsResponse  # noqa: Y015
+
+@_typing.final
+class FindCustomerRequest(_message.Message):
+    """Names a customer whom a partner wants to pay."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTNER_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    MSISDN_FIELD_NUMBER: _builtins.int
+    partner: _builtins.str
+    currency: _builtins.str
+    """empty = any currency in which the partner may send"""
+    msisdn: _builtins.str
+    """in any format"""
+    def __init__(
+        self,
+        *,
+        partner: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        msisdn: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn", "partner", b"partner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindCustomerRequest: _TypeAlias = FindCustomerRequest  # noqa: Y015
+
+@_typing.final
+class FindCustomerResponse(_message.Message):
+    """The customer. The answer never depends on the customer's balance."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATUS_FIELD_NUMBER: _builtins.int
+    STATUS_NAME_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    status: _builtins.int
+    """PaymentStatus: ok, payee_not_found, payee_closed, payee_frozen or currency_differs"""
+    status_name: _builtins.str
+    name: _builtins.str
+    currency: _builtins.str
+    def __init__(
+        self,
+        *,
+        status: _builtins.int = ...,
+        status_name: _builtins.str = ...,
+        name: _builtins.str = ...,
+        currency: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "name", b"name", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindCustomerResponse: _TypeAlias = FindCustomerResponse  # noqa: Y015
+
+@_typing.final
+class Incoming(_message.Message):
+    """Money that a partner has sent."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTNER_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    PAYEE_FIELD_NUMBER: _builtins.int
+    PAYER_NAME_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
+    MAY_REFUSE_FIELD_NUMBER: _builtins.int
+    IS_TRUST_DEPOSIT_FIELD_NUMBER: _builtins.int
+    DIGEST_FIELD_NUMBER: _builtins.int
+    partner: _builtins.str
+    reference: _builtins.str
+    """The sender's unique reference: 1 to 100 printable characters. For a trust deposit, it is the bank's reference of
+    the entry, which the statement repeats.
+    """
+    amount_minor: _builtins.int
+    currency: _builtins.str
+    payee: _builtins.str
+    """a phone number; for a trust deposit, the depositor's text that names an agent or a business"""
+    payer_name: _builtins.str
+    """cut to 60 printable characters"""
+    payer_account: _builtins.str
+    """the payer's phone or account number; cut to 34 printable characters"""
+    may_refuse: _builtins.bool
+    """True if the partner keeps the money when we refuse it. If false, money that cannot be credited goes to the
+    suspense account.
+    """
+    is_trust_deposit: _builtins.bool
+    """a booked credit on a trust account, for which e-money is issued"""
+    digest: _builtins.bytes
+    """at most 32 bytes: a hash of other fields that a repeat must not change"""
+    def __init__(
+        self,
+        *,
+        partner: _builtins.str = ...,
+        reference: _builtins.str = ...,
+        amount_minor: _builtins.int = ...,
+        currency: _builtins.str = ...,
+        payee: _builtins.str = ...,
+        payer_name: _builtins.str = ...,
+        payer_account: _builtins.str = ...,
+        may_refuse: _builtins.bool = ...,
+        is_trust_deposit: _builtins.bool = ...,
+        digest: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "digest", b"digest", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Incoming: _TypeAlias = Incoming  # noqa: Y015
+
+@_typing.final
+class Received(_message.Message):
+    """The result for one incoming payment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESULT_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    STATUS_NAME_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    RECEIVE_TIME_NS_FIELD_NUMBER: _builtins.int
+    IS_REPEAT_FIELD_NUMBER: _builtins.int
+    DETAIL_FIELD_NUMBER: _builtins.int
+    DIGEST_FIELD_NUMBER: _builtins.int
+    result: Global___IncomingResult.ValueType
+    status: _builtins.int
+    """PaymentStatus: why the payee was not credited"""
+    status_name: _builtins.str
+    receipt: _builtins.str
+    receive_time_ns: _builtins.int
+    is_repeat: _builtins.bool
+    detail: _builtins.str
+    digest: _builtins.bytes
+    """as first reported"""
+    def __init__(
+        self,
+        *,
+        result: Global___IncomingResult.ValueType = ...,
+        status: _builtins.int = ...,
+        status_name: _builtins.str = ...,
+        receipt: _builtins.str = ...,
+        receive_time_ns: _builtins.int = ...,
+        is_repeat: _builtins.bool = ...,
+        detail: _builtins.str = ...,
+        digest: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "digest", b"digest", "is_repeat", b"is_repeat", "receipt", b"receipt", "receive_time_ns", b"receive_time_ns", "result", b"result", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Received: _TypeAlias = Received  # noqa: Y015
+
+@_typing.final
+class ReceivePaymentsRequest(_message.Message):
+    """Reports incoming payments."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYMENTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def payments(self) -> _containers.RepeatedCompositeFieldContainer[Global___Incoming]:
+        """at most 200"""
+
+    def __init__(
+        self,
+        *,
+        payments: _abc.Iterable[Global___Incoming] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["payments", b"payments"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReceivePaymentsRequest: _TypeAlias = ReceivePaymentsRequest  # noqa: Y015
+
+@_typing.final
+class ReceivePaymentsResponse(_message.Message):
+    """The results, in the order of the payments."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESULTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___Received]: ...
+    def __init__(
+        self,
+        *,
+        results: _abc.Iterable[Global___Received] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["results", b"results"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReceivePaymentsResponse: _TypeAlias = ReceivePaymentsResponse  # noqa: Y015
+
+@_typing.final
+class GetReceivedPaymentRequest(_message.Message):
+    """Names an incoming payment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTNER_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    partner: _builtins.str
+    reference: _builtins.str
+    def __init__(
+        self,
+        *,
+        partner: _builtins.str = ...,
+        reference: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partner", b"partner", "reference", b"reference"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetReceivedPaymentRequest: _TypeAlias = GetReceivedPaymentRequest  # noqa: Y015
+
+@_typing.final
+class GetReceivedPaymentResponse(_message.Message):
+    """The result that ReceivePayments gave."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESULT_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def result(self) -> Global___Received: ...
+    def __init__(
+        self,
+        *,
+        result: Global___Received | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["result", b"result"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["result", b"result"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetReceivedPaymentResponse: _TypeAlias = GetReceivedPaymentResponse  # noqa: Y015
+
+@_typing.final
+class ListInstitutionsRequest(_message.Message):
+    """Selects a currency's institutions."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    currency: _builtins.str
+    def __init__(
+        self,
+        *,
+        currency: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListInstitutionsRequest: _TypeAlias = ListInstitutionsRequest  # noqa: Y015
+
+@_typing.final
+class ListInstitutionsResponse(_message.Message):
+    """What customers can pay through partners. A journey whose list is empty must not be offered."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HAS_AIRTIME_FIELD_NUMBER: _builtins.int
+    BILLERS_FIELD_NUMBER: _builtins.int
+    WALLETS_FIELD_NUMBER: _builtins.int
+    BANKS_FIELD_NUMBER: _builtins.int
+    AS_OF_NS_FIELD_NUMBER: _builtins.int
+    has_airtime: _builtins.bool
+    as_of_ns: _builtins.int
+    """when the `rails` document in force was written or took effect"""
+    @_builtins.property
+    def billers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Institution]:
+        """each list is in the order of the `rails` document"""
+
+    @_builtins.property
+    def wallets(self) -> _containers.RepeatedCompositeFieldContainer[Global___Institution]: ...
+    @_builtins.property
+    def banks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Institution]: ...
+    def __init__(
+        self,
+        *,
+        has_airtime: _builtins.bool = ...,
+        billers: _abc.Iterable[Global___Institution] | None = ...,
+        wallets: _abc.Iterable[Global___Institution] | None = ...,
+        banks: _abc.Iterable[Global___Institution] | None = ...,
+        as_of_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "banks", b"banks", "billers", b"billers", "has_airtime", b"has_airtime", "wallets", b"wallets"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListInstitutionsResponse: _TypeAlias = ListInstitutionsResponse  # noqa: Y015
+
+@_typing.final
+class Institution(_message.Message):
+    """A biller, another provider or a bank."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INSTITUTION_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    PREFIXES_FIELD_NUMBER: _builtins.int
+    institution: _builtins.str
+    """the ID for Payment.institution"""
+    name: _builtins.str
+    """at most 20 characters"""
+    currency: _builtins.str
+    """what the recipient gets; differs from the payer's currency for a provider abroad"""
+    @_builtins.property
+    def prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """of the phone numbers that go to this provider if the payer names none"""
+
+    def __init__(
+        self,
+        *,
+        institution: _builtins.str = ...,
+        name: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        prefixes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "institution", b"institution", "name", b"name", "prefixes", b"prefixes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Institution: _TypeAlias = Institution  # noqa: Y015
+
+@_typing.final
+class QuoteOutgoingPaymentRequest(_message.Message):
+    """A payment of one of the kinds that leave through a partner, except airtime."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYMENT_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def payment(self) -> _payments_pb2.Payment: ...
+    def __init__(
+        self,
+        *,
+        payment: _payments_pb2.Payment | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["payment", b"payment"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["payment", b"payment"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QuoteOutgoingPaymentRequest: _TypeAlias = QuoteOutgoingPaymentRequest  # noqa: Y015
+
+@_typing.final
+class QuoteOutgoingPaymentResponse(_message.Message):
+    """The quote. Its status is payee_not_found for an unknown account, and provider_refused if the partner refuses or does
+    not answer. Pass its `quote` in Payment.quote; a payment abroad is refused without it.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUOTE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def quote(self) -> _payments_pb2.QuotePaymentResponse: ...
+    def __init__(
+        self,
+        *,
+        quote: _payments_pb2.QuotePaymentResponse | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["quote", b"quote"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["quote", b"quote"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QuoteOutgoingPaymentResponse: _TypeAlias = QuoteOutgoingPaymentResponse  # noqa: Y015
+
+@_typing.final
+class ListTokensRequest(_message.Message):
+    """Names a customer."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MSISDN_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    AS_OF_NS_FIELD_NUMBER: _builtins.int
+    msisdn: _builtins.str
+    currency: _builtins.str
+    as_of_ns: _builtins.int
+    """omit tokens that arrived later, so that menu keys stay stable in a session; 0 = omit none"""
+    def __init__(
+        self,
+        *,
+        msisdn: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        as_of_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListTokensRequest: _TypeAlias = ListTokensRequest  # noqa: Y015
+
+@_typing.final
+class ListTokensResponse(_message.Message):
+    """The customer's tokens."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOKENS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def tokens(self) -> _containers.RepeatedCompositeFieldContainer[Global___Token]:
+        """at most 5, newest purchase first"""
+
+    def __init__(
+        self,
+        *,
+        tokens: _abc.Iterable[Global___Token] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["tokens", b"tokens"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListTokensResponse: _TypeAlias = ListTokensResponse  # noqa: Y015
+
+@_typing.final
+class Token(_message.Message):
+    """The prepaid tokens of one purchase."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
+    UNITS_FIELD_NUMBER: _builtins.int
+    INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
+    ACCOUNT_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    PAY_TIME_NS_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
+    PAYER_MSISDN_FIELD_NUMBER: _builtins.int
+    PAYER_LANGUAGE_FIELD_NUMBER: _builtins.int
+    payment_id: _builtins.bytes
+    receipt: _builtins.str
+    units: _builtins.str
+    institution_name: _builtins.str
+    account: _builtins.str
+    """the meter number"""
+    amount_minor: _builtins.int
+    currency: _builtins.str
+    pay_time_ns: _builtins.int
+    payer_account: _builtins.int
+    payer_msisdn: _builtins.str
+    payer_language: _builtins.str
+    @_builtins.property
+    def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """in the order in which they must be entered"""
+
+    def __init__(
+        self,
+        *,
+        payment_id: _builtins.bytes = ...,
+        receipt: _builtins.str = ...,
+        tokens: _abc.Iterable[_builtins.str] | None = ...,
+        units: _builtins.str = ...,
+        institution_name: _builtins.str = ...,
+        account: _builtins.str = ...,
+        amount_minor: _builtins.int = ...,
+        currency: _builtins.str = ...,
+        pay_time_ns: _builtins.int = ...,
+        payer_account: _builtins.int = ...,
+        payer_msisdn: _builtins.str = ...,
+        payer_language: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "amount_minor", b"amount_minor", "currency", b"currency", "institution_name", b"institution_name", "pay_time_ns", b"pay_time_ns", "payer_account", b"payer_account", "payer_language", b"payer_language", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "receipt", b"receipt", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Token: _TypeAlias = Token  # noqa: Y015
+
+@_typing.final
+class GetBankAccountRequest(_message.Message):
+    """Names a business or an agent."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    MSISDN_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    msisdn: _builtins.str
+    """with currency, instead of account_number: the phone of the business or agent"""
+    currency: _builtins.str
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        msisdn: _builtins.str = ...,
+        currency: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetBankAccountRequest: _TypeAlias = GetBankAccountRequest  # noqa: Y015
+
+@_typing.final
+class GetBankAccountResponse(_message.Message):
+    """The registered bank account, which is unset if there is none."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BANK_ACCOUNT_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def bank_account(self) -> Global___BankAccount: ...
+    def __init__(
+        self,
+        *,
+        bank_account: Global___BankAccount | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bank_account", b"bank_account"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bank_account", b"bank_account"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetBankAccountResponse: _TypeAlias = GetBankAccountResponse  # noqa: Y015
+
+@_typing.final
+class BankAccount(_message.Message):
+    """The bank account of a business or an agent."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INSTITUTION_FIELD_NUMBER: _builtins.int
+    ACCOUNT_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
+    institution: _builtins.str
+    """a bank from ListInstitutions"""
+    account: _builtins.str
+    name: _builtins.str
+    """the holder's name, 1 to 60 printable characters"""
+    institution_name: _builtins.str
+    """only in responses; empty if the bank can no longer be paid"""
+    def __init__(
+        self,
+        *,
+        institution: _builtins.str = ...,
+        account: _builtins.str = ...,
+        name: _builtins.str = ...,
+        institution_name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "institution", b"institution", "institution_name", b"institution_name", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BankAccount: _TypeAlias = BankAccount  # noqa: Y015
+
+@_typing.final
+class ProposeBankAccountRequest(_message.Message):
+    """Proposes a bank account."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    BANK_ACCOUNT_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    @_builtins.property
+    def bank_account(self) -> Global___BankAccount:
+        """unset = remove the registered account"""
+
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        bank_account: Global___BankAccount | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bank_account", b"bank_account"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "bank_account", b"bank_account"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeBankAccountRequest: _TypeAlias = ProposeBankAccountRequest  # noqa: Y015
+
+@_typing.final
+class ProposeBankAccountResponse(_message.Message):
+    """The proposal that a second approver must decide."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    proposal_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        proposal_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeBankAccountResponse: _TypeAlias = ProposeBankAccountResponse  # noqa: Y015
+
+@_typing.final
+class IncomingPayment(_message.Message):
+    """An incoming payment as staff see it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INCOMING_ID_FIELD_NUMBER: _builtins.int
+    INCOMING_FIELD_NUMBER: _builtins.int
+    RECEIVED_FIELD_NUMBER: _builtins.int
+    PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    IS_IN_SUSPENSE_FIELD_NUMBER: _builtins.int
+    incoming_id: _builtins.str
+    payee_account: _builtins.int
+    """the account that was credited, or that got it from the suspense account"""
+    is_in_suspense: _builtins.bool
+    """it is still there"""
+    @_builtins.property
+    def incoming(self) -> Global___Incoming: ...
+    @_builtins.property
+    def received(self) -> Global___Received: ...
+    def __init__(
+        self,
+        *,
+        incoming_id: _builtins.str = ...,
+        incoming: Global___Incoming | None = ...,
+        received: Global___Received | None = ...,
+        payee_account: _builtins.int = ...,
+        is_in_suspense: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "received", b"received"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "incoming_id", b"incoming_id", "is_in_suspense", b"is_in_suspense", "payee_account", b"payee_account", "received", b"received"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___IncomingPayment: _TypeAlias = IncomingPayment  # noqa: Y015
+
+@_typing.final
+class ListIncomingPaymentsRequest(_message.Message):
+    """Selects incoming payments."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    PARTNER_FIELD_NUMBER: _builtins.int
+    DAY_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    currency: _builtins.str
+    partner: _builtins.str
+    """needed with `day`"""
+    day: _builtins.str
+    """as in GetPartnerReportRequest; empty = the payments that are still in the suspense account"""
+    page_token: _builtins.str
+    def __init__(
+        self,
+        *,
+        currency: _builtins.str = ...,
+        partner: _builtins.str = ...,
+        day: _builtins.str = ...,
+        page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "day", b"day", "page_token", b"page_token", "partner", b"partner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListIncomingPaymentsRequest: _TypeAlias = ListIncomingPaymentsRequest  # noqa: Y015
+
+@_typing.final
+class ListIncomingPaymentsResponse(_message.Message):
+    """One page, oldest first."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYMENTS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """empty on the last page"""
+    @_builtins.property
+    def payments(self) -> _containers.RepeatedCompositeFieldContainer[Global___IncomingPayment]:
+        """at most 200"""
+
+    def __init__(
+        self,
+        *,
+        payments: _abc.Iterable[Global___IncomingPayment] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_page_token", b"next_page_token", "payments", b"payments"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListIncomingPaymentsResponse: _TypeAlias = ListIncomingPaymentsResponse  # noqa: Y015
+
+@_typing.final
+class ProposeAllocationRequest(_message.Message):
+    """Proposes where money in the suspense account goes."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INCOMING_ID_FIELD_NUMBER: _builtins.int
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    incoming_id: _builtins.str
+    account_number: _builtins.int
+    """The customer, agent or business that gets it. 0 = back to the account that it came from, after staff have
+    returned the money to the sender.
+    """
+    reason: _builtins.str
+    """the evidence; 1 to 200 printable characters"""
+    def __init__(
+        self,
+        *,
+        incoming_id: _builtins.str = ...,
+        account_number: _builtins.int = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "incoming_id", b"incoming_id", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeAllocationRequest: _TypeAlias = ProposeAllocationRequest  # noqa: Y015
+
+@_typing.final
+class ProposeAllocationResponse(_message.Message):
+    """The proposal that a second approver must decide."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    proposal_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        proposal_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeAllocationResponse: _TypeAlias = ProposeAllocationResponse  # noqa: Y015

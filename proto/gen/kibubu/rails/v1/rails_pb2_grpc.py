@@ -51,6 +51,31 @@ class ConnectorServiceStub:
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesRequest.SerializeToString,
                 response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesResponse.FromString,
                 _registered_method=True)
+        self.ClaimLookups = channel.unary_unary(
+                '/kibubu.rails.v1.ConnectorService/ClaimLookups',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimLookupsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimLookupsResponse.FromString,
+                _registered_method=True)
+        self.AnswerLookups = channel.unary_unary(
+                '/kibubu.rails.v1.ConnectorService/AnswerLookups',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AnswerLookupsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AnswerLookupsResponse.FromString,
+                _registered_method=True)
+        self.FindCustomer = channel.unary_unary(
+                '/kibubu.rails.v1.ConnectorService/FindCustomer',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.FindCustomerRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.FindCustomerResponse.FromString,
+                _registered_method=True)
+        self.ReceivePayments = channel.unary_unary(
+                '/kibubu.rails.v1.ConnectorService/ReceivePayments',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsResponse.FromString,
+                _registered_method=True)
+        self.GetReceivedPayment = channel.unary_unary(
+                '/kibubu.rails.v1.ConnectorService/GetReceivedPayment',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetReceivedPaymentRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetReceivedPaymentResponse.FromString,
+                _registered_method=True)
 
 
 class ConnectorServiceServicer:
@@ -80,6 +105,41 @@ class ConnectorServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ClaimLookups(self, request, context):
+        """Returns the look-ups that payers are waiting for. If there are none, the call waits for up to one second.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AnswerLookups(self, request, context):
+        """Passes the partners' answers to the waiting payers. It writes nothing to the log.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FindCustomer(self, request, context):
+        """Returns the name of a customer whom a partner wants to pay, and whether that customer can be paid.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReceivePayments(self, request, context):
+        """Credits money that partners have sent, once for each reference. Repeat the call after an error.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetReceivedPayment(self, request, context):
+        """Returns the result of an earlier ReceivePayments, for a partner's status query.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ConnectorServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -97,6 +157,31 @@ def add_ConnectorServiceServicer_to_server(servicer, server):
                     servicer.RequestQueries,
                     request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesRequest.FromString,
                     response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesResponse.SerializeToString,
+            ),
+            'ClaimLookups': grpc.unary_unary_rpc_method_handler(
+                    servicer.ClaimLookups,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimLookupsRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimLookupsResponse.SerializeToString,
+            ),
+            'AnswerLookups': grpc.unary_unary_rpc_method_handler(
+                    servicer.AnswerLookups,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AnswerLookupsRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AnswerLookupsResponse.SerializeToString,
+            ),
+            'FindCustomer': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindCustomer,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.FindCustomerRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.FindCustomerResponse.SerializeToString,
+            ),
+            'ReceivePayments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReceivePayments,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsResponse.SerializeToString,
+            ),
+            'GetReceivedPayment': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetReceivedPayment,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetReceivedPaymentRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetReceivedPaymentResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -192,6 +277,350 @@ class ConnectorService:
             metadata,
             _registered_method=True)
 
+    @staticmethod
+    def ClaimLookups(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.ConnectorService/ClaimLookups',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimLookupsRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimLookupsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AnswerLookups(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.ConnectorService/AnswerLookups',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.AnswerLookupsRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.AnswerLookupsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindCustomer(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.ConnectorService/FindCustomer',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.FindCustomerRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.FindCustomerResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReceivePayments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.ConnectorService/ReceivePayments',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetReceivedPayment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.ConnectorService/GetReceivedPayment',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.GetReceivedPaymentRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.GetReceivedPaymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+
+class DestinationsServiceStub:
+    """Helps a payer to prepare a payment that leaves through a partner. PaymentsService.MakePayment then makes it.
+    """
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.ListInstitutions = channel.unary_unary(
+                '/kibubu.rails.v1.DestinationsService/ListInstitutions',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListInstitutionsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListInstitutionsResponse.FromString,
+                _registered_method=True)
+        self.QuoteOutgoingPayment = channel.unary_unary(
+                '/kibubu.rails.v1.DestinationsService/QuoteOutgoingPayment',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.QuoteOutgoingPaymentRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.QuoteOutgoingPaymentResponse.FromString,
+                _registered_method=True)
+        self.ListTokens = channel.unary_unary(
+                '/kibubu.rails.v1.DestinationsService/ListTokens',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListTokensRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListTokensResponse.FromString,
+                _registered_method=True)
+        self.GetBankAccount = channel.unary_unary(
+                '/kibubu.rails.v1.DestinationsService/GetBankAccount',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetBankAccountRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetBankAccountResponse.FromString,
+                _registered_method=True)
+
+
+class DestinationsServiceServicer:
+    """Helps a payer to prepare a payment that leaves through a partner. PaymentsService.MakePayment then makes it.
+    """
+
+    def ListInstitutions(self, request, context):
+        """Lists the billers, banks and other providers that can be paid now. Every node answers.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def QuoteOutgoingPayment(self, request, context):
+        """Quotes a payment like QuotePayment, and asks the partner for the recipient's name and the amount that arrives. It
+        takes up to five seconds. For two minutes, the same leader repeats its answer without asking the partner again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListTokens(self, request, context):
+        """Lists a customer's latest prepaid tokens. It needs no PIN, because that phone has already received them by SMS.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetBankAccount(self, request, context):
+        """Returns the bank account to which a business or an agent can settle its balance.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_DestinationsServiceServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'ListInstitutions': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListInstitutions,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListInstitutionsRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListInstitutionsResponse.SerializeToString,
+            ),
+            'QuoteOutgoingPayment': grpc.unary_unary_rpc_method_handler(
+                    servicer.QuoteOutgoingPayment,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.QuoteOutgoingPaymentRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.QuoteOutgoingPaymentResponse.SerializeToString,
+            ),
+            'ListTokens': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListTokens,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListTokensRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListTokensResponse.SerializeToString,
+            ),
+            'GetBankAccount': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetBankAccount,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetBankAccountRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetBankAccountResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'kibubu.rails.v1.DestinationsService', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('kibubu.rails.v1.DestinationsService', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class DestinationsService:
+    """Helps a payer to prepare a payment that leaves through a partner. PaymentsService.MakePayment then makes it.
+    """
+
+    @staticmethod
+    def ListInstitutions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.DestinationsService/ListInstitutions',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListInstitutionsRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListInstitutionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def QuoteOutgoingPayment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.DestinationsService/QuoteOutgoingPayment',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.QuoteOutgoingPaymentRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.QuoteOutgoingPaymentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListTokens(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.DestinationsService/ListTokens',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListTokensRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListTokensResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetBankAccount(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.DestinationsService/GetBankAccount',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.GetBankAccountRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.GetBankAccountResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
 
 class RailsServiceStub:
     """Shows outgoing payments to staff, and resolves those whose outcome is unknown.
@@ -222,6 +651,21 @@ class RailsServiceStub:
                 '/kibubu.rails.v1.RailsService/GetPartnerReport',
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetPartnerReportRequest.SerializeToString,
                 response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetPartnerReportResponse.FromString,
+                _registered_method=True)
+        self.ListIncomingPayments = channel.unary_unary(
+                '/kibubu.rails.v1.RailsService/ListIncomingPayments',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListIncomingPaymentsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListIncomingPaymentsResponse.FromString,
+                _registered_method=True)
+        self.ProposeAllocation = channel.unary_unary(
+                '/kibubu.rails.v1.RailsService/ProposeAllocation',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationResponse.FromString,
+                _registered_method=True)
+        self.ProposeBankAccount = channel.unary_unary(
+                '/kibubu.rails.v1.RailsService/ProposeBankAccount',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeBankAccountRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeBankAccountResponse.FromString,
                 _registered_method=True)
 
 
@@ -258,6 +702,27 @@ class RailsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListIncomingPayments(self, request, context):
+        """Returns one page of the payments that a partner sent on one day, or of those in the suspense account.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ProposeAllocation(self, request, context):
+        """Proposes to move an incoming payment out of the suspense account. A second approver decides.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ProposeBankAccount(self, request, context):
+        """Proposes to register, replace or remove the bank account of a business or an agent. A second approver decides.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RailsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -280,6 +745,21 @@ def add_RailsServiceServicer_to_server(servicer, server):
                     servicer.GetPartnerReport,
                     request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetPartnerReportRequest.FromString,
                     response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetPartnerReportResponse.SerializeToString,
+            ),
+            'ListIncomingPayments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListIncomingPayments,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListIncomingPaymentsRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListIncomingPaymentsResponse.SerializeToString,
+            ),
+            'ProposeAllocation': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeAllocation,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationResponse.SerializeToString,
+            ),
+            'ProposeBankAccount': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeBankAccount,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeBankAccountRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeBankAccountResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -391,6 +871,87 @@ class RailsService:
             '/kibubu.rails.v1.RailsService/GetPartnerReport',
             kibubu_dot_rails_dot_v1_dot_rails__pb2.GetPartnerReportRequest.SerializeToString,
             kibubu_dot_rails_dot_v1_dot_rails__pb2.GetPartnerReportResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListIncomingPayments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.RailsService/ListIncomingPayments',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListIncomingPaymentsRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListIncomingPaymentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeAllocation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.RailsService/ProposeAllocation',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeBankAccount(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.RailsService/ProposeBankAccount',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeBankAccountRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeBankAccountResponse.FromString,
             options,
             channel_credentials,
             insecure,

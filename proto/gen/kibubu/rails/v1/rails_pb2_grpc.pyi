@@ -43,6 +43,16 @@ class ConnectorServiceStub:
     """Records outcomes, and ends the leases. Reports are idempotent and need no lease, so repeat the call after an error."""
     RequestQueries: _grpc.UnaryUnaryMultiCallable[_rails_pb2.RequestQueriesRequest, _rails_pb2.RequestQueriesResponse]
     """Makes payments due for a status query, because a partner's callback named them. It writes nothing to the log."""
+    ClaimLookups: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ClaimLookupsRequest, _rails_pb2.ClaimLookupsResponse]
+    """Returns the look-ups that payers are waiting for. If there are none, the call waits for up to one second."""
+    AnswerLookups: _grpc.UnaryUnaryMultiCallable[_rails_pb2.AnswerLookupsRequest, _rails_pb2.AnswerLookupsResponse]
+    """Passes the partners' answers to the waiting payers. It writes nothing to the log."""
+    FindCustomer: _grpc.UnaryUnaryMultiCallable[_rails_pb2.FindCustomerRequest, _rails_pb2.FindCustomerResponse]
+    """Returns the name of a customer whom a partner wants to pay, and whether that customer can be paid."""
+    ReceivePayments: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ReceivePaymentsRequest, _rails_pb2.ReceivePaymentsResponse]
+    """Credits money that partners have sent, once for each reference. Repeat the call after an error."""
+    GetReceivedPayment: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetReceivedPaymentRequest, _rails_pb2.GetReceivedPaymentResponse]
+    """Returns the result of an earlier ReceivePayments, for a partner's status query."""
 
 @_typing.type_check_only
 class ConnectorServiceAsyncStub(ConnectorServiceStub):
@@ -59,6 +69,16 @@ class ConnectorServiceAsyncStub(ConnectorServiceStub):
     """Records outcomes, and ends the leases. Reports are idempotent and need no lease, so repeat the call after an error."""
     RequestQueries: _aio.UnaryUnaryMultiCallable[_rails_pb2.RequestQueriesRequest, _rails_pb2.RequestQueriesResponse]  # type: ignore[assignment]
     """Makes payments due for a status query, because a partner's callback named them. It writes nothing to the log."""
+    ClaimLookups: _aio.UnaryUnaryMultiCallable[_rails_pb2.ClaimLookupsRequest, _rails_pb2.ClaimLookupsResponse]  # type: ignore[assignment]
+    """Returns the look-ups that payers are waiting for. If there are none, the call waits for up to one second."""
+    AnswerLookups: _aio.UnaryUnaryMultiCallable[_rails_pb2.AnswerLookupsRequest, _rails_pb2.AnswerLookupsResponse]  # type: ignore[assignment]
+    """Passes the partners' answers to the waiting payers. It writes nothing to the log."""
+    FindCustomer: _aio.UnaryUnaryMultiCallable[_rails_pb2.FindCustomerRequest, _rails_pb2.FindCustomerResponse]  # type: ignore[assignment]
+    """Returns the name of a customer whom a partner wants to pay, and whether that customer can be paid."""
+    ReceivePayments: _aio.UnaryUnaryMultiCallable[_rails_pb2.ReceivePaymentsRequest, _rails_pb2.ReceivePaymentsResponse]  # type: ignore[assignment]
+    """Credits money that partners have sent, once for each reference. Repeat the call after an error."""
+    GetReceivedPayment: _aio.UnaryUnaryMultiCallable[_rails_pb2.GetReceivedPaymentRequest, _rails_pb2.GetReceivedPaymentResponse]  # type: ignore[assignment]
+    """Returns the result of an earlier ReceivePayments, for a partner's status query."""
 
 class ConnectorServiceServicer(metaclass=_abc_1.ABCMeta):
     """Hands outgoing payments to the connectors, which call the partners, and records the outcomes. Only the role
@@ -91,7 +111,120 @@ class ConnectorServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_rails_pb2.RequestQueriesResponse, _abc.Awaitable[_rails_pb2.RequestQueriesResponse]]:
         """Makes payments due for a status query, because a partner's callback named them. It writes nothing to the log."""
 
+    @_abc_1.abstractmethod
+    def ClaimLookups(
+        self,
+        request: _rails_pb2.ClaimLookupsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ClaimLookupsResponse, _abc.Awaitable[_rails_pb2.ClaimLookupsResponse]]:
+        """Returns the look-ups that payers are waiting for. If there are none, the call waits for up to one second."""
+
+    @_abc_1.abstractmethod
+    def AnswerLookups(
+        self,
+        request: _rails_pb2.AnswerLookupsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.AnswerLookupsResponse, _abc.Awaitable[_rails_pb2.AnswerLookupsResponse]]:
+        """Passes the partners' answers to the waiting payers. It writes nothing to the log."""
+
+    @_abc_1.abstractmethod
+    def FindCustomer(
+        self,
+        request: _rails_pb2.FindCustomerRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.FindCustomerResponse, _abc.Awaitable[_rails_pb2.FindCustomerResponse]]:
+        """Returns the name of a customer whom a partner wants to pay, and whether that customer can be paid."""
+
+    @_abc_1.abstractmethod
+    def ReceivePayments(
+        self,
+        request: _rails_pb2.ReceivePaymentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ReceivePaymentsResponse, _abc.Awaitable[_rails_pb2.ReceivePaymentsResponse]]:
+        """Credits money that partners have sent, once for each reference. Repeat the call after an error."""
+
+    @_abc_1.abstractmethod
+    def GetReceivedPayment(
+        self,
+        request: _rails_pb2.GetReceivedPaymentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.GetReceivedPaymentResponse, _abc.Awaitable[_rails_pb2.GetReceivedPaymentResponse]]:
+        """Returns the result of an earlier ReceivePayments, for a partner's status query."""
+
 def add_ConnectorServiceServicer_to_server(servicer: ConnectorServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
+class DestinationsServiceStub:
+    """Helps a payer to prepare a payment that leaves through a partner. PaymentsService.MakePayment then makes it."""
+
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> DestinationsServiceAsyncStub: ...
+    ListInstitutions: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ListInstitutionsRequest, _rails_pb2.ListInstitutionsResponse]
+    """Lists the billers, banks and other providers that can be paid now. Every node answers."""
+    QuoteOutgoingPayment: _grpc.UnaryUnaryMultiCallable[_rails_pb2.QuoteOutgoingPaymentRequest, _rails_pb2.QuoteOutgoingPaymentResponse]
+    """Quotes a payment like QuotePayment, and asks the partner for the recipient's name and the amount that arrives. It
+    takes up to five seconds. For two minutes, the same leader repeats its answer without asking the partner again.
+    """
+    ListTokens: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ListTokensRequest, _rails_pb2.ListTokensResponse]
+    """Lists a customer's latest prepaid tokens. It needs no PIN, because that phone has already received them by SMS."""
+    GetBankAccount: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetBankAccountRequest, _rails_pb2.GetBankAccountResponse]
+    """Returns the bank account to which a business or an agent can settle its balance."""
+
+@_typing.type_check_only
+class DestinationsServiceAsyncStub(DestinationsServiceStub):
+    """Helps a payer to prepare a payment that leaves through a partner. PaymentsService.MakePayment then makes it."""
+
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    ListInstitutions: _aio.UnaryUnaryMultiCallable[_rails_pb2.ListInstitutionsRequest, _rails_pb2.ListInstitutionsResponse]  # type: ignore[assignment]
+    """Lists the billers, banks and other providers that can be paid now. Every node answers."""
+    QuoteOutgoingPayment: _aio.UnaryUnaryMultiCallable[_rails_pb2.QuoteOutgoingPaymentRequest, _rails_pb2.QuoteOutgoingPaymentResponse]  # type: ignore[assignment]
+    """Quotes a payment like QuotePayment, and asks the partner for the recipient's name and the amount that arrives. It
+    takes up to five seconds. For two minutes, the same leader repeats its answer without asking the partner again.
+    """
+    ListTokens: _aio.UnaryUnaryMultiCallable[_rails_pb2.ListTokensRequest, _rails_pb2.ListTokensResponse]  # type: ignore[assignment]
+    """Lists a customer's latest prepaid tokens. It needs no PIN, because that phone has already received them by SMS."""
+    GetBankAccount: _aio.UnaryUnaryMultiCallable[_rails_pb2.GetBankAccountRequest, _rails_pb2.GetBankAccountResponse]  # type: ignore[assignment]
+    """Returns the bank account to which a business or an agent can settle its balance."""
+
+class DestinationsServiceServicer(metaclass=_abc_1.ABCMeta):
+    """Helps a payer to prepare a payment that leaves through a partner. PaymentsService.MakePayment then makes it."""
+
+    @_abc_1.abstractmethod
+    def ListInstitutions(
+        self,
+        request: _rails_pb2.ListInstitutionsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ListInstitutionsResponse, _abc.Awaitable[_rails_pb2.ListInstitutionsResponse]]:
+        """Lists the billers, banks and other providers that can be paid now. Every node answers."""
+
+    @_abc_1.abstractmethod
+    def QuoteOutgoingPayment(
+        self,
+        request: _rails_pb2.QuoteOutgoingPaymentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.QuoteOutgoingPaymentResponse, _abc.Awaitable[_rails_pb2.QuoteOutgoingPaymentResponse]]:
+        """Quotes a payment like QuotePayment, and asks the partner for the recipient's name and the amount that arrives. It
+        takes up to five seconds. For two minutes, the same leader repeats its answer without asking the partner again.
+        """
+
+    @_abc_1.abstractmethod
+    def ListTokens(
+        self,
+        request: _rails_pb2.ListTokensRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ListTokensResponse, _abc.Awaitable[_rails_pb2.ListTokensResponse]]:
+        """Lists a customer's latest prepaid tokens. It needs no PIN, because that phone has already received them by SMS."""
+
+    @_abc_1.abstractmethod
+    def GetBankAccount(
+        self,
+        request: _rails_pb2.GetBankAccountRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.GetBankAccountResponse, _abc.Awaitable[_rails_pb2.GetBankAccountResponse]]:
+        """Returns the bank account to which a business or an agent can settle its balance."""
+
+def add_DestinationsServiceServicer_to_server(servicer: DestinationsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class RailsServiceStub:
     """Shows outgoing payments to staff, and resolves those whose outcome is unknown."""
@@ -110,6 +243,12 @@ class RailsServiceStub:
     """
     GetPartnerReport: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetPartnerReportRequest, _rails_pb2.GetPartnerReportResponse]
     """Returns one page of a partner's payments of one day, for reconciliation with the partner's statement."""
+    ListIncomingPayments: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ListIncomingPaymentsRequest, _rails_pb2.ListIncomingPaymentsResponse]
+    """Returns one page of the payments that a partner sent on one day, or of those in the suspense account."""
+    ProposeAllocation: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ProposeAllocationRequest, _rails_pb2.ProposeAllocationResponse]
+    """Proposes to move an incoming payment out of the suspense account. A second approver decides."""
+    ProposeBankAccount: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ProposeBankAccountRequest, _rails_pb2.ProposeBankAccountResponse]
+    """Proposes to register, replace or remove the bank account of a business or an agent. A second approver decides."""
 
 @_typing.type_check_only
 class RailsServiceAsyncStub(RailsServiceStub):
@@ -126,6 +265,12 @@ class RailsServiceAsyncStub(RailsServiceStub):
     """
     GetPartnerReport: _aio.UnaryUnaryMultiCallable[_rails_pb2.GetPartnerReportRequest, _rails_pb2.GetPartnerReportResponse]  # type: ignore[assignment]
     """Returns one page of a partner's payments of one day, for reconciliation with the partner's statement."""
+    ListIncomingPayments: _aio.UnaryUnaryMultiCallable[_rails_pb2.ListIncomingPaymentsRequest, _rails_pb2.ListIncomingPaymentsResponse]  # type: ignore[assignment]
+    """Returns one page of the payments that a partner sent on one day, or of those in the suspense account."""
+    ProposeAllocation: _aio.UnaryUnaryMultiCallable[_rails_pb2.ProposeAllocationRequest, _rails_pb2.ProposeAllocationResponse]  # type: ignore[assignment]
+    """Proposes to move an incoming payment out of the suspense account. A second approver decides."""
+    ProposeBankAccount: _aio.UnaryUnaryMultiCallable[_rails_pb2.ProposeBankAccountRequest, _rails_pb2.ProposeBankAccountResponse]  # type: ignore[assignment]
+    """Proposes to register, replace or remove the bank account of a business or an agent. A second approver decides."""
 
 class RailsServiceServicer(metaclass=_abc_1.ABCMeta):
     """Shows outgoing payments to staff, and resolves those whose outcome is unknown."""
@@ -163,5 +308,29 @@ class RailsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_rails_pb2.GetPartnerReportResponse, _abc.Awaitable[_rails_pb2.GetPartnerReportResponse]]:
         """Returns one page of a partner's payments of one day, for reconciliation with the partner's statement."""
+
+    @_abc_1.abstractmethod
+    def ListIncomingPayments(
+        self,
+        request: _rails_pb2.ListIncomingPaymentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ListIncomingPaymentsResponse, _abc.Awaitable[_rails_pb2.ListIncomingPaymentsResponse]]:
+        """Returns one page of the payments that a partner sent on one day, or of those in the suspense account."""
+
+    @_abc_1.abstractmethod
+    def ProposeAllocation(
+        self,
+        request: _rails_pb2.ProposeAllocationRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ProposeAllocationResponse, _abc.Awaitable[_rails_pb2.ProposeAllocationResponse]]:
+        """Proposes to move an incoming payment out of the suspense account. A second approver decides."""
+
+    @_abc_1.abstractmethod
+    def ProposeBankAccount(
+        self,
+        request: _rails_pb2.ProposeBankAccountRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ProposeBankAccountResponse, _abc.Awaitable[_rails_pb2.ProposeBankAccountResponse]]:
+        """Proposes to register, replace or remove the bank account of a business or an agent. A second approver decides."""
 
 def add_RailsServiceServicer_to_server(servicer: RailsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
