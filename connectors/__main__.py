@@ -15,6 +15,7 @@ from kibubu.rails.v1.rails_pb2_grpc import ConnectorServiceStub
 from connectors.callbacks import callback_app
 from connectors.config import ConnectorConfig, load_config
 from connectors.connector import Connector
+from connectors.inbound import inbound_app
 from connectors.metrics import Metrics
 from connectors.partner import Partner
 from connectors.serving import serving
@@ -30,14 +31,17 @@ async def serve(config: ConnectorConfig, metrics: Metrics) -> None:
     leader.skip_older_nodes()
 
     async def call_leader(method: str, request: Any) -> Any:
-        is_claim = method == "ClaimPayments"  # A slow claim must not be abandoned for another node.
+        is_claim = method.startswith("Claim")  # A slow claim must not be abandoned for another node.
         return await leader.call(ConnectorServiceStub, method, request, LEADER_DEADLINE_S, waits=is_claim)
 
     async with AsyncExitStack() as stack:
         stack.push_async_callback(leader.close)
-        partners = [Partner(name, table, make, metrics) for name, (table, make) in config.partners.items()]
+        partners = [Partner(name, one, call_leader, metrics) for name, one in config.partners.items()]
         for partner in partners:
             stack.push_async_callback(partner.close)
+            if listener := config.partners[partner.name].listener:
+                app = inbound_app(partner, listener, metrics)
+                await stack.enter_async_context(serving(app, listener.address, listener.tls))
         connector = Connector(call_leader, partners)
         if config.callbacks_address is not None:
             await stack.enter_async_context(serving(callback_app(connector, metrics), config.callbacks_address))

@@ -5,15 +5,22 @@ An adapter never sends a payment itself. It builds the request and reads the ans
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+import ssl
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Protocol
+from typing import Annotated, ClassVar
 
+from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Meta, Struct
 from yarl import URL
 
+from connectors.leader_link import LeaderLink
+from connectors.partner_tls import Inbound, Listener, OutboundTls
 from connectors.provider_http import Answer, NotSentError, ProviderHttp, Request
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
@@ -23,36 +30,74 @@ from kibubu_process.settings import between, secret_in
 CONCURRENCY_MAX = 1_000
 # A send starts within its lease of 60 s, and staff may refund after 120 s. The call must have ended by then.
 TIMEOUT_S_MAX = 45
+TEXT_LENGTH_MAX = 200  # of a provider's message or reference; keeps a batch of reports small
+TOKENS_MAX = 4
+_DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,10})?")
 
 
 class Result(Struct, frozen=True):
-    """What one send or query established."""
+    """What one send, query or authenticated callback established."""
 
     outcome: pb.Outcome.ValueType
     detail: str = ""
     provider_reference: str = ""
     is_fault: bool = False  # The provider or our account is out of order, so other payments would fail too.
+    tokens: tuple[str, ...] = ()
+    units: str = ""
+    discount_minor: int = 0
+
+    def report(self, payment_id: bytes, partner: str = "") -> pb.Report:
+        return pb.Report(
+            payment_id=payment_id, partner=partner, outcome=self.outcome, detail=self.detail[:TEXT_LENGTH_MAX],
+            provider_reference=self.provider_reference[:TEXT_LENGTH_MAX], units=self.units[:TEXT_LENGTH_MAX],
+            tokens=[token[:TEXT_LENGTH_MAX] for token in self.tokens[:TOKENS_MAX]], discount_minor=self.discount_minor,
+        )  # fmt: skip
 
 
 def unknown(detail: str) -> Result:
     return Result(pb.OUTCOME_UNKNOWN, detail, is_fault=True)
 
 
-class Adapter(Protocol):
+class Adapter(ABC):
+    deliveries: ClassVar[frozenset[str]]  # the fields of `Claim.delivery` that it handles, such as "bill"
+    callback_reply: ClassVar[bytes] = b""  # the JSON that acknowledges an unauthenticated callback
+    request_bytes_max: ClassVar[int] = 64 * 1_024  # of a request to `routes`
+
+    @abstractmethod
     async def prepare_send(self, claim: pb.Claim) -> Request:
         """Return the request that delivers the payment. Calls made here must move no money. Raises a ProviderError."""
 
-    def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
-        """Interpret the answer to that request. The result is FAILED only if the answer rules out a delivery."""
+    @abstractmethod
+    async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
+        """Interpret the answer to that request. The result is FAILED only if the answer rules out a delivery.
 
+        It may wait for a callback. After the partner's `timeout_s` it is cancelled, and the outcome is unknown.
+        """
+
+    def end_send(self, claim: pb.Claim) -> None:  # noqa: B027 (optional)
+        """Release what `prepare_send` set up. It is called after every send, however that ended."""
+
+    @abstractmethod
     async def query(self, claim: pb.Claim) -> Result:
         """Ask for the payment's status. "Not found" is UNKNOWN. Raises a ProviderError."""
 
+    async def look_up(self, claim: pb.Claim) -> pb.LookupAnswer:
+        """Ask who holds the destination, without moving money. It is cancelled when late. Raises a ProviderError."""
+        raise NotSentError("this adapter has no look-up")
+
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
-        """Return the payment that a callback names. The status in a callback is never used."""
+        """Return the payment that an unauthenticated callback names. The status in such a callback is never used."""
+        return None
+
+    def routes(self) -> Sequence[web.RouteDef]:
+        """Return the handlers for the partner's listener. A KibubuError in a handler becomes HTTP 503."""
+        return ()
+
+    async def close(self) -> None:  # noqa: B027 (optional)
+        """End the adapter's background tasks."""
 
 
-MakeAdapter = Callable[[ProviderHttp], Adapter]
+MakeAdapter = Callable[[ProviderHttp, LeaderLink], Adapter]
 
 
 def _check_url(text: str) -> None:
@@ -70,9 +115,45 @@ BaseUrl = Annotated[
 class PartnerTable(Table, frozen=True, kw_only=True, forbid_unknown_fields=True):
     url: Annotated[BaseUrl, "The base URL of the provider's API."]
     concurrency: Annotated[
-        int, between(1, CONCURRENCY_MAX), "The maximum number of sends in flight. Queries get a quarter as many."
+        int,
+        between(1, CONCURRENCY_MAX),
+        "The maximum number of sends, and of look-ups, in flight. Queries get a quarter.",
     ] = 50
     timeout_s: Annotated[int, between(1, TIMEOUT_S_MAX), "The time allowed for one call to the provider."] = 20
+    tls: OutboundTls = OutboundTls()
+
+    def load(self, key: str) -> MakeAdapter:
+        """Read the adapter's secrets. `key` is the table's name, for messages. Raises ConfigError."""
+        raise NotImplementedError
+
+    def listener(self, key: str) -> Listener | None:
+        return None
+
+
+class ListeningTable(PartnerTable, frozen=True, kw_only=True):
+    """The settings of a partner that also calls us."""
+
+    # True if the adapter verifies a signature on each request, so that a listener on loopback needs no TLS.
+    allows_plain: ClassVar[bool] = False
+    inbound: Inbound = Inbound()
+
+    def listener(self, key: str) -> Listener | None:
+        return self.inbound.load(f"{key}.inbound", allows_plain=self.allows_plain)
+
+
+@dataclass(frozen=True, slots=True)
+class PartnerConfig:
+    """A partner's settings, with its files read."""
+
+    table: PartnerTable
+    make_adapter: MakeAdapter
+    tls: ssl.SSLContext | None = None
+    listener: Listener | None = None
+
+    @classmethod
+    def load(cls, name: str, table: PartnerTable) -> PartnerConfig:
+        key = f"partners.{name}"
+        return cls(table, table.load(key), table.tls.load(f"{key}.tls"), table.listener(key))
 
 
 def text_secret(file: Path, key: str) -> str:
@@ -88,3 +169,11 @@ def amount_of(claim: pb.Claim) -> Decimal:
     if claim.currency not in CURRENCIES:
         raise NotSentError(f"this connector does not support the currency {claim.currency}")
     return Decimal(claim.amount_minor).scaleb(-CURRENCIES[claim.currency].exponent)
+
+
+def minor_of(text: str, currency: str, *, rounds_down: bool = False) -> int | None:
+    """Return a decimal amount in minor units, or None if it is malformed, too precise or in an unknown currency."""
+    if currency not in CURRENCIES or not _DECIMAL.fullmatch(text):
+        return None
+    amount = Decimal(text).scaleb(CURRENCIES[currency].exponent)
+    return int(amount) if rounds_down or amount == int(amount) else None

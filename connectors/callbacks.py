@@ -6,9 +6,9 @@ import asyncio
 
 from aiohttp import web
 
+from connectors.adapter import TEXT_LENGTH_MAX
 from connectors.connector import Connector
 from connectors.metrics import Metrics
-from connectors.partner import TEXT_LENGTH_MAX
 
 CALLBACK_BYTES_MAX = 16 * 1_024
 READ_S_MAX = 10.0
@@ -29,7 +29,9 @@ def callback_app(connector: Connector, metrics: Metrics) -> web.Application:
         query.partner = partner.name
         is_queued = connector.note_callback(query)
         metrics.callbacks.labels(partner.name, "queued" if is_queued else "overloaded").inc()
-        return web.Response(status=200 if is_queued else 503)
+        if not is_queued:
+            return web.Response(status=503)
+        return web.Response(body=partner.adapter.callback_reply, content_type="application/json")
 
     app = web.Application(client_max_size=CALLBACK_BYTES_MAX)
     app.router.add_post("/callbacks/{partner}", receive)

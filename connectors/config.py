@@ -10,7 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from connectors.adapter import MakeAdapter, PartnerTable
+from connectors.adapter import PartnerConfig
 from connectors.adapters.africastalking import AfricasTalkingTable
 from connectors.adapters.reloadly import ReloadlyTable
 from kibubu_client import TlsFiles
@@ -46,7 +46,7 @@ class ConnectorConfig:
     callbacks_address: tuple[str, int] | None
     tls: TlsFiles
     nodes: tuple[str, ...]
-    partners: Mapping[str, tuple[PartnerTable, MakeAdapter]]
+    partners: Mapping[str, PartnerConfig]
 
 
 def load_config(path: Path) -> ConnectorConfig:
@@ -60,5 +60,5 @@ def load_config(path: Path) -> ConnectorConfig:
             callbacks_address=host_and_port(file.listen.callbacks) if file.listen.callbacks else None,
             tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
             nodes=file.nodes,
-            partners={name: (table, table.load(f"partners.{name}")) for name, table in file.partners.items()},
+            partners={name: PartnerConfig.load(name, table) for name, table in file.partners.items()},
         )

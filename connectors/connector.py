@@ -8,23 +8,20 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from itertools import islice
-from typing import Any
 
 from kibubu.rails.v1 import rails_pb2 as pb
 
+from connectors.leader_link import BATCH_MAX, Batcher, CallLeader
 from connectors.partner import Partner
 from kibubu_client.errors import KibubuError
 
-BATCH_MAX = 200  # the leader's limit for one call
 NAMED_MAX = 2_000  # payments that callbacks have named and the leader has not yet received
 POLL_S = 0.1
 PAUSE_S = 1.0  # after the leader could not be reached
 STOP_GRACE_S = 30.0
 _log = logging.getLogger("kibubu.connectors")
-
-CallLeader = Callable[[str, Any], Awaitable[Any]]  # takes a method of ConnectorService and its request
 
 
 class Connector:
@@ -33,14 +30,17 @@ class Connector:
     ) -> None:
         self._call_leader, self._clock = call_leader, clock
         self.partners = {partner.name: partner for partner in partners}
-        self.calls: set[asyncio.Task[None]] = set()  # the sends and queries that are running
+        self.calls: set[asyncio.Task[None]] = set()  # the sends, queries and look-ups that are running
         self._unreported: list[tuple[pb.Claim, pb.Report]] = []
         self._named: dict[bytes, pb.QueryRequest] = {}  # by content, so that repeated callbacks count once
         self._is_claiming = self._is_stopping = False
+        self._with_lookups = [partner.name for partner in partners if partner.adapter.deliveries != {"airtime"}]
+        self._answers = Batcher(self._send_answers)
 
     async def run(self) -> None:
         """Work until cancelled. Then finish the claimed payments, because an abandoned send may need review."""
-        loops = [asyncio.create_task(_repeat(step)) for step in (self.claim, self.report, self.request_queries)]
+        steps = (self.claim, self.report, self.request_queries, self.claim_lookups)
+        loops = [asyncio.create_task(_repeat(step)) for step in steps]
         try:
             ended, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
             ended.pop().result()  # A loop ends only with an unexpected error.
@@ -52,6 +52,7 @@ class Connector:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+            await self._answers.close()
 
     async def claim(self) -> bool:
         """Claim as much as can start at once, and start it. Return whether there was any work."""
@@ -66,10 +67,34 @@ class Connector:
         claims = [claim for claim in response.claims if claim.action in (pb.ACTION_SEND, pb.ACTION_QUERY)]
         for claim in claims:
             self.partners[claim.partner].in_flight[claim.action] += 1
-            task = asyncio.create_task(self._carry_out(claim, start_s + claim.lease_ms / 1_000))
-            self.calls.add(task)
-            task.add_done_callback(self.calls.discard)
+            self._start(self._carry_out(claim, start_s + claim.lease_ms / 1_000))
         return bool(claims)
+
+    def _start(self, call: Coroutine[None, None, None]) -> None:
+        task = asyncio.create_task(call)
+        self.calls.add(task)
+        task.add_done_callback(self.calls.discard)
+
+    async def claim_lookups(self) -> bool:
+        """Wait for look-ups, and start them. Return whether to call again at once."""
+        if self._is_stopping or not self._with_lookups:
+            return False
+        start_s = self._clock()
+        response = await self._call_leader("ClaimLookups", pb.ClaimLookupsRequest(partners=self._with_lookups))
+        for lookup in response.lookups:
+            self._start(self._look_up(lookup))
+        return bool(response.lookups) or self._clock() - start_s >= POLL_S
+
+    async def _look_up(self, lookup: pb.Lookup) -> None:
+        answer = await self.partners[lookup.payment.partner].look_up(lookup)
+        try:
+            await self._answers.submit(answer)
+        except KibubuError as error:
+            _log.warning("the answer to a look-up did not reach the leader: %s", error)
+
+    async def _send_answers(self, answers: list[pb.LookupAnswer]) -> list[None]:
+        await self._call_leader("AnswerLookups", pb.AnswerLookupsRequest(answers=answers))
+        return [None] * len(answers)
 
     async def _carry_out(self, claim: pb.Claim, lease_end_s: float) -> None:
         report = await self.partners[claim.partner].carry_out(claim, lease_end_s)

@@ -8,11 +8,11 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 class Metrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.results = Counter(
-            "kibubu_connector_results", "Sends and status queries, by outcome", ["partner", "action", "outcome"],
-            registry=registry,
+            "kibubu_connector_results", "Sends, status queries and look-ups, by outcome",
+            ["partner", "action", "outcome"], registry=registry,
         )  # fmt: skip
         self.seconds = Histogram(
-            "kibubu_connector_call_seconds", "Duration of a send or a status query", ["partner", "action"],
+            "kibubu_connector_call_seconds", "Duration of a send, query or look-up", ["partner", "action"],
             buckets=(0.1, 0.25, 0.5, 1, 2.5, 5, 10, 20, 45), registry=registry,
         )  # fmt: skip
         self.breaker_open = Gauge(
@@ -20,5 +20,5 @@ class Metrics:
             registry=registry,
         )  # fmt: skip
         self.callbacks = Counter(
-            "kibubu_connector_callbacks", "Providers' callbacks, by outcome", ["partner", "outcome"], registry=registry
+            "kibubu_connector_callbacks", "Partners' requests, by outcome", ["partner", "outcome"], registry=registry
         )

@@ -7,6 +7,7 @@ ProviderError
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Mapping
 from typing import TypeVar
 
@@ -62,13 +63,13 @@ def read_json(body: bytes, shape: type[Shape]) -> Shape | None:
 
 
 class ProviderHttp:
-    def __init__(self, url: URL, *, timeout_s: float) -> None:
+    def __init__(self, url: URL, *, timeout_s: float, tls: ssl.SSLContext | None = None) -> None:
         # A time-out while connecting proves that nothing was sent, so it must come before the total time-out.
         self._timeout = aiohttp.ClientTimeout(total=timeout_s, sock_connect=timeout_s / 2)
         self._session = open_session(
             url, {"Accept-Encoding": "identity"}, timeout_s=timeout_s,
             connections=0,  # The partner's concurrency limits them.
-            follows_proxy=not is_loopback(url.host or ""),
+            follows_proxy=not is_loopback(url.host or ""), tls=tls,
         )  # fmt: skip
 
     async def call(self, request: Request) -> Answer:

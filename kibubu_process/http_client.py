@@ -15,19 +15,20 @@ _IDLE_S = 5.0  # an idle connection is closed early, so that the server does not
 
 
 def open_session(
-    url: URL, headers: Mapping[str, str], *, timeout_s: float, connections: int, follows_proxy: bool
-) -> aiohttp.ClientSession:
+    url: URL, headers: Mapping[str, str], *, timeout_s: float, connections: int, follows_proxy: bool,
+    tls: ssl.SSLContext | None = None,
+) -> aiohttp.ClientSession:  # fmt: skip
     """A connection pool for requests to `url`. The timeout applies to connecting, and to each read."""
     return aiohttp.ClientSession(
         headers=headers,
         timeout=aiohttp.ClientTimeout(sock_connect=timeout_s, sock_read=timeout_s),
-        connector=aiohttp.TCPConnector(limit=connections, keepalive_timeout=_IDLE_S, ssl=_tls_context()),
+        connector=aiohttp.TCPConnector(limit=connections, keepalive_timeout=_IDLE_S, ssl=tls or tls_context()),
         cookie_jar=aiohttp.DummyCookieJar(),
         proxy=_proxy_for(url) if follows_proxy else None,
     )
 
 
-def _tls_context() -> ssl.SSLContext:
+def tls_context() -> ssl.SSLContext:
     """Trusts the certificate authorities of SSL_CERT_FILE, else those of SSL_CERT_DIR, else Mozilla's."""
     file, folder = os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR")
     if folder and not file:

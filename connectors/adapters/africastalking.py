@@ -15,7 +15,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Struct
 from yarl import URL
 
-from connectors.adapter import BaseUrl, MakeAdapter, PartnerTable, Result, amount_of, text_secret, unknown
+from connectors.adapter import Adapter, BaseUrl, MakeAdapter, PartnerTable, Result, amount_of, text_secret, unknown
 from connectors.provider_http import Answer, ProviderHttp, Request, read_json
 from kibubu_process.settings import FilePath, Text
 
@@ -34,7 +34,7 @@ class AfricasTalkingTable(PartnerTable, frozen=True, kw_only=True, tag="africast
 
     def load(self, key: str) -> MakeAdapter:
         api_key = text_secret(self.api_key_file, f"{key}.api_key_file")
-        return lambda http: AfricasTalking(http, self.url, self.username, api_key)
+        return lambda http, leader: AfricasTalking(http, self.url, self.username, api_key)
 
 
 class _Entry(Struct, rename="camel"):
@@ -53,7 +53,9 @@ class _Found(_Entry):
     data: _Entry | None = None
 
 
-class AfricasTalking:
+class AfricasTalking(Adapter):
+    deliveries = frozenset({"airtime"})
+
     def __init__(self, http: ProviderHttp, url: BaseUrl, username: str, api_key: str) -> None:
         self._http, self._url, self._username = http, URL(url), username
         self._headers = {"apiKey": api_key, "Accept": "application/json"}
@@ -65,7 +67,7 @@ class AfricasTalking:
         headers = {"Idempotency-Key": claim.payment_id.hex(), "Content-Type": "application/x-www-form-urlencoded"}
         return Request("POST", self._url / "version1/airtime/send", self._headers | headers, form.encode())
 
-    def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
+    async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
         if answer.status == HTTPStatus.UNAUTHORIZED:
             return Result(pb.OUTCOME_FAILED, "HTTP 401: the provider refused the API key", is_fault=True)
         sent = read_json(answer.body, _Sent) if answer.is_success else None

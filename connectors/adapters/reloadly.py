@@ -16,7 +16,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Meta, Struct
 from yarl import URL
 
-from connectors.adapter import BaseUrl, MakeAdapter, PartnerTable, Result, amount_of, text_secret, unknown
+from connectors.adapter import Adapter, BaseUrl, MakeAdapter, PartnerTable, Result, amount_of, text_secret, unknown
 from connectors.provider_http import Answer, NotSentError, ProviderHttp, Request, read_json
 from kibubu_client.phones import country_of, currency_of_phone
 from kibubu_process.settings import FilePath, Text
@@ -42,7 +42,7 @@ class ReloadlyTable(PartnerTable, frozen=True, kw_only=True, tag="reloadly"):
 
     def load(self, key: str) -> MakeAdapter:
         secret = text_secret(self.client_secret_file, f"{key}.client_secret_file")
-        return lambda http: Reloadly(http, self, secret)
+        return lambda http, leader: Reloadly(http, self, secret)
 
 
 class _Token(Struct):
@@ -76,7 +76,9 @@ class _Problem(Struct, rename="camel"):
     error_code: str
 
 
-class Reloadly:
+class Reloadly(Adapter):
+    deliveries = frozenset({"airtime"})
+
     def __init__(self, http: ProviderHttp, table: ReloadlyTable, secret: str) -> None:
         self._http, self._url = http, URL(table.url)
         login = {
@@ -105,7 +107,7 @@ class Reloadly:
         }
         return Request("POST", self._url / "topups", await self._headers() | _JSON, _encode(top_up))
 
-    def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
+    async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
         if answer.status == HTTPStatus.UNAUTHORIZED:
             self._renew_at_s = 0.0
             return Result(pb.OUTCOME_FAILED, "HTTP 401: the provider refused the access token", is_fault=True)

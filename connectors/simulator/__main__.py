@@ -17,7 +17,8 @@ from yarl import URL
 from connectors.adapter import text_secret
 from connectors.provider_http import ProviderError, ProviderHttp, Request
 from connectors.serving import serving
-from connectors.simulator.providers import NOTICE, Simulator
+from connectors.simulator.host import NOTICE, Provider, host_app
+from connectors.simulator.providers import Simulator
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import Address, FilePath, Listen, host_and_port
@@ -61,14 +62,16 @@ async def serve(file: SimulatorFile, secret: str) -> None:
         except ProviderError as error:
             _log.info("a callback was lost: %s", error)
 
-    simulator = Simulator(secret, post_callback)
+    providers: list[Provider] = [Simulator(secret, post_callback)]
     try:
-        async with serving(simulator.app(), host_and_port(file.listen.http)):
+        async with serving(host_app(providers), host_and_port(file.listen.http)):
             _log.warning(NOTICE)
             while True:
                 await asyncio.sleep(STEP_S)
-                await simulator.advance()
+                await asyncio.gather(*(provider.advance() for provider in providers))
     finally:
+        for provider in providers:
+            await provider.close()
         await http.close()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import secrets
 from collections.abc import Awaitable, Callable
@@ -12,21 +11,20 @@ from typing import Any
 from urllib.parse import urlencode
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
+from connectors.simulator.host import LISTED_MAX, NOTICE, Provider
 from connectors.simulator.network import Fate, Network, Reply, Script, Status, TopUp, demo_script
 
 AFRICAS_TALKING, RELOADLY = "africastalking", "reloadly"
-NOTICE = "This is Kibubu's simulator of airtime providers. It delivers no real airtime."
-LISTED_MAX = 100
 _AFRICAS_TALKING_STATUSES = {Status.PENDING: "Sent", Status.DELIVERED: "Success", Status.FAILED: "Failed"}
 _RELOADLY_STATUSES = {
     Status.PENDING: "PROCESSING", Status.DELIVERED: "SUCCESSFUL", Status.FAILED: "FAILED", Status.REVERSED: "REFUNDED",
 }  # fmt: skip
 _OPERATOR_ID = 1
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
-class Simulator:
+class Simulator(Provider):
     def __init__(
         self, secret: str, post_callback: Callable[[str, bytes], Awaitable[None]], script: Script = demo_script
     ) -> None:
@@ -36,10 +34,8 @@ class Simulator:
         self.token = secrets.token_hex(16)
         self._secret, self._post_callback = secret, post_callback
 
-    def app(self) -> web.Application:
-        app = web.Application(middlewares=[self._check])
-        app.add_routes([
-            web.get("/", self._overview),
+    def routes(self) -> list[web.RouteDef]:
+        routes = [
             web.post(f"/{AFRICAS_TALKING}/version1/airtime/send", self._send),
             web.get(f"/{AFRICAS_TALKING}/query/transaction/find", self._find),
             web.post("/reloadly-auth/oauth/token", self._log_in),
@@ -47,28 +43,28 @@ class Simulator:
             web.post(f"/{RELOADLY}/topups", self._top_up),
             web.get(f"/{RELOADLY}/topups/reports/transactions", self._search),
             web.get(f"/{RELOADLY}/topups/{{number}}/status", self._status),
-        ])  # fmt: skip
-        return app
+        ]
+        return [web.route(one.method, one.path, self._checked(one.handler)) for one in routes]
 
     async def advance(self) -> None:
         """Let the network take one step, and send a callback for each change."""
         for top_up in self.network.advance():
             await self._post_callback(top_up.provider, callback_body(top_up))
 
-    @web.middleware
-    async def _check(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
-        provider = request.path.split("/")[1]
-        if provider == AFRICAS_TALKING and request.headers.get("apiKey") != self._secret:
-            return web.Response(status=401, text="The API key is wrong.")
-        if provider == RELOADLY and request.headers.get("Authorization") != f"Bearer {self.token}":
-            return _problem(401, "TOKEN_EXPIRED")
-        with contextlib.suppress(ValueError, LookupError, TypeError, ArithmeticError, AttributeError):
-            return await handler(request)
-        return _problem(400, "INVALID_INPUT_PROVIDED")
+    def overview(self) -> dict[str, Any]:
+        return {"top_ups": [asdict(one) for one in [*self.network.top_ups.values()][-LISTED_MAX:]]}
 
-    async def _overview(self, request: web.Request) -> web.Response:
-        newest = [*self.network.top_ups.values()][-LISTED_MAX:]
-        return web.json_response({"notice": NOTICE, "top_ups": [asdict(one) for one in newest]})
+    def _checked(self, handler: Any) -> Handler:
+        async def check(request: web.Request) -> web.StreamResponse:
+            provider = request.path.split("/")[1]
+            if provider == AFRICAS_TALKING and request.headers.get("apiKey") != self._secret:
+                return web.Response(status=401, text="The API key is wrong.")
+            if provider == RELOADLY and request.headers.get("Authorization") != f"Bearer {self.token}":
+                return _problem(401, "TOKEN_EXPIRED")
+            response: web.StreamResponse = await handler(request)
+            return response
+
+        return check
 
     async def _take(
         self, request: web.Request, provider: str, key: str, msisdn: str, amount: str,

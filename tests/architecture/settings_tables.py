@@ -77,8 +77,12 @@ def rows_of(table: type[Table], prefix: str = "") -> Iterator[Row]:
 
 def _rows_of_kinds(kinds: dict[str, type[Table]], key: str, meaning: str) -> Iterator[Row]:
     yield Row(f"{key}.kind", f"one of {', '.join(kinds)}", "required", meaning)
+    kinds_of: dict[Row, list[str]] = {}
     for kind, one in kinds.items():
-        yield from (row._replace(meaning=f"{kind}: {row.meaning}") for row in rows_of(one, f"{key}."))
+        for row in rows_of(one, f"{key}."):
+            kinds_of.setdefault(row, []).append(kind)
+    for row, names in kinds_of.items():
+        yield row if len(names) == len(kinds) else row._replace(meaning=f"{', '.join(names)}: {row.meaning}")
 
 
 def _default(field: FieldInfo) -> str:

@@ -7,6 +7,7 @@ import tomllib
 from collections.abc import Callable
 from dataclasses import fields
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -23,7 +24,7 @@ from node.service.config_file import EdgeAllowance, Rules
 from node.service.fraud.rules import FraudRules
 from node.service.rpc.edge_limits import EdgeLimits
 from tests.architecture.pages import DOCS
-from tests.architecture.settings_tables import DECLARED, rows_of, with_fresh_tables
+from tests.architecture.settings_tables import DECLARED, Row, rows_of, with_fresh_tables
 
 PAGE = (DOCS / "reference" / "configuration.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"```toml\n# ([\w.]+)\n(.*?)```", PAGE, re.DOTALL))
@@ -47,6 +48,15 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
+def _example_for(process: str, row: Row, content: dict[str, Any]) -> str:
+    """Return the name of the example's table that has this setting. The example has a partner of each kind."""
+    if process != "connectors":
+        return "hubtel"
+    names = {table["kind"]: name for name, table in content["partners"].items()}
+    kinds, has_kinds, _ = row.meaning.partition(": ")
+    return names[kinds.split(", ")[0]] if has_kinds and "NAME" in row.key else names["reloadly"]
+
+
 def test_every_process_has_its_file() -> None:
     assert sorted(FILES) == sorted(READERS) == sorted(DECLARED)
 
@@ -68,7 +78,7 @@ def test_writing_the_defaults_that_are_shown_changes_nothing(
     file.write_text(FILES[process], encoding="utf-8")
     for row in rows_of(DECLARED[process]):
         if row.default.startswith("`"):
-            *parents, name = row.key.replace("NAME", "reloadly" if process == "connectors" else "hubtel").split(".")
+            *parents, name = row.key.replace("NAME", _example_for(process, row, content)).split(".")
             table = content
             for parent in parents:
                 table = table.setdefault(parent, {})

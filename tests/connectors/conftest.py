@@ -14,6 +14,6 @@ from tests.service.one_node import OneNode
 @pytest.fixture
 async def rig(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rig]:  # noqa: F811
     # The tests use plain HTTP, and loading all certificate authorities at each restart would take most of their time.
-    monkeypatch.setattr(http_client, "_tls_context", lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    monkeypatch.setattr(http_client, "tls_context", lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     async with running(node) as made:
         yield made

@@ -10,6 +10,7 @@ from typing import Any
 from prometheus_client import CollectorRegistry
 from yarl import URL
 
+from connectors.adapter import PartnerConfig
 from connectors.adapters.africastalking import AfricasTalking, AfricasTalkingTable
 from connectors.adapters.reloadly import Reloadly, ReloadlyTable
 from connectors.callbacks import callback_app
@@ -18,6 +19,7 @@ from connectors.metrics import Metrics
 from connectors.partner import Partner
 from connectors.provider_http import ProviderHttp, Request
 from connectors.serving import serving
+from connectors.simulator.host import host_app
 from connectors.simulator.providers import AFRICAS_TALKING, RELOADLY, Simulator
 from kibubu_client.errors import NotAppliedError, UnknownOutcomeError
 from tests.service.one_node import OneNode
@@ -56,10 +58,11 @@ class Rig:
             url=self.urls[RELOADLY], auth_url=self.urls["reloadly-auth"], client_id="c", client_secret_file=None,
             **common,
         )  # fmt: skip
-        partners = [
-            Partner("alpha", first, lambda http: AfricasTalking(http, first.url, "u", secret), metrics, self.clock),
-            Partner("beta", second, lambda http: Reloadly(http, second, secret), metrics, self.clock),
-        ]
+        configs = {
+            "alpha": PartnerConfig(first, lambda http, _: AfricasTalking(http, first.url, "u", secret)),
+            "beta": PartnerConfig(second, lambda http, _: Reloadly(http, second, secret)),
+        }
+        partners = [Partner(name, one, self._call_leader, metrics, self.clock) for name, one in configs.items()]
         self.connector = Connector(self._call_leader, partners, self.clock)
         port = await self.process.enter_async_context(serving(callback_app(self.connector, metrics), LOOPBACK))
         self._callbacks_url = URL(f"http://127.0.0.1:{port}/callbacks")
@@ -109,7 +112,7 @@ class Rig:
 @asynccontextmanager
 async def running(node: OneNode) -> AsyncIterator[Rig]:
     rig = Rig(node)
-    async with serving(rig.simulator.app(), LOOPBACK) as port, rig.process:
+    async with serving(host_app([rig.simulator]), LOOPBACK) as port, rig.process:
         rig.urls = {name: f"http://127.0.0.1:{port}/{name}" for name in (*PARTNER_OF, "reloadly-auth")}
         await rig.restart()
         yield rig

@@ -21,12 +21,25 @@ SECOND = reloadly.Reloadly(
     None, reloadly.ReloadlyTable(url=URL, auth_url=URL, client_id="id", client_secret_file=None), "secret"
 )
 Reader = Callable[[pb.Claim, Answer], Result]
+
+
+def at_once(read_send: Any) -> Reader:
+    """Make a plain function of a method that never has to wait."""
+
+    def read(claim: pb.Claim, answer: Answer) -> Result:
+        with pytest.raises(StopIteration) as ended:
+            read_send(claim, answer).send(None)
+        return ended.value.value
+
+    return read
+
+
 ENTRY = {"phoneNumber": "+254712000001", "status": "Sent", "requestId": "7", "errorMessage": "None"}
 TRANSACTION = {"transactionId": 7, "customIdentifier": OURS, "status": "SUCCESSFUL"}
 SAMPLES: dict[str, tuple[Reader, Any]] = {
-    "africastalking send": (FIRST.read_send, {"errorMessage": "None", "numSent": 1, "responses": [ENTRY]}),
+    "africastalking send": (at_once(FIRST.read_send), {"errorMessage": "None", "numSent": 1, "responses": [ENTRY]}),
     "africastalking status": (africastalking.read_status, {"status": "Success", "data": ENTRY}),
-    "reloadly send": (SECOND.read_send, TRANSACTION | {"errorCode": None}),
+    "reloadly send": (at_once(SECOND.read_send), TRANSACTION | {"errorCode": None}),
     "reloadly status": (reloadly.read_status, {"status": "SUCCESSFUL", "transaction": TRANSACTION}),
     "reloadly search": (reloadly.read_search, {"content": [TRANSACTION]}),
 }
@@ -88,13 +101,13 @@ def test_any_callback_names_a_payment_or_nothing(adapter: Any, sample: Any) -> N
 @pytest.mark.parametrize(
     ("read", "body"),
     [
-        (FIRST.read_send, {"responses": [ENTRY | {"status": "Failed", "errorMessage": "Duplicate request"}]}),
-        (FIRST.read_send, {"responses": [ENTRY | {"status": "Failed", "phoneNumber": "+254712000002"}]}),
-        (FIRST.read_send, {"responses": [ENTRY | {"status": "Postponed"}]}),
+        (at_once(FIRST.read_send), {"responses": [ENTRY | {"status": "Failed", "errorMessage": "Duplicate request"}]}),
+        (at_once(FIRST.read_send), {"responses": [ENTRY | {"status": "Failed", "phoneNumber": "+254712000002"}]}),
+        (at_once(FIRST.read_send), {"responses": [ENTRY | {"status": "Postponed"}]}),
         (africastalking.read_status, {"status": "Failed", "errorMessage": "Not found"}),
         (africastalking.read_status, {"status": "Success", "data": {}}),
         (africastalking.read_status, {"status": "Success", "requestId": "8"}),
-        (SECOND.read_send, TRANSACTION | {"customIdentifier": "another"}),
+        (at_once(SECOND.read_send), TRANSACTION | {"customIdentifier": "another"}),
         (reloadly.read_search, {"content": [TRANSACTION | {"customIdentifier": None}]}),
         (reloadly.read_search, {"content": [TRANSACTION | {"status": "FAILED"}, TRANSACTION]}),
     ],

@@ -26,7 +26,7 @@ def layout(tmp_path: Path) -> Layout:
 
 def test_the_demo_calls_only_its_simulator(layout: Layout) -> None:
     partners = load_config(layout.config_file(CONNECTORS)).partners
-    assert [table.url for table, _ in partners.values()] == [f"http://127.0.0.1:23047/{name}" for name in partners]
+    assert [one.table.url for one in partners.values()] == [f"http://127.0.0.1:23047/{name}" for name in partners]
     assert simulator.load_config(layout.config_file(SIMULATOR)).file.listen.http == "127.0.0.1:23047"
     every = [address for name in layout.services for address in services.addresses(layout, name)]
     assert len(set(every)) == len(every) == len(layout.ports)

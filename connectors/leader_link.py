@@ -1,0 +1,101 @@
+"""Makes the calls to the leader that one partner's own requests cause. Concurrent calls are sent in batches."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Generic, TypeVar
+
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
+
+BATCH_MAX = 200  # the leader's limit for one call
+QUEUED_MAX = 5_000
+
+CallLeader = Callable[[str, Any], Awaitable[Any]]  # takes a method of ConnectorService and its request
+Item, Reply = TypeVar("Item"), TypeVar("Reply")
+
+
+class Batcher(Generic[Item, Reply]):
+    """Sends one batch at a time. Items that are submitted meanwhile form the next batch."""
+
+    def __init__(self, send: Callable[[list[Item]], Awaitable[Sequence[Reply]]]) -> None:
+        self._send = send
+        self._queued: list[tuple[Item, asyncio.Future[Reply]]] = []
+        self._sending: asyncio.Task[None] | None = None
+
+    async def submit(self, item: Item) -> Reply:
+        """Return the item's reply. Raises a KibubuError."""
+        if len(self._queued) >= QUEUED_MAX:
+            raise NotAppliedError(f"{QUEUED_MAX} requests are already queued for the leader")
+        reply: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        self._queued.append((item, reply))
+        if self._sending is None or self._sending.done():
+            self._sending = asyncio.create_task(self._send_all())
+        return await reply
+
+    async def _send_all(self) -> None:
+        while batch := self._queued[:BATCH_MAX]:
+            del self._queued[: len(batch)]
+            failure: KibubuError = UnknownOutcomeError("the call to the leader was interrupted")
+            try:
+                for (_, reply), value in zip(batch, await self._send([item for item, _ in batch]), strict=True):
+                    if not reply.done():  # The caller may have given up.
+                        reply.set_result(value)
+            except KibubuError as error:
+                failure = error
+            finally:
+                for _, reply in batch:
+                    if not reply.done():
+                        reply.set_exception(failure)
+
+    async def close(self) -> None:
+        for _, reply in self._queued:
+            reply.cancel()
+        if self._sending is not None:
+            self._sending.cancel()
+            await asyncio.gather(self._sending, return_exceptions=True)
+
+
+class LeaderLink:
+    """The leader, as one partner's adapter sees it. Every call carries that partner's name and no other.
+
+    Call it only for authenticated requests. Each method raises a KibubuError if the leader gave no result, and is safe
+    to repeat.
+    """
+
+    def __init__(self, partner: str, call_leader: CallLeader) -> None:
+        self._partner, self._call_leader = partner, call_leader
+        self._reports = Batcher(self._send_reports)
+        self._incoming = Batcher(self._send_incoming)
+
+    async def report(self, report: pb.Report) -> pb.State.ValueType:
+        """Record an outcome, and return the payment's state. It is unspecified if the partner has no such payment."""
+        report.partner = self._partner
+        return await self._reports.submit(report)
+
+    async def receive(self, incoming: pb.Incoming) -> pb.Received:
+        """Credit money that the partner has sent, once for each reference."""
+        incoming.partner = self._partner
+        return await self._incoming.submit(incoming)
+
+    async def get_received(self, reference: str) -> pb.Received:
+        request = pb.GetReceivedPaymentRequest(partner=self._partner, reference=reference)
+        received: pb.Received = (await self._call_leader("GetReceivedPayment", request)).result
+        return received
+
+    async def find_customer(self, msisdn: str, currency: str = "") -> pb.FindCustomerResponse:
+        request = pb.FindCustomerRequest(partner=self._partner, currency=currency, msisdn=msisdn)
+        customer: pb.FindCustomerResponse = await self._call_leader("FindCustomer", request)
+        return customer
+
+    async def _send_reports(self, reports: list[pb.Report]) -> list[pb.State.ValueType]:
+        return [*(await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(reports=reports))).states]
+
+    async def _send_incoming(self, payments: list[pb.Incoming]) -> list[pb.Received]:
+        return [*(await self._call_leader("ReceivePayments", pb.ReceivePaymentsRequest(payments=payments))).results]
+
+    async def close(self) -> None:
+        await self._reports.close()
+        await self._incoming.close()
