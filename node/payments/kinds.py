@@ -70,6 +70,7 @@ class KindTerms:
     waits: bool = False  # the money is reserved until a voucher is redeemed or a provider responds
     only_in_batch: bool = False  # allowed only as a row of a bulk batch with maker-checker approval
     reference_is_payment: bool = False  # the record's reference identifies a related payment
+    has_outside_party: bool = False  # a partner's account stands for the payer or the payee
 
     @property
     def is_reversible(self) -> bool:

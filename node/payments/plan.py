@@ -42,7 +42,7 @@ class Leg:
     debit: int
     credit: int
     amount_minor: int
-    code: TransferCode
+    code: int  # a TransferCode, or a raw transfer's code
     ledger: int
     timeout_s: int = 0  # if positive, reserve the funds for this long instead of moving them
     ends: int = 0  # the ID of the pending transfer that this leg ends

@@ -16,6 +16,7 @@ from node.service.operations.account_lookup import DELEGATIONS
 from node.service.operations.approvals import PAYOUT
 from node.service.payments import extensions
 from node.service.payments.long_references import REFERENCE_FINDERS
+from node.service.payments.outside import PARTY_FINDERS
 from node.service.product import Product, Setting
 from node.service.rpc import roles
 from node.service.settings import kinds as document_kinds
@@ -34,6 +35,8 @@ def _install(product: Product) -> Product:
             extensions.ORDER_MAKERS[terms.kind] = payment.make_order
         if payment.find_original is not None:
             extensions.ORIGINAL_FINDERS[terms.kind] = payment.find_original
+        if payment.find_outside_party is not None:
+            PARTY_FINDERS[terms.kind] = payment.find_outside_party
     for setting in product.settings:
         _install_setting(setting)
     roles.grant(product.permissions)

@@ -19,6 +19,7 @@ from node.service.operations.account_lookup import Delegation
 from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
 from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder
+from node.service.payments.outside import PartyFinder
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
@@ -61,6 +62,7 @@ class PaymentType(NamedTuple):
     make_order: OrderMaker | None = None  # None if the terms describe the payment in full
     variants: Sequence[KindTerms] = ()
     find_original: OriginalFinder | None = None
+    find_outside_party: PartyFinder | None = None
 
 
 class Setting(NamedTuple):

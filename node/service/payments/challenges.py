@@ -95,7 +95,7 @@ def without_second_guess(view: LedgerView, order: Order, now_ns: int) -> Order:
 
 def _receiver(view: LedgerView, order: Order) -> str:
     if order.terms.reference_is_payee:
-        return order.reference.decode()
+        return order.whole_reference or order.reference.decode()
     return view.parties.handle_of(order.payee_account, order.terms.payee_key)
 
 

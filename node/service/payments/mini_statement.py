@@ -16,6 +16,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.kinds import terms_of
 from node.service.limits import RECENT_WALK_MAX
 from node.service.payments.history import payment_id_of, reference_text
+from node.service.payments.outside import outside_party
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
@@ -73,6 +74,8 @@ def _line(view: LedgerView, account: int, moves: list[_Move]) -> payments_pb2.Re
 def _other(view: LedgerView, account: int, stored: StoredPayment) -> tuple[str, str]:
     """Return the counterparty's name and number, also for a payment that passes through an operator's account."""
     terms, sent = terms_of(int(stored.record["kind"]), int(stored.record["signer"])), view.past.paid_by(stored)
+    if (outside := outside_party(view.store, stored)) is not None:
+        return outside.name or outside.number, outside.number
     if sent is not stored and terms.hands_over_at_once:  # An agent redeemed a voucher.
         return reference_text(sent), reference_text(sent)
     if int(stored.record["payer_account"]) != account:

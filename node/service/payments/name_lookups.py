@@ -67,8 +67,17 @@ class NameLookups:
 
     async def record(self, payment: payments_pb2.Payment, admission: Admission) -> bool:
         """Count a further look-up on the leader, and return whether the name may be shown."""
+        return await self._record(*self._payer_and_number(payment), admission)
+
+    async def may_show(self, payer: int, number: str, admission: Admission) -> bool:
+        """Count a look-up of a name outside the ledger on the leader, and return whether the name may be shown."""
+        row = self._store.columns[payer]
+        is_free = not row[Column.FLAGS] & AccountFlag.PIN_LOCKED and self.is_free(payer, number, row.item(LAST_OUT))
+        return is_free or await self._record(payer, number, admission)
+
+    async def _record(self, payer: int, number: str, admission: Admission) -> bool:
         store, now_ns = self._store, self._time_ns()
-        payer, number = self._payer_and_number(payment)
+        currency = self._tariffs.currency_of(store.columns.item(payer, Column.LEDGER))
         if store.columns.item(payer, Column.FLAGS) & AccountFlag.PIN_LOCKED:
             return False
         paid = {debit.payee for debit in store.debits(payer, store.newest_move(payer)[1], RECENT_WALK_MAX)}
@@ -76,9 +85,9 @@ class NameLookups:
         unpaid = {
             one: at_ns
             for one, at_ns in transaction.read_or_empty(_LOOKUPS, payer).items()
-            if now_ns - at_ns < _DAY_NS and self._parties.customer(payment.currency, one) not in paid
+            if now_ns - at_ns < _DAY_NS and self._parties.customer(currency, one) not in paid
         }
-        if number in unpaid or self._parties.customer(payment.currency, number) in paid:
+        if number in unpaid or self._parties.customer(currency, number) in paid:
             return True
         is_customer = self._parties.kind_of(payer) == AccountKind.CUSTOMER
         if len(unpaid) >= (NAME_LOOKUPS_DAY_MAX if is_customer else NAME_LOOKUPS_OF_BUSINESS_DAY_MAX):

@@ -17,6 +17,7 @@ from node.ledger.statuses import Answer, PaymentStatus, Question
 from node.payments.kinds import KindTerms
 from node.payments.plan import Leg
 from node.payments.rates import Quote
+from node.service.payments.outside import OutsideParty
 
 OK = PaymentStatus.OK
 Incoming = tuple[payments_pb2.MakePaymentRequest, payments_pb2.Payment]  # Reading `.payment` again is slow.
@@ -46,6 +47,8 @@ class Promise(Struct, frozen=True, gc=False):
     voucher_secret: str = ""
     rate: str = ""  # The formatted exchange rate. It is set only for quotes.
     requester: tuple[str, str] = ("", "")  # The name and number of a business that requests the payment for the payee.
+    outside: OutsideParty | None = None
+    possible_minor: int = 0  # The nearest amount that the payee takes, if it does not take this one.
 
 
 class Signing(Struct, frozen=True, gc=False):

@@ -60,6 +60,9 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
     if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:
         add_request_kind(response, order)
         response.requester_name, response.requester_number = order.promise.requester
+    if (outside := order.promise.outside) is not None:
+        outside.add_to(response)
+        response.payee_number = outside.number
     if status is not OK:
         add_limit(response, view.store.columns[order.payer_account], view.store.tiers, now_ns)
         if possible_minor := _possible_minor(view, order, status, now_ns):
@@ -92,7 +95,7 @@ def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_n
         return 0
     tariff = view.tariffs.in_force(order.ledger, now_ns)
     table = tariff.tables.get(order.terms.priced_as or order.terms.kind) if tariff is not None else None
-    return table.nearest_minor(order.amount_minor) if table is not None else 0
+    return order.promise.possible_minor or (table.nearest_minor(order.amount_minor) if table is not None else 0)
 
 
 class FirstQuotes:

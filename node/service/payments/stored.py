@@ -11,13 +11,14 @@ from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.records import Records, TransferFlag, asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
-from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of
+from node.payments.kinds import BUSINESS_KEYS, KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.receipts import ParsedReceipt
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import id_of, original_of, reference_text
 from node.service.payments.long_references import whole_reference
 from node.service.payments.order import Order
+from node.service.payments.outside import outside_party
 from node.service.payments.repeats import RECORDED_AS, REPEATED
 from node.service.payments.stages.outcome import (
     Legs,
@@ -116,6 +117,8 @@ class StoredPayments:
                 last = stored.transfers[-1]
                 outcome.payee_amount_minor = int(last["amount_minor"])
                 outcome.payee_currency = BY_NUMBER[int(last["ledger"])].letters
+            if terms.has_outside_party and (outside := outside_party(self._store, stored)) is not None:
+                outside.add_to(outcome)
         status = REPEATED if int(record["status"]) == RECORDED_AS else PaymentStatus(int(record["status"]))
         judge_by_legs(
             outcome, status, Legs.of(stored.legs, stored.transfers, self._past),
@@ -188,6 +191,11 @@ class StoredPayments:
             reference="" if to_number else reference,
             original_payment_id=original,
         )
+        if (outside := outside_party(self._store, stored)) is not None:
+            payment.institution, payment.reference = outside.institution, outside.note
+            payment.payer = (
+                outside.number if outside.is_payer else self._parties.handle_of(payer_account, *BUSINESS_KEYS)
+            )
         outcome = self.outcome_in(stored)
         payment.payee_currency = outcome.payee_currency
         return payments_pb2.LookupPaymentResponse(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from typing import TypeVar, cast
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentStatus
@@ -18,6 +19,8 @@ from node.service.payments.repeats import Repeats
 from node.service.records.in_force import InForce
 from node.service.settings.key_ring import KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
+
+T = TypeVar("T")
 
 
 class LedgerView:
@@ -45,6 +48,13 @@ class LedgerView:
             letters: InForce(store, KIND, letters, lambda one: settings_from(one.body), NOTHING_OFFERED)
             for letters in CURRENCIES
         }
+        self._caches: dict[object, object] = {}
+
+    def cached(self, build: Callable[[LedgerStore], T]) -> T:
+        """Return this view's one instance of a product's cache, for code that has only the view."""
+        if build not in self._caches:
+            self._caches[build] = build(self.store)
+        return cast("T", self._caches[build])
 
     @property
     def pin_key(self) -> bytes:

@@ -24,6 +24,7 @@ import grpc
 from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2 as c
 from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.rails.v1 import rails_pb2
 from kibubu.screens.v1 import screens_pb2
 
 from kibubu_client.phones import normalised
@@ -255,6 +256,9 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     consents_pb2.EndConsentRequest: _msisdn,
     p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
     p.QuotePaymentsRequest: _of_payments,
+    rails_pb2.QuoteOutgoingPaymentRequest: lambda request: _of_payment(request.payment),
+    rails_pb2.ListTokensRequest: _msisdn,
+    rails_pb2.GetBankAccountRequest: lambda request: (str(request.account_number or request.msisdn),),
     screens_pb2.ReadRequest: _of_screens,
     p.ListReturnableRequest: _msisdn,
     p.ListStoppableRequest: _msisdn,

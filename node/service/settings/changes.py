@@ -15,10 +15,11 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger import tiers, usage
-from node.ledger.ruleset import RELATIONS, RETURNS_AND_NUMBERS
+from node.ledger.ruleset import RELATIONS, RETURNS_AND_NUMBERS, SAFEGUARDS
+from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import parse_tiers
 from node.payments.tariff_changes import Changes, compare_clocks, jumps, tariff_changes
-from node.payments.tariffs import Tariff, tariff_of
+from node.payments.tariffs import KIND_NAMES, Tariff, tariff_of
 from node.service.fraud import mode, thresholds
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud.rules import FraudRules, Listed, rules_of
@@ -85,6 +86,11 @@ class DocumentChanges:
                 "effective_date: a node still runs an older release, which would have no tariff for "
                 f"{tariff.currency} until {tariff.effective}; upgrade all nodes first, or load the "
                 "current tariff before this one"
+            )
+        newer = [KIND_NAMES[kind] for kind in (*tariff.tables, *tariff.commissions) if kind > PaymentKind.BULK_PAYOUT]
+        if newer and self.store.accounts_total and self.store.rules < SAFEGUARDS:
+            raise ValueError(
+                f"{newer[0]}: a node still runs an older release that cannot read this table; upgrade all nodes first"
             )
         first_ns = max(now_ns, _begins_ns(tariff))
         if first_ns - now_ns > _AHEAD_NS_MAX:

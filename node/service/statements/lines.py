@@ -16,6 +16,7 @@ from node.payments.kinds import KindTerms, terms_of
 from node.service.payments.history import PaymentHistory, receipt_text, reference_as_id
 from node.service.payments.long_references import whole_reference
 from node.service.payments.manual_debits import ManualReceipts
+from node.service.payments.outside import outside_party
 from node.service.statements.moves import Move
 from node.service.statements.names import Names, Party
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -104,6 +105,8 @@ class Lines:
             line.reference = self._reference(payment)
             words = WORDS.get(line.kind, _OF_TRANSFER)
             other = self._payee(payment) if pays else self._payer(payment)
+            if (outside := outside_party(self._store, payment)) is not None and outside.is_payer != pays:
+                line.reference, other = outside.note, self._names.of_outsider(outside)
         line.description = words[0 if pays else 1]
         line.other_name, line.other_number, line.other_number_is_former = other
 

@@ -8,6 +8,7 @@ from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import national
 from node.ledger.columns import AccountKind, Column
 from node.ledger.commands import FORMER, PHONE
+from node.service.payments.outside import OutsideParty
 from node.service.statements.style import StatementStyle
 from node.storage.books.ledger_store import LedgerStore
 
@@ -48,12 +49,24 @@ class Names:
         shown = self.phone(number, shorten=len({*present, *former}) > 1)
         return Party(_with_initials(profile.name) if self._style.shorten_names else profile.name, shown, is_former)
 
+    def of_outsider(self, party: OutsideParty) -> Party:
+        """Name somebody at a biller, a bank or another provider. A sender's details are shortened like a customer's."""
+        name, number = party.name, party.number
+        if party.is_payer:
+            name = _with_initials(name) if self._style.shorten_names else name
+            number = _masked(number) if number and self._style.shorten_numbers else number
+        return Party(", ".join(filter(None, (name, party.institution_name))), number)
+
     def phone(self, msisdn: str, *, shorten: bool = False) -> str:
         """Format a phone number in national form, such as 0712000002, or masked, such as 07*****002."""
         number = national(msisdn, self._currency)
         if not number or not (shorten or self._style.shorten_numbers):
             return number
-        return number[: -_HIDDEN_DIGITS - _LAST_DIGITS] + "*" * _HIDDEN_DIGITS + number[-_LAST_DIGITS:]
+        return _masked(number)
+
+
+def _masked(number: str) -> str:
+    return number[: -_HIDDEN_DIGITS - _LAST_DIGITS] + "*" * _HIDDEN_DIGITS + number[-_LAST_DIGITS:]
 
 
 def _with_initials(name: str) -> str:

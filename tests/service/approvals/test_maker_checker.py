@@ -19,7 +19,7 @@ from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
 from node.service.products.rails.engine import OutgoingEngine
-from node.service.products.rails.servicer import RailsServicer
+from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.actors import Actor, write_for

@@ -29,7 +29,9 @@ _STATUS_AND_FLAGS = 0xFFFF_FFFF  # in an outcome's first word
 _PLAIN_KINDS = [
     kind
     for kind, terms in KINDS.items()
-    if not (terms.reference_is_payment or terms.ends_abroad or kind == PaymentKind.PAY_REQUEST)
+    if not (
+        terms.reference_is_payment or terms.ends_abroad or terms.has_outside_party or kind == PaymentKind.PAY_REQUEST
+    )
 ]
 _IS_PLAIN_KIND = np.isin(np.arange(1 << 16), _PLAIN_KINDS)
 _NO_ID = bytes(16)

@@ -27,6 +27,7 @@ from node.service.outputs.feed.remaining_limit import can_send_minor
 from node.service.outputs.feed.shards import WHOLE, Shard
 from node.service.payments import manual_debits
 from node.service.payments.history import id_of
+from node.service.payments.outside import outside_party
 from node.service.payments.stops import number_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -266,12 +267,13 @@ class FeedReader:
             found.outcome.payee_name = self._view.parties.name_of(payee)
         got = stored.transfers[stored.transfers["credit_account"] == payee]
         is_return = int(stored.record["kind"]) in (PaymentKind.REVERSAL, PaymentKind.REFUND)
+        outside = outside_party(self._store, stored)
         return feed_pb2.PaymentEvent(
             payment=found.payment,
             outcome=found.outcome,
             payer_account=payer,
             payee_account=payee,
-            payer_name=self._view.parties.name_of(payer),
+            payer_name=outside.name if outside and outside.is_payer else self._view.parties.name_of(payer),
             payer_language=self._view.parties.language_of(payer),
             payee_msisdn=self._view.parties.handle_of(payee, "msisdn"),
             payee_language=self._view.parties.language_of(payee),

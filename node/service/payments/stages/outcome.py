@@ -90,6 +90,8 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
         outcome.commission_minor, outcome.payee_fee_minor = fee.commission_minor, fee.payee_fee_minor
     judge_by_legs(outcome, payment.status, legs, payment.legs, order.terms, order.payer_account, order.signer_account)
     add_details(outcome, order)
+    if order.promise.outside is not None:
+        order.promise.outside.add_to(outcome)
     add_question(outcome, risk.question)
     if payment.status is _STOPPABLE:
         add_stop_time(outcome, payment.stop_s)

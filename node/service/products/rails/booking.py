@@ -23,6 +23,7 @@ _ENDS = {
 }
 _RETURNED_AS = {
     TransferCode.AIRTIME: TransferCode.REVERSAL,
+    TransferCode.PRINCIPAL: TransferCode.REVERSAL,
     TransferCode.FEE: TransferCode.FEE_RETURNED,
     TransferCode.PAYEE_FEE: TransferCode.FEE_RETURNED,  # The payer paid it as part of the amount.
 }
@@ -40,7 +41,8 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
     payment = standing.payment
     stored = stored_of(view, payment)
     if standing.is_reserved:
-        return view.past.pack_end(stored, *_ENDS[standing.progress.state], TransferCode.PROVIDER_END)
+        end = view.past.pack_end(stored, *_ENDS[standing.progress.state], TransferCode.PROVIDER_END)
+        return end + _pack_discount(view, standing, int(stored.record["ledger"]))
     attempt, refund = find_refund(view, payment)
     if refund is not None:
         return b""
@@ -53,7 +55,29 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
         for number, leg in enumerate(stored.transfers)
         if (code := _returned_as(view, leg)) is not None
     ]  # fmt: skip
-    return pack_chain(_refund_group_id(payment), legs)
+    # The discount goes back first, because a prefunded partner's account needs it for the refund.
+    return _pack_discount(view, standing, int(stored.record["ledger"])) + pack_chain(_refund_group_id(payment), legs)
+
+
+def _pack_discount(view: LedgerView, standing: Standing, ledger: int) -> bytes:
+    """Book a settled payment's discount as revenue, or take it back if the payment is being refunded.
+
+    This transfer is not linked to the payer's, so that a refusal of it cannot keep the payer waiting.
+    """
+    payment, discount_minor = standing.payment, standing.progress.discount_minor
+    if not discount_minor or standing.progress.state is not OutgoingState.SETTLED:
+        return b""
+    number = derived_id(payment.stored_id, "partner-discount")
+    debit, credit = payment.partner_account, view.parties.system(ledger, "fees")
+    if not standing.is_reserved:
+        booked = view.store.lookup_transfer(number)
+        if booked is None or int(booked.outcome["status"]):
+            return b""
+        debit, credit, number = credit, debit, derived_id(payment.stored_id, "partner-discount", 1)
+    narrative = b"%032x" % payment.payment_id
+    return pack_chain(
+        number, [Leg(debit, credit, discount_minor, TransferCode.PARTNER_DISCOUNT, ledger, narrative=narrative)]
+    )
 
 
 def _returned_as(view: LedgerView, leg: Records) -> TransferCode | None:

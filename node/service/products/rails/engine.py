@@ -21,8 +21,8 @@ from node.service.approvals.proposals import PROPOSAL
 from node.service.background import repeat
 from node.service.payments.log_follower import LogFollower
 from node.service.product import NodeParts
-from node.service.products.rails import booking, states
-from node.service.products.rails.routes import Routes
+from node.service.products.rails import booking, states, tokens
+from node.service.products.rails.routes import routes_of
 from node.service.products.rails.schedule import OutgoingSchedule
 from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.service.records.transaction import Transaction
@@ -41,10 +41,11 @@ _PROPOSAL_MARK = PROPOSAL.wire_name
 class OutgoingEngine:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
-        self.routes = Routes(self._store)
+        self.routes = routes_of(self._view)
         self.schedule = OutgoingSchedule()
         self._follower = LogFollower(
-            self._store, (TransferCode.AIRTIME,), lambda new: new["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
+            self._store, (TransferCode.AIRTIME, TransferCode.PRINCIPAL),
+            lambda new: new["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
             timed=False, on_commands=self._note_commands,
         )  # fmt: skip
         self._following = asyncio.Lock()
@@ -144,7 +145,7 @@ class OutgoingEngine:
 
     # --- the connectors' calls ----------------------------------------------------------------------------------------
 
-    async def claim(self, capacities: Sequence[pb.Capacity]) -> tuple[list[Outgoing], list[Standing]]:
+    async def claim(self, capacities: Sequence[pb.Capacity]) -> tuple[list[Standing], list[Standing]]:
         """Return the payments to send and those to query. Raises a ServiceError.
 
         A payment is returned for sending only if this very call wrote its intent to send.
@@ -152,16 +153,19 @@ class OutgoingEngine:
         await self.catch_up()
         taken = [one for each in capacities for one in self.schedule.take_sends(each.partner, each.sends_max)]
 
+        intended: list[Standing] = []
+
         def intend(transaction: Transaction) -> None:
             for standing in self._read(transaction, taken):
                 if standing.may_be_sent:
                     sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
                     transaction.put(PROGRESS, standing.payment.key, sending)
+                    intended.append(replace(standing, progress=sending))
 
         written, _ = await self._write(_CONNECTOR, taken, intend)
         now_ns = self._view.time_ns()
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
-        return [payment for payment in taken if payment.key in written], queries
+        return [one for one in intended if one.payment.key in written], queries
 
     async def report(self, reports: Sequence[pb.Report]) -> list[Standing | None]:
         """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""
@@ -195,11 +199,14 @@ class OutgoingEngine:
         unwritten = states.Progress(payment_id=f"{payment.payment_id:032x}")
         progress = transaction.read(PROGRESS, payment.key) or unwritten
         if not progress.is_final:
-            transaction.put_if_changed(PROGRESS, payment.key, states.after_report(progress, report))
+            transaction.put_if_changed(PROGRESS, payment.key, states.after_report(payment, progress, report))
         elif PROGRESS.read(self._store, payment.key) == progress:
             before = transaction.read_or_empty(FOLLOW_UP, payment.key)
             if (after := states.after_late_report(progress, before, report)) != before:
                 transaction.put(FOLLOW_UP, payment.key, after)
+            if progress.state is OutgoingState.SETTLED and not after.is_reversed:  # Staff may have settled it first.
+                units = states.printable(report.units, states.UNITS_LENGTH_MAX)
+                tokens.keep(transaction, payment, progress.tokens or states.tokens_of(report), progress.units or units)
 
     async def request_queries(self, requests: Sequence[pb.QueryRequest]) -> int:
         """Make the payments due for a query, and return how many were found."""
@@ -264,6 +271,10 @@ class OutgoingEngine:
             entry.book_time_ns = now_ns + BOOKING_PAUSE_NS
         refused = set[Outgoing]()
 
+        def keep_tokens(transaction: Transaction) -> None:
+            for one in standings:
+                tokens.keep(transaction, one.payment, one.progress.tokens, one.progress.units)
+
         def close(transaction: Transaction) -> None:
             for payment in refunds:
                 follow_up = transaction.read_or_empty(FOLLOW_UP, payment.key)
@@ -273,6 +284,7 @@ class OutgoingEngine:
                     transaction.put(FOLLOW_UP, payment.key, replace(follow_up, is_open=False, is_refunded=True))
 
         try:
+            await self._write(_NODE, [], keep_tokens)  # First, because a new leader finds only unbooked payments.
             if transfers:
                 await self._admission.submit(transfers=transfers)
             await self._write(_NODE, [one.payment for one in standings], close)

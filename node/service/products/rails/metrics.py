@@ -1,4 +1,4 @@
-"""Reports each partner's queue and prepaid balance to Prometheus. Only the leader reports them."""
+"""Reports each partner's queue and balance, and the money in suspense, to Prometheus. Only the leader reports them."""
 
 from __future__ import annotations
 
@@ -36,10 +36,16 @@ class RailsMetrics(Collector):
             "kibubu_partner_prepaid_low_minor", "Prepaid balance below which a partner needs a top-up",
             labels=["partner", "currency"],
         )  # fmt: skip
+        suspense = GaugeMetricFamily(
+            "kibubu_suspense_minor", "Incoming money that staff have yet to allocate", labels=["currency"]
+        )
         if self._guard.is_ready():
+            for currency in CURRENCIES:
+                if account := routes.system_account(self._view.store, currency, routes.SUSPENSE):
+                    suspense.add_metric([currency], -routes.prepaid_minor(self._view.store, account))
             now_ns = self._view.time_ns()
             self._add_queues(pending, oldest, self._add_balances(prepaid, low, now_ns), now_ns)
-        yield from (pending, oldest, prepaid, low)
+        yield from (pending, oldest, prepaid, low, suspense)
 
     def _add_balances(self, prepaid: GaugeMetricFamily, low: GaugeMetricFamily, now_ns: int) -> set[str]:
         """Add the balances of the configured partners, and return their names."""
@@ -49,7 +55,10 @@ class RailsMetrics(Collector):
             for name, partner in plan.partners.items():
                 if account := routes.partner_account(store, plan.currency, name):
                     prepaid.add_metric([name, plan.currency], routes.prepaid_minor(store, account))
-                    low.add_metric([name, plan.currency], partner.balance_low_minor)
+                    if (
+                        partner.balance_low_minor or name in plan.airtime.values()
+                    ):  # A settlement account may be negative.
+                        low.add_metric([name, plan.currency], partner.balance_low_minor)
         return names
 
     def _add_queues(self, pending: GaugeMetricFamily, oldest: GaugeMetricFamily, names: set[str], now_ns: int) -> None:

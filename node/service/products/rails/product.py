@@ -1,42 +1,77 @@
-"""Declares the product for outgoing payments."""
+"""Declares the product for payments through outside partners."""
 
 from __future__ import annotations
 
 from kibubu.rails.v1 import rails_pb2_grpc
 
 from node.ledger.statuses import PaymentKind
+from node.payments.kinds import KindTerms
 from node.service.config import NodeConfig
 from node.service.payments.extensions import OrderMaker
-from node.service.product import NodeParts, Notification, Product, Service, Setting
-from node.service.products.rails import booking, review, routes
+from node.service.product import NodeParts, Notification, PaymentType, Product, Service, Setting
+from node.service.products.rails import (
+    bank_accounts,
+    booking,
+    destinations,
+    incoming_states,
+    kinds,
+    orders,
+    review,
+    routes,
+    suspense,
+    tokens,
+)
+from node.service.products.rails.connector_servicer import ConnectorServicer
+from node.service.products.rails.destinations_servicer import DestinationsServicer
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.metrics import RailsMetrics
-from node.service.products.rails.servicer import ConnectorServicer, RailsServicer
+from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.products.rails.states import FOLLOW_UP
-from node.service.rpc.roles import ALL_METHODS, APPROVERS, CARE, CONNECTOR
+from node.service.rpc.roles import ALL_METHODS, APPROVERS, BUSINESS, CARE, CONNECTOR
 
 
 def _order_makers(parts: NodeParts, config: NodeConfig) -> dict[int, OrderMaker]:
-    if config.airtime_provider != "connectors":
-        return {}
-    return {PaymentKind.BUY_AIRTIME: parts.shared(OutgoingEngine).routes.buy_airtime}
+    return {PaymentKind.BUY_AIRTIME: orders.buy_airtime} if config.airtime_provider == "connectors" else {}
+
+
+def _outgoing(terms: KindTerms, text: str) -> PaymentType:
+    return PaymentType(terms, (text, text), orders.pay_institution, find_outside_party=destinations.party_of)
 
 
 PRODUCT = Product(
+    payment_types=[
+        _outgoing(kinds.PAY_UTILITY, "Utility bill paid"),
+        _outgoing(kinds.SEND_TO_WALLET, "Sent to another provider"),
+        _outgoing(kinds.SEND_TO_BANK, "Sent to a bank"),
+        _outgoing(kinds.SETTLE_TO_BANK, "Settled to the bank"),
+        PaymentType(
+            kinds.RECEIVE_FROM_PARTNER, ("Money sent", "Money received"), find_outside_party=incoming_states.party_of
+        ),
+    ],
     order_makers=_order_makers,
+    reference_finders=[destinations.whole_account],
     settings=[Setting(routes.RAILS.name, routes.check_document, routes.describe_change)],
-    notifications=[Notification(FOLLOW_UP.name, booking.refund_event)],
-    approval_policies=[review.RESOLUTION],
+    notifications=[
+        Notification(FOLLOW_UP.name, booking.refund_event),
+        Notification(tokens.TOKENS.name, tokens.token_event),
+    ],
+    approval_policies=[review.RESOLUTION, suspense.ALLOCATION, bank_accounts.REGISTRATION],
     services=[
         Service(rails_pb2_grpc.add_ConnectorServiceServicer_to_server, ConnectorServicer),
+        Service(rails_pb2_grpc.add_DestinationsServiceServicer_to_server, DestinationsServicer),
         Service(rails_pb2_grpc.add_RailsServiceServicer_to_server, RailsServicer),
     ],
     permissions={
         "kibubu.rails.v1.ConnectorService": {ALL_METHODS: {CONNECTOR}},
+        "kibubu.rails.v1.DestinationsService": {
+            ALL_METHODS: {"operator", "edge"},
+            "ListInstitutions": APPROVERS | {"api"},
+            "GetBankAccount": APPROVERS | {CARE, BUSINESS},
+        },
         "kibubu.rails.v1.RailsService": {
             ALL_METHODS: {"operator"},
-            "ListOutgoingPayments GetOutgoingPayment": APPROVERS | {CARE},
-            "ProposeResolution GetPartnerReport": APPROVERS,
+            "ListOutgoingPayments GetOutgoingPayment ListIncomingPayments": APPROVERS | {CARE},
+            "ProposeResolution GetPartnerReport ProposeAllocation ProposeBankAccount": APPROVERS,
         },
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.

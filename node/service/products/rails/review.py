@@ -6,6 +6,7 @@ stands, and the approval has no effect.
 
 from __future__ import annotations
 
+from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from node.service.payments.history import PaymentHistory, receipt_text, referenc
 from node.service.payments.view import LedgerView
 from node.service.products.rails import states
 from node.service.products.rails.booking import stored_of
+from node.service.products.rails.destinations import party_of
 from node.service.products.rails.states import DETAIL_LENGTH_MAX, FOLLOW_UP, PROGRESS, OutgoingState, Standing
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
@@ -60,6 +62,10 @@ def described(view: LedgerView, standing: Standing) -> pb.OutgoingPayment:
         detail=standing.follow_up.detail or progress.detail,
         review_reason=_review_reason(standing),
         resolutions=resolutions_of(standing),
+        kind=payments_pb2.PaymentKind.ValueType(payment.kind),
+        institution_name=payment.destination.institution_name if payment.destination is not None else "",
+        recipient_name=payment.destination.name if payment.destination is not None else "",
+        discount_minor=progress.discount_minor,
     )
 
 
@@ -76,13 +82,18 @@ def changes_of(store: LedgerStore, standing: Standing) -> list[pb.Change]:
     return changes
 
 
+def checked_reason(text: str) -> str:
+    """Return the evidence that staff gave for a proposal. Raises InvalidRequestError."""
+    if not 0 < len(reason := text.strip()) <= DETAIL_LENGTH_MAX or not reason.isprintable():
+        raise InvalidRequestError(f"reason: must have 1 to {DETAIL_LENGTH_MAX} printable characters")
+    return reason
+
+
 def resolving(
     store: LedgerStore, payment: states.Outgoing, request: pb.ProposeResolutionRequest, maker: str
 ) -> raft_pb2.Command:
     """Return the command that an approval applies. Raises InvalidRequestError."""
-    reason, key = request.reason.strip(), payment.key
-    if not 0 < len(reason) <= DETAIL_LENGTH_MAX or not reason.isprintable():
-        raise InvalidRequestError(f"reason: must have 1 to {DETAIL_LENGTH_MAX} printable characters")
+    reason, key = checked_reason(request.reason), payment.key
     # Read the versions first: if an entry is applied in between, the command is outdated rather than wrong.
     progress_version, follow_up_version = PROGRESS.version(store, key), FOLLOW_UP.version(store, key)
     standing = states.standing_of(store, payment)
@@ -120,6 +131,8 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     if version != put.replaces_version:
         now = "The payment has changed since this was proposed, so approving it has no effect."
     what = f"{action} {receipt_text(store, stored)}, airtime of {amount} for {reference_text(stored)}"
+    if (party := party_of(store, stored)) is not None:
+        what = f"{action} {receipt_text(store, stored)}, {amount} to {party.number} at {party.institution_name}"
     return Summary(what, now, f"{what}.\nEvidence: {reason}")
 
 

@@ -21,14 +21,18 @@ from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import answered_id, asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.service.payments.history import id_of, reference_text
+from node.service.payments.history import id_of, receipt_text, reference_text
 from node.service.payments.view import LedgerView
+from node.service.products.rails.destinations import DESTINATION, Destination
+from node.service.products.rails.kinds import OUTGOING_KINDS
 from node.service.products.rails.routes import ACCOUNT_PREFIX
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 PROVIDER_REFERENCE_LENGTH_MAX, DETAIL_LENGTH_MAX = 100, 200
+TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20
+DISCOUNT_PERCENT_MAX = 25  # A discount becomes revenue, so an absurd one must not be booked.
 
 
 class OutgoingState(StrEnum):
@@ -46,6 +50,10 @@ class Progress(JsonRecord, frozen=True, kw_only=True):
     send_time_ns: int = 0  # when the intent to send was written; 0 before that
     provider_reference: str = ""
     detail: str = ""
+    memo: str = ""
+    discount_minor: int = 0
+    tokens: tuple[str, ...] = ()  # tokens.py hands them to the payer once the final state is applied
+    units: str = ""
 
     @property
     def is_final(self) -> bool:
@@ -81,6 +89,9 @@ class Outgoing(Struct, frozen=True, gc=False):
     amount_minor: int
     currency: str
     create_time_ns: int
+    kind: int
+    receipt: str  # empty for airtime
+    destination: Destination | None  # None for airtime
 
 
 def day_prefix(partner_account: int, day: datetime) -> str:
@@ -97,6 +108,11 @@ def find(view: LedgerView, payment_id: int) -> Outgoing | None:
     record = stored.record
     account, reference = int(record["payee_account"]), reference_of(stored.position, int(record["first_transfer"]))
     day = datetime.fromtimestamp(stored.timestamp_ns // 10**9, UTC)
+    destination = (
+        None if int(record["kind"]) == PaymentKind.BUY_AIRTIME else DESTINATION.read(view.store, id_of(stored))
+    )
+    if destination is None and int(record["kind"]) != PaymentKind.BUY_AIRTIME:
+        raise LookupError(f"the destination of the outgoing payment {payment_id:032x} is not in the ledger")
     return Outgoing(
         payment_id=asked_id(record),
         stored_id=id_of(stored),
@@ -106,20 +122,20 @@ def find(view: LedgerView, payment_id: int) -> Outgoing | None:
         partner=view.parties.handle_of(account, "system").partition(f"/{ACCOUNT_PREFIX}")[2],
         payer_account=int(record["payer_account"]),
         partner_account=account,
-        recipient=reference_text(stored),
+        recipient=destination.account if destination is not None else reference_text(stored),
         amount_minor=int(record["amount_minor"]),
         currency=BY_NUMBER[int(record["ledger"])].letters,
         create_time_ns=stored.timestamp_ns,
+        kind=int(record["kind"]),
+        receipt=receipt_text(view.store, stored) if destination is not None else "",
+        destination=destination,
     )
 
 
 def _is_outgoing(stored: StoredPayment) -> bool:
     """The simulated provider's purchases have the same status, but their reservations have a time-out."""
     record = stored.record
-    if (int(record["kind"]), int(record["status"])) != (
-        PaymentKind.BUY_AIRTIME,
-        PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
-    ):
+    if int(record["kind"]) not in OUTGOING_KINDS or int(record["status"]) != PaymentStatus.PROVIDER_HAS_NOT_ANSWERED:
         return False
     return len(stored.legs) > 0 and not int(stored.legs["status"][0]) and not int(stored.transfers["timeout_s"][0])
 
@@ -177,7 +193,7 @@ def standing_of(store: LedgerStore, payment: Outgoing) -> Standing:
     )
 
 
-def after_report(progress: Progress, report: pb.Report) -> Progress:
+def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Progress:
     """Return the progress of a payment that has not ended, after a report. A repeated report changes nothing."""
     state = progress.state
     if report.outcome == pb.OUTCOME_SETTLED:
@@ -193,7 +209,22 @@ def after_report(progress: Progress, report: pb.Report) -> Progress:
         state=state,
         provider_reference=progress.provider_reference or provider_reference_of(report.provider_reference),
         detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail else progress.detail,
+        memo=progress.memo or printable(report.memo, PROVIDER_REFERENCE_LENGTH_MAX),
+        discount_minor=progress.discount_minor or _discount_minor(payment, report),
+        tokens=tokens_of(report),
+        units=printable(report.units, UNITS_LENGTH_MAX) if state is OutgoingState.SETTLED else "",
     )
+
+
+def _discount_minor(payment: Outgoing, report: pb.Report) -> int:
+    is_prepaid = payment.kind in (PaymentKind.BUY_AIRTIME, PaymentKind.PAY_UTILITY)
+    is_plausible = 0 < 100 * report.discount_minor <= DISCOUNT_PERCENT_MAX * payment.amount_minor
+    return report.discount_minor if is_prepaid and is_plausible else 0
+
+
+def tokens_of(report: pb.Report) -> tuple[str, ...]:
+    tokens = report.tokens[:TOKENS_MAX] if report.outcome == pb.OUTCOME_SETTLED else ()
+    return tuple(filter(None, (printable(one, TOKEN_LENGTH_MAX) for one in tokens)))
 
 
 def after_late_report(progress: Progress, follow_up: FollowUp, report: pb.Report) -> FollowUp:

@@ -14,10 +14,12 @@ from node.service.business_wiring import BusinessApi
 from node.service.fraud.rules import FraudRules
 from node.service.installed import APPROVAL_POLICIES
 from node.service.product import NodeParts
-from node.service.products.rails import routes
+from node.service.products.rails import orders, routes
+from node.service.products.rails.connector_servicer import ConnectorServicer
+from node.service.products.rails.destinations_servicer import DestinationsServicer
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.product import PRODUCT
-from node.service.products.rails.servicer import ConnectorServicer, RailsServicer
+from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.config import ConfigServicer
@@ -42,7 +44,7 @@ balance_low_minor = 700
 async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
     """Buys airtime that no connector claims, and returns its ID once it needs review."""
     engine, kind = parts.shared(OutgoingEngine), payments_pb2.PAYMENT_KIND_BUY_AIRTIME
-    parts.view.order_makers[kind] = engine.routes.buy_airtime
+    parts.view.order_makers[kind] = orders.buy_airtime
     street.town.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
     plan = PLAN.replace('"beta"', '"alpha"').encode()
     street.town.document("rails", routes.check_document("", plan), plan)
@@ -82,6 +84,7 @@ class Exchange:
         self._servicers = [
             (pb, ConnectorServicer(self.parts)),
             (pb, RailsServicer(self.parts)),
+            (pb, DestinationsServicer(self.parts)),
             (config_pb2, ConfigServicer(store, *around, tariffs, view.time_ns, FraudRules(), APPROVAL_POLICIES)),
         ]
 

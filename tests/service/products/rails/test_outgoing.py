@@ -27,7 +27,7 @@ from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stages.intake import order_of
 from node.service.products.airtime.delivery import AirtimeRunner
 from node.service.products.airtime.providers import SimulatedProvider
-from node.service.products.rails import routes, servicer, states
+from node.service.products.rails import connector_servicer, routes, staff_servicer, states
 from node.service.products.rails.engine import BATCH_MAX
 from node.service.products.rails.metrics import RailsMetrics
 from node.service.settings.changes import DocumentChanges
@@ -253,13 +253,13 @@ async def test_unanswered_queries_after_settlement_come_to_an_end(sent: Exchange
     ("method", "fields"),
     [
         ("ClaimPayments", {"capacities": [{"sends_max": BATCH_MAX, "queries_max": 1}]}),
-        ("ClaimPayments", {"capacities": [{}] * (servicer.PARTNERS_IN_CLAIM_MAX + 1)}),
+        ("ClaimPayments", {"capacities": [{}] * (connector_servicer.PARTNERS_IN_CLAIM_MAX + 1)}),
         ("ReportOutcomes", {"reports": [{}] * (BATCH_MAX + 1)}),
         ("RequestQueries", {"queries": [{}] * (BATCH_MAX + 1)}),
     ],
 )
 async def test_oversized_call_is_refused(exchange: Exchange, method: str, fields: dict[str, Any]) -> None:
-    with pytest.raises(AbortedError, match=f"{next(iter(fields))}: at most"):
+    with pytest.raises(AbortedError, match=f"{next(iter(fields))}:.* at most"):
         await exchange.call(method, **fields)
 
 
@@ -388,7 +388,7 @@ async def test_report_and_metrics_show_one_partners_day(sent: Exchange, monkeypa
     await sent.buy(5)
     await sent.claim()
     await sent.report(2, pb.OUTCOME_SETTLED)
-    monkeypatch.setattr(servicer, "BATCH_MAX", 2)
+    monkeypatch.setattr(staff_servicer, "BATCH_MAX", 2)
     day = {"partner": "alpha", "currency": "KES", "day": f"{datetime.fromtimestamp(START_NS // 10**9, UTC):%F}"}
     first = await sent.call("GetPartnerReport", **day)
     second = await sent.call("GetPartnerReport", page_token=first.next_page_token, **day)

@@ -297,6 +297,8 @@ class Claim(_message.Message):
     BANK_FIELD_NUMBER: _builtins.int
     SENDER_FIELD_NUMBER: _builtins.int
     RECEIPT_FIELD_NUMBER: _builtins.int
+    SEND_TIME_NS_FIELD_NUMBER: _builtins.int
+    MEMO_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     """16 bytes; give it to the partner as the idempotency key"""
     partner: _builtins.str
@@ -312,6 +314,10 @@ class Claim(_message.Message):
     create_time_ns: _builtins.int
     receipt: _builtins.str
     """not set for airtime"""
+    send_time_ns: _builtins.int
+    """when the intent to send was written; 0 for a payment from before a restored backup"""
+    memo: _builtins.str
+    """see Report.memo"""
     @_builtins.property
     def airtime(self) -> Global___Airtime: ...
     @_builtins.property
@@ -341,10 +347,12 @@ class Claim(_message.Message):
         bank: Global___Destination | None = ...,
         sender: Global___Sender | None = ...,
         receipt: _builtins.str = ...,
+        send_time_ns: _builtins.int = ...,
+        memo: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["airtime", b"airtime", "bank", b"bank", "bill", b"bill", "delivery", b"delivery", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "airtime", b"airtime", "amount_minor", b"amount_minor", "bank", b"bank", "bill", b"bill", "create_time_ns", b"create_time_ns", "currency", b"currency", "delivery", b"delivery", "lease_ms", b"lease_ms", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "airtime", b"airtime", "amount_minor", b"amount_minor", "bank", b"bank", "bill", b"bill", "create_time_ns", b"create_time_ns", "currency", b"currency", "delivery", b"delivery", "lease_ms", b"lease_ms", "memo", b"memo", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "send_time_ns", b"send_time_ns", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_delivery: _TypeAlias = _typing.Literal["airtime", "bill", "wallet", "bank"]  # noqa: Y015
     _WhichOneofArgType_delivery: _TypeAlias = _typing.Literal["delivery", b"delivery"]  # noqa: Y015
@@ -484,6 +492,7 @@ class Report(_message.Message):
     TOKENS_FIELD_NUMBER: _builtins.int
     UNITS_FIELD_NUMBER: _builtins.int
     DISCOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    MEMO_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     partner: _builtins.str
     """a report about another partner's payment is ignored"""
@@ -497,6 +506,10 @@ class Report(_message.Message):
     discount_minor: _builtins.int
     """With OUTCOME_ACCEPTED or OUTCOME_SETTLED: the part of the amount that a prepaid partner does not charge, in the
     payment's currency. It is booked as revenue. More than a quarter of the amount is ignored.
+    """
+    memo: _builtins.str
+    """What any connector needs in order to judge a later answer, such as an ILP condition. The first one is kept, with any
+    outcome, and is cut to 100 printable characters. Staff do not see it.
     """
     @_builtins.property
     def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -515,10 +528,11 @@ class Report(_message.Message):
         tokens: _abc.Iterable[_builtins.str] | None = ...,
         units: _builtins.str = ...,
         discount_minor: _builtins.int = ...,
+        memo: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "memo", b"memo", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -709,18 +723,21 @@ class ListOutgoingPaymentsRequest(_message.Message):
 
     PARTNER_FIELD_NUMBER: _builtins.int
     ONLY_REVIEW_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     """empty for all partners"""
     only_review: _builtins.bool
+    page_token: _builtins.str
     def __init__(
         self,
         *,
         partner: _builtins.str = ...,
         only_review: _builtins.bool = ...,
+        page_token: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["only_review", b"only_review", "partner", b"partner"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["only_review", b"only_review", "page_token", b"page_token", "partner", b"partner"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -734,8 +751,11 @@ class ListOutgoingPaymentsResponse(_message.Message):
 
     PAYMENTS_FIELD_NUMBER: _builtins.int
     TOTAL_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     total: _builtins.int
     """including those that are not listed"""
+    next_page_token: _builtins.str
+    """empty on the last page"""
     @_builtins.property
     def payments(self) -> _containers.RepeatedCompositeFieldContainer[Global___OutgoingPayment]:
         """at most 200"""
@@ -745,10 +765,11 @@ class ListOutgoingPaymentsResponse(_message.Message):
         *,
         payments: _abc.Iterable[Global___OutgoingPayment] | None = ...,
         total: _builtins.int = ...,
+        next_page_token: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payments", b"payments", "total", b"total"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_page_token", b"next_page_token", "payments", b"payments", "total", b"total"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1186,6 +1207,7 @@ class Incoming(_message.Message):
     MAY_REFUSE_FIELD_NUMBER: _builtins.int
     IS_TRUST_DEPOSIT_FIELD_NUMBER: _builtins.int
     DIGEST_FIELD_NUMBER: _builtins.int
+    EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     reference: _builtins.str
     """The sender's unique reference: 1 to 100 printable characters. For a trust deposit, it is the bank's reference of
@@ -1207,6 +1229,10 @@ class Incoming(_message.Message):
     """a booked credit on a trust account, for which e-money is issued"""
     digest: _builtins.bytes
     """at most 32 bytes: a hash of other fields that a repeat must not change"""
+    expire_time_ns: _builtins.int
+    """With may_refuse: if the reference is first seen at or after this time, it is refused with the status
+    request_expired. A repeat gets the first result at any time. 0 = no deadline.
+    """
     def __init__(
         self,
         *,
@@ -1220,10 +1246,11 @@ class Incoming(_message.Message):
         may_refuse: _builtins.bool = ...,
         is_trust_deposit: _builtins.bool = ...,
         digest: _builtins.bytes = ...,
+        expire_time_ns: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "digest", b"digest", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "digest", b"digest", "expire_time_ns", b"expire_time_ns", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1826,7 +1853,7 @@ class ListIncomingPaymentsResponse(_message.Message):
     PAYMENTS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
-    """empty on the last page"""
+    """empty on the last page; a page before the last one may have no payments"""
     @_builtins.property
     def payments(self) -> _containers.RepeatedCompositeFieldContainer[Global___IncomingPayment]:
         """at most 200"""
@@ -1856,7 +1883,7 @@ class ProposeAllocationRequest(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     incoming_id: _builtins.str
     account_number: _builtins.int
-    """The customer, agent or business that gets it. 0 = back to the account that it came from, after staff have
+    """The customer, agent, business or partner that gets it. 0 = back to the account that it came from, after staff have
     returned the money to the sender.
     """
     reason: _builtins.str

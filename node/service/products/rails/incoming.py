@@ -1,0 +1,196 @@
+"""Credits the money that partners send: to a customer, as float to an agent or a business, or to the suspense account.
+
+Every step can be repeated (incoming_states.py), so a call that fails halfway is finished by the next one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+
+from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec.structs import replace
+
+from kibubu_client.bank_references import narrative_of, normalise
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.phones import currency_of_phone, normalised
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.statuses import PaymentStatus, TransferCode
+from node.payments.kinds import BUSINESS_KEYS
+from node.payments.plan import Leg, content_hash, pack_chain
+from node.service.accounts.blocks import SHUT
+from node.service.payments.long_references import beginning
+from node.service.payments.order import OK, Order
+from node.service.product import NodeParts
+from node.service.products.rails import incoming_states, routes
+from node.service.products.rails.destinations import HOLDER_LENGTH_MAX
+from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, Standing, standing_of
+from node.service.products.rails.kinds import RECEIVE_FROM_PARTNER
+from node.service.products.rails.plan import Partner
+from node.service.products.rails.states import printable
+from node.service.products.treasury.public import USED, BankReferences
+from node.service.records.transaction import Transaction
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
+
+REFERENCE_LENGTH_MAX, PAYEE_LENGTH_MAX, ACCOUNT_LENGTH_MAX, DIGEST_BYTES_MAX = 100, 140, 34, 32
+AMOUNT_MINOR_MAX = 10**15
+STEPS_MAX = 4  # attempts in one call
+_AUTHOR = "connector"
+# The whole text must name the account. A number within other words could be an invoice number or a date.
+_DEPOSIT_TEXT = re.compile(r"(?:(agent|till|pay ?bill)[ .:#-]*(?:no[ .:]*)?)?([0-9]{3,10})", re.ASCII)
+
+
+class IncomingPayments:
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
+        self._pipeline, self._routes = parts.pipeline, routes.routes_of(parts.view)
+        self._bank_references = BankReferences(self._store, self._admission, parts.view.time_ns)
+        self._deposit_turn = asyncio.Lock()  # Checking a bank reference reads all pending proposals.
+
+    def find_customer(self, request: pb.FindCustomerRequest) -> pb.FindCustomerResponse:
+        view = self._view
+        currency = request.currency or currency_of_phone(normalised(request.msisdn, ""))
+        account = view.parties.customer(currency, request.msisdn)
+        status, flags = OK, int(self._store.columns[account, Column.FLAGS])
+        if not self._partner(currency, request.partner).receives:
+            status = PaymentStatus.CURRENCY_DIFFERS if request.currency else PaymentStatus.PAYEE_NOT_FOUND
+        elif not account or view.parties.kind_of(account) not in RECEIVE_FROM_PARTNER.payee_kinds:
+            status = PaymentStatus.PAYEE_NOT_FOUND
+        elif flags & SHUT:
+            status = PaymentStatus.PAYEE_CLOSED if flags & AccountFlag.CLOSED else PaymentStatus.PAYEE_FROZEN
+        name = "" if status else view.parties.name_of(account)
+        return pb.FindCustomerResponse(status=status, status_name=status.name.lower(), name=name, currency=currency)
+
+    async def receive(self, incoming: pb.Incoming) -> pb.Received:
+        """Record and credit one payment, or return the result of its first report."""
+        try:
+            new = self._facts_of(incoming)
+            if (facts := INCOMING.read(self._store, new.incoming_id)) is None:
+                facts = await self._record(new)
+            if facts.content != new.content:
+                return pb.Received(result=pb.INCOMING_RESULT_DIFFERS, digest=bytes.fromhex(facts.digest))
+            was_done = not standing_of(self._view, facts).next_id and facts.time_ns != new.time_ns
+            received = await self._finish(facts)
+        except InvalidRequestError as error:
+            return pb.Received(result=pb.INCOMING_RESULT_INVALID, detail=str(error))
+        except ServiceError as error:
+            return pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, detail=str(error))
+        received.is_repeat = was_done
+        return received
+
+    async def result_of(self, partner: str, reference: str) -> pb.Received:
+        """Return a payment's result, after finishing it if an earlier call could not. Raises a ServiceError."""
+        facts = INCOMING.read(self._store, incoming_states.incoming_id(partner, reference))
+        return await self._finish(facts) if facts is not None else pb.Received()
+
+    def _partner(self, currency: str, name: str) -> Partner:
+        return self._routes.partner(currency, name, self._view.time_ns())
+
+    def _facts_of(self, incoming: pb.Incoming) -> Facts:
+        """Raises InvalidRequestError."""
+        reference, is_deposit, now_ns = incoming.reference, incoming.is_trust_deposit, self._view.time_ns()
+        if not 0 < len(reference) <= REFERENCE_LENGTH_MAX or not reference.isprintable():
+            raise InvalidRequestError(f"reference: must have 1 to {REFERENCE_LENGTH_MAX} printable characters")
+        if is_deposit and not normalise(reference):
+            raise InvalidRequestError("reference: must contain a letter or a digit")
+        if not 0 < incoming.amount_minor <= AMOUNT_MINOR_MAX:
+            raise InvalidRequestError(f"amount_minor: must be from 1 to {AMOUNT_MINOR_MAX}")
+        if len(incoming.digest) > DIGEST_BYTES_MAX:
+            raise InvalidRequestError(f"digest: must have at most {DIGEST_BYTES_MAX} bytes")
+        may_refuse = incoming.may_refuse and not is_deposit
+        return Facts(
+            partner=incoming.partner, reference=reference, amount_minor=incoming.amount_minor,
+            currency=incoming.currency, payee=printable(incoming.payee, PAYEE_LENGTH_MAX), digest=incoming.digest.hex(),
+            may_refuse=may_refuse, is_trust_deposit=is_deposit, time_ns=now_ns,
+            payer_name=printable(incoming.payer_name, HOLDER_LENGTH_MAX).strip(),
+            payer_account=printable(incoming.payer_account, ACCOUNT_LENGTH_MAX),
+            partner_name=self._partner(incoming.currency, incoming.partner).name or incoming.partner,
+            is_expired=may_refuse and 0 < incoming.expire_time_ns <= now_ns,
+        )  # fmt: skip
+
+    async def _record(self, new: Facts) -> Facts:
+        """Write the facts, and return those that came first."""
+        partner, right = (
+            self._partner(new.currency, new.partner),
+            "trust_deposits" if new.is_trust_deposit else "receives",
+        )
+        if not getattr(partner, right):
+            raise InvalidRequestError(f"partner: must have `{right} = true` in this currency's `rails` document")
+        transaction = Transaction(self._store, new.time_ns, _AUTHOR)
+        if not transaction.version(INCOMING, new.incoming_id):
+            transaction.put(INCOMING, new.incoming_id, new)
+            account = routes.partner_account(self._store, new.currency, new.partner)
+            transaction.overwrite(INDEX, new.index_key(account), f"{new.incoming_id:032x}")
+            await transaction.commit(self._admission)
+        if (facts := INCOMING.read(self._store, new.incoming_id)) is None:
+            raise NotAppliedError("the payment could not be recorded; nothing was applied")
+        return facts
+
+    async def _finish(self, facts: Facts) -> pb.Received:
+        for _ in range(STEPS_MAX):
+            if not (standing := standing_of(self._view, facts)).next_id:
+                return standing.received
+            if facts.is_trust_deposit:
+                async with self._deposit_turn:
+                    await self._issue_float(facts, standing.next_id)
+                facts = INCOMING.read(self._store, facts.incoming_id) or facts
+            else:
+                await self._credit(facts, standing)
+        return standing_of(self._view, facts).received
+
+    async def _credit(self, facts: Facts, standing: Standing) -> None:
+        view, payer = self._view, routes.partner_account(self._store, facts.currency, facts.partner)
+        if not facts.may_refuse and not (
+            self._is_open(payer) and view.past.available_minor(payer) >= facts.amount_minor
+        ):
+            raise NotAppliedError("the partner's account is frozen, or its prefunding is used up")
+        payee = (
+            await self._suspense(facts)
+            if standing.is_for_suspense
+            else view.parties.customer(facts.currency, facts.payee)
+        )
+        terms, amount_minor = RECEIVE_FROM_PARTNER, facts.amount_minor
+        content = content_hash(terms.kind, facts.partner, facts.payee, amount_minor, facts.currency, facts.reference)
+        order = Order(
+            payment_id=standing.next_id, terms=terms, ledger=CURRENCIES[facts.currency].number, content_hash=content,
+            signer_account=payee or payer,  # With the payee's lock, a partner's payments do not wait for each other.
+            payer_account=payer, payee_account=payee, amount_minor=amount_minor,
+            reference=beginning(facts.reference).encode(), refusal=OK if payee else PaymentStatus.PAYEE_NOT_FOUND,
+        )  # fmt: skip
+        await self._pipeline.decide(order, "")
+
+    async def _issue_float(self, facts: Facts, transfer_id: int) -> None:
+        ledger = CURRENCIES[facts.currency].number
+        if not self._is_open(issuance := self._view.parties.system(ledger, "issuance")):
+            raise NotAppliedError("the issuance account is missing or frozen")
+        payee = self._depositor(ledger, facts.payee) or await self._suspense(facts)
+        other = await self._bank_references.claim(ledger, facts.reference, transfer_id)
+        if other is None:
+            narrative = narrative_of(facts.reference).encode()
+            leg = Leg(issuance, payee, facts.amount_minor, TransferCode.ISSUE, ledger, narrative=narrative)
+            await self._admission.submit(transfers=pack_chain(transfer_id, [leg]))
+        elif other.status_name == USED:
+            issued = replace(facts, issued_by=f"{other.transfer_id:032x}")
+            await self._admission.submit(commands=[INCOMING.put(facts.incoming_id, issued, author=_AUTHOR)])
+        else:
+            raise NotAppliedError("float under this bank reference is pending approval")
+
+    def _depositor(self, ledger: int, text: str) -> int:
+        """Return the one open account that a deposit's text names, or 0."""
+        if (named := _DEPOSIT_TEXT.fullmatch(" ".join(text.lower().split()))) is None:
+            return 0
+        keys = [named[1].replace(" ", "")] if named[1] else BUSINESS_KEYS
+        accounts = {self._view.parties.account(ledger, key, named[2]) for key in keys} - {0}
+        return account if len(accounts) == 1 and self._is_open(account := accounts.pop()) else 0
+
+    async def _suspense(self, facts: Facts) -> int:
+        """Return the suspense account, after listing the payment there so that staff cannot miss it."""
+        if not self._is_open(account := routes.system_account(self._store, facts.currency, routes.SUSPENSE)):
+            raise NotAppliedError("the suspense account is missing or frozen")
+        transaction = Transaction(self._store, self._view.time_ns(), _AUTHOR)
+        transaction.put_if_changed(INDEX, facts.index_key(facts.currency), f"{facts.incoming_id:032x}")
+        await transaction.commit(self._admission)
+        return account
+
+    def _is_open(self, account: int) -> bool:
+        return bool(account) and not self._store.columns[account, Column.FLAGS] & SHUT

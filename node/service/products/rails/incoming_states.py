@@ -1,0 +1,144 @@
+"""The stored facts of an incoming payment, and its result as the ledger shows it.
+
+The facts are written once, under an ID that is derived from the partner and its reference. Every attempt to credit the
+money has that ID plus the attempt's number, and a later attempt is made only after the ledger has refused the one
+before. So at most one attempt succeeds, whichever leader or connector repeats the work.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from node.ledger.columns import AccountKind
+from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.payments.plan import derived_id
+from node.service.payments.history import id_of
+from node.service.payments.outside import OutsideParty
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
+from node.service.records.codecs import ID_KEY, TEXT, TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+ATTEMPTS_MAX = 128  # The low byte of an ID numbers the attempts: first to the payee, and then to the suspense account.
+_ATTEMPT_MASK = 2 * ATTEMPTS_MAX - 1
+
+
+class Facts(JsonRecord, frozen=True, kw_only=True):
+    partner: str = ""
+    reference: str = ""
+    amount_minor: int = 0
+    currency: str = ""
+    payee: str = ""
+    digest: str = ""  # in hexadecimal
+    may_refuse: bool = False
+    is_trust_deposit: bool = False
+    payer_name: str = ""
+    payer_account: str = ""
+    partner_name: str = ""
+    time_ns: int = 0
+    is_expired: bool = False  # it arrived after the sender's deadline
+    issued_by: str = ""  # the hexadecimal ID of another transfer that had already used this bank reference
+
+    @property
+    def incoming_id(self) -> int:
+        return incoming_id(self.partner, self.reference, is_trust_deposit=self.is_trust_deposit)
+
+    @property
+    def content(self) -> tuple[int, str, str, str]:
+        """The fields that a repeat must not change."""
+        return self.amount_minor, self.currency, self.payee, self.digest
+
+    def index_key(self, owner: int | str) -> str:
+        return f"{index_start(owner, self.time_ns)}{self.incoming_id >> 64:016x}"
+
+
+INCOMING = RecordType("incoming-payment", ID_KEY, versioned_json(Facts))
+# Lists the IDs in hexadecimal by time, under a partner's account number, and under a currency for its suspense account.
+INDEX = RecordType("incoming-index", TEXT_KEY, TEXT)
+
+
+def incoming_id(partner: str, reference: str, *, is_trust_deposit: bool = False) -> int:
+    return derived_id(0, f"incoming\x1f{partner}\x1f{reference}", is_trust_deposit) & ~_ATTEMPT_MASK
+
+
+def index_start(owner: int | str, time_ns: int) -> str:
+    return f"{owner}/{time_ns:016x}"
+
+
+def party_of(store: LedgerStore, stored: StoredPayment) -> OutsideParty | None:
+    if (facts := INCOMING.read(store, id_of(stored) & ~_ATTEMPT_MASK)) is None:
+        return None
+    name = facts.payer_name or facts.partner_name
+    return OutsideParty(name, facts.payer_account, facts.partner, facts.partner_name, facts.reference, is_payer=True)
+
+
+class Standing(NamedTuple):
+    """What has become of an incoming payment so far."""
+
+    received: pb.Received
+    account: int = 0  # the account that was credited
+    next_id: int = 0  # the ID of the next attempt, if one is due
+
+    @property
+    def is_for_suspense(self) -> bool:
+        return self.next_id & _ATTEMPT_MASK >= ATTEMPTS_MAX
+
+
+def standing_of(view: LedgerView, facts: Facts) -> Standing:
+    received = pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, digest=bytes.fromhex(facts.digest))
+    if facts.is_expired:
+        _add_refusal(received, PaymentStatus.REQUEST_EXPIRED)
+        received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, facts.time_ns
+        return Standing(received)
+    return _of_deposit(view, facts, received) if facts.is_trust_deposit else _of_payment(view, facts, received)
+
+
+def _add_refusal(received: pb.Received, status: int) -> None:
+    received.status, received.status_name = status, PaymentStatus(status).name.lower()
+
+
+def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> Standing:
+    first = number = facts.incoming_id
+    while number <= first + _ATTEMPT_MASK:
+        if (stored := view.store.lookup_payment(number)) is None:
+            return Standing(received, next_id=number)
+        is_for_payee, number = number < first + ATTEMPTS_MAX, number + 1
+        if int(stored.record["kind"]) != PaymentKind.RECEIVE_FROM_PARTNER:  # Callers choose IDs, so one may take ours.
+            continue
+        outcome = StoredPayments(view).outcome_in(stored)
+        if not outcome.status:
+            received.result = pb.INCOMING_RESULT_CREDITED if is_for_payee else pb.INCOMING_RESULT_IN_SUSPENSE
+            received.receipt, received.receive_time_ns = outcome.receipt, outcome.timestamp_ns
+            return Standing(received, int(stored.record["payee_account"]))
+        if is_for_payee:
+            _add_refusal(received, outcome.status)
+            if facts.may_refuse:
+                received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, outcome.timestamp_ns
+                break
+            number = first + ATTEMPTS_MAX
+    return Standing(received)
+
+
+def _of_deposit(view: LedgerView, facts: Facts, received: pb.Received) -> Standing:
+    numbers = (
+        [int(facts.issued_by, 16)] if facts.issued_by else range(facts.incoming_id, facts.incoming_id + ATTEMPTS_MAX)
+    )
+    for number in numbers:
+        if (transfer := view.store.lookup_transfer(number)) is None:
+            return Standing(received, next_id=number)
+        if int(transfer.outcome["status"]) or int(transfer.record["code"]) != TransferCode.ISSUE:
+            continue
+        account, received.receive_time_ns = int(transfer.record["credit_account"]), transfer.timestamp_ns
+        received.result = pb.INCOMING_RESULT_CREDITED
+        if facts.issued_by:
+            received.detail = "float was already issued under this bank reference"
+            if int(transfer.record["amount_minor"]) != facts.amount_minor:
+                received.result, received.detail = pb.INCOMING_RESULT_DIFFERS, f"{received.detail}, for another amount"
+        elif view.parties.kind_of(account) == AccountKind.SUSPENSE:
+            received.result = pb.INCOMING_RESULT_IN_SUSPENSE
+            _add_refusal(received, PaymentStatus.PAYEE_NOT_FOUND)
+        return Standing(received, account)
+    return Standing(received)

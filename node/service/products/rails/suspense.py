@@ -1,0 +1,115 @@
+"""Lists incoming payments for staff, and builds the transfers that move them out of the suspense account.
+
+All proposals for one payment share a transfer ID until the ledger refuses it, so the money leaves the account once.
+"""
+
+from __future__ import annotations
+
+import re
+
+import numpy as np
+from kibubu.raft.v1 import raft_pb2
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from kibubu_client.bank_references import narrative_of
+from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import AccountKind, Column
+from node.ledger.records import TRANSFER
+from node.ledger.statuses import TransferCode
+from node.payments.plan import Leg, derived_id, pack_chain
+from node.service.approvals.proposals import ProposalPolicy
+from node.service.approvals.summaries import Summary, account_text, money_text
+from node.service.payments.view import LedgerView
+from node.service.products.rails import routes
+from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, standing_of
+from node.service.products.rails.kinds import BUSINESS_KINDS
+from node.service.products.rails.review import checked_reason
+from node.service.records.codecs import ID_KEY, TEXT
+from node.service.records.record_type import RecordType
+from node.service.rpc.audit_records import MANUAL_CODE
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.roles import APPROVERS
+from node.storage.books.ledger_store import LedgerStore
+
+PAGE_MAX, READ_MAX = 200, 2_000  # payments returned, and index records read, in one call
+EVIDENCE = RecordType("incoming-allocation", ID_KEY, TEXT)  # by incoming ID: the reason that staff gave
+_ID = re.compile(r"[0-9a-f]{32}", re.ASCII)
+
+
+def _allocation(store: LedgerStore, incoming_id: int, suspense: int) -> tuple[int, int]:
+    """Return the ID of the transfer that moved the payment and its credit account, or else the next ID and 0."""
+    attempt = 0
+    while (transfer := store.lookup_transfer(number := derived_id(incoming_id, "allocation", attempt))) is not None:
+        if not int(transfer.outcome["status"]) and int(transfer.record["debit_account"]) == suspense:
+            return number, int(transfer.record["credit_account"])
+        attempt += 1
+    return number, 0
+
+
+def described(view: LedgerView, facts: Facts) -> pb.IncomingPayment:
+    standing, allocated_to = standing_of(view, facts), 0
+    if went_to_suspense := standing.received.result == pb.INCOMING_RESULT_IN_SUSPENSE:
+        _, allocated_to = _allocation(view.store, facts.incoming_id, standing.account)
+    standing.received.receive_time_ns = standing.received.receive_time_ns or facts.time_ns
+    incoming = pb.Incoming(
+        partner=facts.partner, reference=facts.reference, amount_minor=facts.amount_minor, currency=facts.currency,
+        payee=facts.payee, payer_name=facts.payer_name, payer_account=facts.payer_account, may_refuse=facts.may_refuse,
+        is_trust_deposit=facts.is_trust_deposit,
+    )  # fmt: skip
+    return pb.IncomingPayment(
+        incoming_id=f"{facts.incoming_id:032x}", incoming=incoming, received=standing.received,
+        payee_account=allocated_to or standing.account, is_in_suspense=went_to_suspense and not allocated_to,
+    )  # fmt: skip
+
+
+def listed(view: LedgerView, owner: int | str, after_key: str, end_key: str) -> pb.ListIncomingPaymentsResponse:
+    """Return one page of the index. Under a currency, it has only the payments that are still in suspense."""
+    response, read = pb.ListIncomingPaymentsResponse(), 0
+    for entry in (one for page in INDEX.pages(view.store, after_key) for one in page):
+        if entry.key >= end_key:
+            break
+        if read == READ_MAX or len(response.payments) == PAGE_MAX:
+            response.next_page_token = after_key.partition("/")[2]
+            break
+        read, after_key, facts = read + 1, entry.key, INCOMING.read(view.store, int(entry.value, 16))
+        if facts is not None and facts.index_key(owner) == entry.key:  # Otherwise a concurrent repeat wrote the entry.
+            payment = described(view, facts)
+            if payment.is_in_suspense or isinstance(owner, int):
+                response.payments.append(payment)
+    return response
+
+
+def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: str) -> tuple[raft_pb2.Command, bytes]:
+    """Return the command and the transfer that an approval applies. Raises InvalidRequestError."""
+    store, reason = view.store, checked_reason(request.reason)
+    facts = INCOMING.read(store, int(request.incoming_id, 16)) if _ID.fullmatch(request.incoming_id) else None
+    if facts is None or not (payment := described(view, facts)).is_in_suspense:
+        raise InvalidRequestError("incoming_id: must name a payment that is in the suspense account")
+    ledger, suspense = CURRENCIES[facts.currency].number, payment.payee_account
+    source = "issuance" if facts.is_trust_deposit else routes.ACCOUNT_PREFIX + facts.partner
+    account = request.account_number or view.parties.system(ledger, source)
+    if not 0 < account <= store.accounts_total or store.columns[account, Column.LEDGER] != ledger:
+        raise InvalidRequestError(f"account_number: must be an account in {facts.currency}")
+    kind = view.parties.kind_of(account)
+    is_partner = f"/{routes.ACCOUNT_PREFIX}" in view.parties.handle_of(account, "system")
+    if request.account_number and not (kind == AccountKind.CUSTOMER or kind in BUSINESS_KINDS or is_partner):
+        raise InvalidRequestError("account_number: must belong to a customer, an agent, a business or a partner")
+    # PRINCIPAL counts against a customer's maximum balance, and ISSUE shows finance that e-money was redeemed.
+    codes = {int(AccountKind.CUSTOMER): TransferCode.PRINCIPAL, int(AccountKind.ISSUANCE): TransferCode.ISSUE}
+    transfer_id, _ = _allocation(store, facts.incoming_id, suspense)
+    narrative = narrative_of(facts.reference).encode()
+    leg = Leg(suspense, account, facts.amount_minor, codes.get(kind, MANUAL_CODE), ledger, narrative=narrative)
+    return EVIDENCE.put(facts.incoming_id, reason, request_id=transfer_id, author=maker), pack_chain(transfer_id, [leg])
+
+
+def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
+    put, (transfer,) = proposed.commands[0].put_document, np.frombuffer(proposed.transfers, TRANSFER)
+    facts = INCOMING.read_or_empty(store, int(put.key, 16))
+    amount = money_text(int(transfer["ledger"]), int(transfer["amount_minor"]))
+    what = f"Move {amount} from the suspense account to {account_text(store, int(transfer['credit_account']))}"
+    sender = " ".join(filter(None, (facts.payer_name, facts.payer_account))) or "an unnamed sender"
+    now = f'Received through {facts.partner} from {sender}, with the reference {facts.reference}, for "{facts.payee}".'
+    return Summary(what, now, f"{what}.\nEvidence: {EVIDENCE.decode(put.body)}")
+
+
+ALLOCATION = ProposalPolicy("allocation", _summarise, APPROVERS)
