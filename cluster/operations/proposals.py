@@ -11,6 +11,7 @@ from cluster.json_fields import fields_of
 from cluster.output import Report
 from kibubu_admin.calls import Caller
 from kibubu_admin.command_name import command_name
+from kibubu_admin.proposals import all_proposals
 from kibubu_client.errors import KibubuError
 
 _STATES = {
@@ -35,15 +36,14 @@ def pending_report(what: str, proposal_id: str) -> Report:
 def listed(caller: Caller, *, decided: bool) -> Report:
     from rich.table import Table
 
-    request = config_pb2.ListProposalsRequest(decided=decided)
-    answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).ListProposals, request)
+    found = list(all_proposals(caller, decided=decided))
     table = Table()
     for title in ("proposal", "what", "by", "since (UTC)", "state"):
         table.add_column(title)
-    for one in answer.proposals:
+    for one in found:
         state = _STATES[one.state] + (f" by {one.checker}" if one.checker else "")
         table.add_row(one.proposal_id, one.what, one.maker, f"{_proposed_at(one):%d/%m/%Y %H:%M}", state)
-    return Report(table, proposals=answer.proposals)
+    return Report(table, proposals=found)
 
 
 def _proposed_at(one: config_pb2.Proposal) -> datetime:
@@ -65,6 +65,7 @@ def shown(one: config_pb2.Proposal) -> str:
     lines = [f"{one.what}: proposed by {one.maker} on {_proposed_at(one):%d/%m/%Y %H:%M:%S} UTC"]
     lines.append(f"  {_STATES[one.state]}" + (f" by {one.checker}: {one.outcome}" if one.checker else ""))
     lines += [f"  reason: {one.rejection_reason}"] if one.rejection_reason else []
+    lines += [f"  {fact.name}: {fact.value}" + f" (now: {fact.before})" * bool(fact.before) for fact in one.facts]
     if one.now:
         changes = difflib.unified_diff(one.now.splitlines(), one.asked.splitlines(), "now", "proposed", lineterm="")
         lines += list(changes) or ["  nothing would change"]

@@ -34,7 +34,7 @@ from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
 
 TRUST_DOMAIN = "kibubu"
 ROLES = (
-    "edge", "operator", "auditor", "outbox", "review", "node", "fraud", "prometheus", "api", "connector",
+    "edge", "operator", "outbox", "review", "node", "fraud", "prometheus", "api", "connector",
     *CONSOLE_ROLES,
 )  # fmt: skip
 SERVER_ROLES = (NODE, FRAUD)  # Only these roles get server certificates.

@@ -35,6 +35,10 @@ def pending_approvals(store: LedgerStore, policies: Iterable[Policy], now_ns: in
     return response
 
 
+def counted_approvals(store: LedgerStore, policies: Iterable[Policy], now_ns: int) -> pb.ListApprovalsResponse:
+    return pb.ListApprovalsResponse(counts={one.name: one.count(store, now_ns) for one in policies})
+
+
 def find_approval(
     store: LedgerStore, policies: Iterable[Policy], request_id: str, now_ns: int
 ) -> pb.GetApprovalResponse:

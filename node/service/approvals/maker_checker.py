@@ -95,6 +95,10 @@ class Policy(ABC):
     def pending(self, store: LedgerStore, now_ns: int) -> Iterable[ApprovalRequest]:
         """Return at least all pending requests. The caller drops those that are decided or expired."""
 
+    def count(self, store: LedgerStore, now_ns: int) -> int:
+        """Return the number of pending requests. Consoles ask often, so override this if there is a cheaper way."""
+        return sum(one.state_at(now_ns) is State.PENDING for one in self.pending(store, now_ns))
+
 
 def objections(policy: Policy, request: ApprovalRequest, decision: Decision, now_ns: int) -> Objection:
     """Return every rule that the decision breaks, without considering allowances."""

@@ -16,7 +16,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from itertools import islice
+from itertools import chain, islice, pairwise
 
 import numpy as np
 from kibubu.config.v1 import config_pb2
@@ -27,6 +27,7 @@ from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX
 from node.ledger.history import Int64s
 from node.ledger.records import TRANSFER, TRANSFER_WORDS, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
+from node.service.api_keys.claims import claims_on_approval
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import STATES, rejection_reason
 from node.service.approvals.maker_checker import (
@@ -93,14 +94,18 @@ class ProposalPolicy(Policy):
         return self.request_of(store, stored) if stored is not None and stored.policy_name == self.name else None
 
     def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
-        undecided = (one for one in _recent(store, now_ns) if one.decision is None)
+        undecided = _recent(store, now_ns, decided=False)
         return (self.request_of(store, one) for one in undecided if one.policy_name == self.name)
+
+    def count(self, store: LedgerStore, now_ns: int) -> int:
+        own = (one for one in _recent(store, now_ns, decided=False) if one.policy_name == self.name)
+        return sum(now_ns < one.header.timestamp_ns + EXPIRY_DAYS * _DAY_NS for one in own)
 
     def request_of(self, store: LedgerStore, stored: StoredProposal, texts: Summary | None = None) -> ApprovalRequest:
         header, decision, texts = stored.header, stored.decision, texts or self.summarise(store, stored.proposed)
         shown = "\x1f".join((header.author, texts.what, texts.now, texts.proposed)).encode()
         return ApprovalRequest(
-            request_id=header.key, summary=texts.what, maker=header.author, create_time_ns=header.timestamp_ns,
+            request_id=header.key, summary=texts.title, maker=header.author, create_time_ns=header.timestamp_ns,
             expire_time_ns=header.timestamp_ns + EXPIRY_DAYS * _DAY_NS,
             state=State.PENDING if decision is None else _DECIDED[decision.body],
             digest=hashlib.sha256(header.body + shown).hexdigest(),
@@ -216,7 +221,8 @@ class Proposals:
         if decision.approve and check_transfers is not None:
             await check_transfers(transfers)
         if decision.approve:
-            verdict, effects = _APPROVE, [_by_both(one, decision.person) for one in commands]
+            claims = claims_on_approval(self._store, stored.proposed)
+            verdict, effects = _APPROVE, [*claims, *(_by_both(one, decision.person) for one in commands)]
         else:
             verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], ids_used_up(transfers)
         written = write_once(PROPOSAL, key, verdict, decision.person, PROPOSAL.name)
@@ -233,11 +239,17 @@ class Proposals:
     def find(self, proposal_id: str) -> StoredProposal | None:
         return _find(self._store, proposal_id)
 
-    def listed(self, *, decided: bool) -> list[config_pb2.Proposal]:
-        """Return the pending proposals or all recent ones, oldest day first. This is slow, so call it in a thread."""
-        known = (one for one in _recent(self._store, self._time_ns()) if one.policy_name in self._policies)
-        shown = (self.described(one, in_full=False) for one in known if decided or one.decision is None)
-        return [*islice((one for one in shown if decided or one.state == STATES[State.PENDING]), PROPOSALS_SHOWN_MAX)]
+    def listed(self, request: config_pb2.ListProposalsRequest) -> config_pb2.ListProposalsResponse:
+        """Return a page of the pending proposals or of all recent ones. This is slow, so call it in a thread."""
+        if request.page_token and not _ID.fullmatch(request.page_token):
+            raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
+        recent = _recent(self._store, self._time_ns(), decided=request.decided, after_id=request.page_token)
+        shown = (self.described(one, in_full=False) for one in recent if one.policy_name in self._policies)
+        wanted = (one for one in shown if request.decided or one.state == STATES[State.PENDING])
+        page = [*islice(wanted, PROPOSALS_SHOWN_MAX)]
+        return config_pb2.ListProposalsResponse(
+            proposals=page, next_page_token=page[-1].proposal_id if next(wanted, None) is not None else ""
+        )
 
     def described(self, stored: StoredProposal, *, in_full: bool = True) -> config_pb2.Proposal:
         texts = (policy := self._policy_of(stored)).summarise(self._store, stored.proposed)
@@ -247,9 +259,13 @@ class Proposals:
             digest=request.digest, maker=request.maker, propose_time_ns=request.create_time_ns, checker=request.checker,
             decide_time_ns=stored.decision.timestamp_ns if stored.decision is not None else 0,
             outcome=self._outcome(stored.proposed) if request.state is State.APPROVED else "",
+            kind=texts.kind, subject=texts.subject,
         )  # fmt: skip
         if in_full:
             shown.now, shown.asked = texts.now if stored.decision is None else "", texts.proposed
+            for name, value, before in texts.facts:
+                is_change = before != value and stored.decision is None
+                shown.facts.add(name=name, value=value, before=before if is_change else "")
             shown.rejection_reason = rejection_reason(self._store, request)
         return shown
 
@@ -283,16 +299,19 @@ def _find(store: LedgerStore, proposal_id: str) -> StoredProposal | None:
     return StoredProposal(header, proposed, PROPOSAL.newest(store, f"{proposal_id}/decision"))
 
 
-def _recent(store: LedgerStore, now_ns: int) -> Iterator[StoredProposal]:
-    """Yield the proposals of all days from which one could still be pending."""
-    for page in PROPOSAL.pages(store, _day(now_ns - (EXPIRY_DAYS + 1) * _DAY_NS)):
-        yield from filter(None, (_find(store, one.key) for one in page))
+def _recent(store: LedgerStore, now_ns: int, *, decided: bool, after_id: str = "") -> Iterator[StoredProposal]:
+    """Yield the proposals of all days from which one could still be pending. `decided` includes the decided ones."""
+    pages = PROPOSAL.pages(store, max(after_id, _day(now_ns - (EXPIRY_DAYS + 1) * _DAY_NS)))
+    keys = chain((one.key for page in pages for one in page), [""])
+    wanted = (key for key, following in pairwise(keys) if decided or following != f"{key}/decision")
+    found = filter(None, (_find(store, key) for key in wanted))
+    return (one for one in found if decided or one.decision is None)
 
 
 def pending_transfers(store: LedgerStore, now_ns: int) -> Iterator[tuple[str, Records]]:
     """Yield the ID and the transfers of each proposal that can still be approved."""
-    for one in _recent(store, now_ns):
-        if one.decision is None and now_ns < one.header.timestamp_ns + EXPIRY_DAYS * _DAY_NS:
+    for one in _recent(store, now_ns, decided=False):
+        if now_ns < one.header.timestamp_ns + EXPIRY_DAYS * _DAY_NS:
             yield one.header.key, np.frombuffer(one.proposed.transfers, TRANSFER)
 
 

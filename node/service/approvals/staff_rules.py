@@ -13,21 +13,27 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import RELATIONS
+from node.ledger.usage import SIM_SHIFT
+from node.service.accounts.customer_records import CUSTOMER
+from node.service.accounts.freezes import is_above_care
+from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.records.codecs import NUMBER_KEY, TEXT
 from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.roles import CARE, STAFF
+from node.service.rpc.roles import ANALYST, CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
 # staff may read these, and change them with a second approver
 DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")
-_OF_KEYS = ("api_key", "api_account")  # the record types of API keys, which the layer above declares
+LABEL = "fraud_label"  # the only document of analysts, who need no second approver for it
+_RECORDS = (API_KEY.name, BUSINESS_ACCOUNT.name, CUSTOMER.name)  # staff may also decide proposals to change these
 CHANGES = RecordType("staff_changes", NUMBER_KEY, TEXT)  # who changed an account, by account number
 OUTLETS = (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
 HOLDERS = (AccountKind.CUSTOMER, *OUTLETS)
-_FROZEN, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.PIN_LOCKED)
+_FROZEN, _LOCKED, _CLOSED = int(AccountFlag.FROZEN), int(AccountFlag.PIN_LOCKED), int(AccountFlag.CLOSED)
+_CLOCK_SKEW_NS = 60 * 10**9  # how far a console's clock may be ahead of the leader's
 
 
 def kind_of(store: LedgerStore, account: int) -> int:
@@ -36,37 +42,51 @@ def kind_of(store: LedgerStore, account: int) -> int:
 
 
 def check_document(role: str, kind: str) -> None:
-    if role in STAFF and kind not in DOCUMENTS:
-        raise InvalidRequestError(f"kind: the role {role} may use only {', '.join(DOCUMENTS)}")
+    allowed = (LABEL,) if role == ANALYST else DOCUMENTS
+    if role in STAFF and kind not in allowed:
+        raise InvalidRequestError(f"kind: the role {role} may use only {', '.join(allowed)}")
 
 
 def check_approver(role: str, proposed: raft_pb2.Proposed) -> None:
     """Refuse a console user's decision on a document that only operators may change, such as the fraud rules."""
     for command in proposed.commands:
-        if command.HasField("put_document") and command.put_document.kind not in _OF_KEYS:
+        if command.HasField("put_document") and command.put_document.kind not in _RECORDS:
             check_document(role, command.put_document.kind)
 
 
-def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate) -> None:
+def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate, now_ns: int) -> None:
     if kind_of(store, update.account_number) not in HOLDERS:
         raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
     change, flags = update.WhichOneof("change"), update.change_flags
-    may_remove = _FROZEN | _LOCKED if role == CARE else _FROZEN
-    is_of_flags = change == "change_flags" and not flags.add & ~_FROZEN and not flags.remove & ~may_remove
-    if not is_of_flags and (role != CARE or change not in ("reset_pin", "block", "set_tier")):
+    may_add, may_remove = (_FROZEN | _CLOSED, _FROZEN | _LOCKED) if role == CARE else (_FROZEN, _FROZEN)
+    is_of_flags = change == "change_flags" and not flags.add & ~may_add and not flags.remove & ~may_remove
+    if not is_of_flags and (role != CARE or change not in ("reset_pin", "block", "set_tier", "set_sim_swap_time_ns")):
         raise InvalidRequestError(f"{change}: the role {role} may not request this change")
     if change == "set_tier":
         check_upgraded(store)
+    if change == "set_sim_swap_time_ns":
+        # An earlier time would end the cool-down that follows a SIM swap, and a future one would prolong it.
+        recorded_ns = (int(store.columns[update.account_number, Column.TIER]) >> SIM_SHIFT) * 10**9
+        is_in_range = max(recorded_ns, 10**9) <= update.set_sim_swap_time_ns <= now_ns + _CLOCK_SKEW_NS
+        if not is_in_range and store.remembered(update.request_id) is None:
+            raise InvalidRequestError(f"{change}: must be after the last recorded SIM swap, and not in the future")
 
 
-def needs_second_approver(two_persons: MakerCheckerRules, update: ledger_pb2.AccountUpdate) -> bool:
+def needs_second_approver(
+    store: LedgerStore, two_persons: MakerCheckerRules, role: str, update: ledger_pb2.AccountUpdate
+) -> bool:
     """Return whether a console user's account change needs a second approver, even if an operator's would not.
 
     Unlocking counts even if the account is not locked now. Otherwise one person could block and unlock it repeatedly to
-    reset its wrong PIN count.
+    reset its wrong PIN count. Closing counts like unfreezing, because the owner could then register again.
     """
-    unlocks = bool(update.change_flags.remove & _LOCKED)
-    return update.HasField("set_tier") or (unlocks and two_persons.of_later_pin(update.account_number))
+    account, flags = update.account_number, update.change_flags
+    unlocks, closes = bool(flags.remove & _LOCKED), bool(flags.add & _CLOSED)
+    if kind_of(store, account) in OUTLETS and (unlocks or closes or update.HasField("reset_pin")):
+        return True
+    if role == CARE and (closes or flags.remove & _FROZEN) and is_above_care(store, account):
+        return True
+    return update.HasField("set_tier") or (unlocks and two_persons.of_later_pin(account))
 
 
 def author_records(

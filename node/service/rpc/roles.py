@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = "care", "analyst", "finance", "operations", "business"
+AUDITOR = "auditor"  # only reads
 CONSOLE = "review"  # the console's own process, which only reads
 CONNECTOR = "connector"  # the process that calls outside partners
 STAFF = frozenset({CARE, ANALYST, FINANCE, OPERATIONS})
@@ -40,13 +41,13 @@ def roles_allowed(path: str) -> frozenset[str]:
 grant({
     "kibubu.ledger.v1.LedgerService": {
         ALL_METHODS: {"operator"},
-        "LookupAccounts": STAFF | {CONSOLE},
-        "GetCustomerStatement": STAFF,
+        "LookupAccounts": STAFF | {CONSOLE, AUDITOR},
+        "GetCustomerStatement": STAFF | {AUDITOR},
         "GetTrialBalance": {FINANCE},
         "UpdateAccounts": {CARE, ANALYST},
         "CreateAccounts": {OPERATIONS},
     },
-    "kibubu.payments.v1.PaymentsService": {ALL_METHODS: {"operator", "edge"}, "LookupPayment": STAFF},
+    "kibubu.payments.v1.PaymentsService": {ALL_METHODS: {"operator", "edge"}, "LookupPayment": STAFF | {AUDITOR}},
     "kibubu.screens.v1.ScreenReadsService": {ALL_METHODS: {"operator", "edge"}},
     "kibubu.feed.v1.FeedService": {ALL_METHODS: {"operator", "auditor", "outbox"}, "Follow": {CONSOLE}},
     "kibubu.feed.v1.OutboxService": {ALL_METHODS: {"outbox"}},

@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from node.ledger.ruleset import SAFEGUARDS
 from node.ledger.statuses import CommandStatus
 from node.payments.kinds import MERCHANT_KEYS
 from node.service.api_keys import changes
+from node.service.api_keys.claims import claims_for
 from node.service.api_keys.keys import Keys
 from node.service.api_keys.limits import KEY_ID_FORM, KEYS_PAGE, TOKEN_LIFETIME_S
 from node.service.api_keys.records import (
     API_KEY,
     BUSINESS_ACCOUNT,
-    SECRET_OWNER,
-    BusinessAccount,
-    SecretOwner,
     StoredKey,
 )
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
@@ -78,9 +77,6 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                     raise InvalidRequestError(
                         _CHANGED_MEANWHILE if request.key.version else "key_id: a key with this ID already exists"
                     )
-                if not after.withdrawn:
-                    salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
-                    await self._write([*salts, *self._claims(key_id, after, author)])
                 command = API_KEY.put(key_id, after, author=author, replaces_version=version)
                 needs_two = self._approval_rules.of_api_key() or role_of(context.auth_context()) in (
                     OPERATIONS,
@@ -88,7 +84,13 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 )
                 is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
                 widens = changes.widens_key(before, after) or (own is not None and is_faster)
-                proposal_id = await self._write_or_propose(command, waits=needs_two and widens)
+                waits = needs_two and widens
+                if not after.withdrawn:
+                    salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
+                    claims = [*claims_for(self._store, key_id, after, author)]
+                    # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
+                    await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
+                proposal_id = await self._write_or_propose(command, waits=waits)
             return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
 
     def _key_after(
@@ -181,25 +183,6 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
     def _described(self, key_id: str) -> keys_pb2.Key | None:
         record = self._keys.record(key_id)
         return self._keys.described(record) if record is not None else None
-
-    def _claims(self, key_id: str, key: StoredKey, author: str) -> Iterator[raft_pb2.Command]:
-        """Yield the commands that reserve the secret for this key, and the accounts for its business.
-
-        Neither grants anything without the key, so they need no approval. Raises InvalidRequestError if the secret or
-        an account is already taken.
-        """
-        owner = SECRET_OWNER.read(self._store, key.secret_hash)
-        if owner is None:
-            yield SECRET_OWNER.put(key.secret_hash, SecretOwner(key_id), author=author, replaces_version=0)
-        elif owner.key_id != key_id:
-            raise InvalidRequestError("secret: must not have been used for any other key")
-        for account in key.accounts:
-            business = self._keys.business_of(account.account_number)
-            if not business:
-                owned = BusinessAccount(account, key.business, has_validation=False)
-                yield BUSINESS_ACCOUNT.put(account.account_number, owned, author=author, replaces_version=0)
-            elif business != key.business:
-                raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {business}")
 
     async def _write_or_propose(self, command: raft_pb2.Command, *, waits: bool) -> str:
         """Log the command, or if `waits` is set, propose it for approval. Return the proposal's ID, or ""."""

@@ -20,12 +20,14 @@ from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
 from node.service.approvals import staff_rules
-from node.service.approvals.listing import find_approval, pending_approvals
+from node.service.approvals.listing import counted_approvals, find_approval, pending_approvals
 from node.service.approvals.maker_checker import Decision, Policy
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import BUILT_IN, Proposals
+from node.service.fraud import rules
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
+from node.service.products.fraud_review import lists
 from node.service.products.treasury.public import BankReferences
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
@@ -57,6 +59,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         """`fraud_rules` come from this node's configuration. `policies` are the approval policies of all products."""
         self._tariffs = tariffs
         self._changes = DocumentChanges(store, tariffs, time_ns, fraud_rules)
+        self._fraud_rules = rules.rules_in_force(store, fraud_rules)
         self._time_ns = time_ns
         self._store = store
         self._admission = admission
@@ -76,7 +79,8 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             command, proposal_id = self._as_first_requested(request, put), ""
             is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
             differs = put.HasField("replaces_version") and put.replaces_version != version
-            if (role in STAFF or self._approval_rules.of_document(put)) and is_new:
+            is_staffs_setting = role in STAFF and put.kind != staff_rules.LABEL
+            if (is_staffs_setting or self._approval_rules.of_document(put)) and is_new:
                 if differs:
                     # Refuse here. Another version may be in flight, after which the ledger would apply this one without
                     # approval.
@@ -165,8 +169,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
     ) -> config_pb2.ListProposalsResponse:
         async with self._guard.call("ListProposals", context):
             await self._barrier()
-            found = await asyncio.to_thread(self._proposals.listed, decided=request.decided)
-            return config_pb2.ListProposalsResponse(proposals=found)
+            return await asyncio.to_thread(self._proposals.listed, request)
 
     async def GetProposal(self, request: config_pb2.GetProposalRequest, context: Any) -> config_pb2.GetProposalResponse:
         async with self._guard.call("GetProposal", context):
@@ -187,12 +190,43 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             decided = await self._proposals.decide(stored, decision, self._bank_references.check_approval)
             return config_pb2.DecideProposalResponse(proposal=decided)
 
+    async def GetFraudLists(
+        self, request: config_pb2.GetFraudListsRequest, context: Any
+    ) -> config_pb2.GetFraudListsResponse:
+        async with self._guard.call("GetFraudLists", context):
+            await self._barrier()
+            current = (one for one in self._fraud_rules().lists if self._time_ns() < one.until_ns)
+            return config_pb2.GetFraudListsResponse(entries=map(lists.entry_of, current))
+
+    async def ChangeFraudList(
+        self, request: config_pb2.ChangeFraudListRequest, context: Any
+    ) -> config_pb2.ChangeFraudListResponse:
+        async with self._guard.call("ChangeFraudList", context, leader_only=True):
+            id_from_bytes(request.request_id, "request_id")
+            await self._barrier()
+            if (first := self._store.remembered(request.request_id)) is not None:
+                return _list_changed(first.outcome.status)
+            before, now_ns, person = self._fraud_rules(), self._time_ns(), person_of(context.auth_context())
+            body = lists.rules_with(self._store, before, request.entry, now_ns)
+            document = config_pb2.PutDocumentRequest(
+                request_id=request.request_id, kind=rules.KIND, key=rules.KEY, body=body
+            )
+            put = _checked(document, self._store.tiers, person)
+            put.replaces_version = self._version(put)
+            command = raft_pb2.Command(request_id=request.request_id, put_document=put)
+            is_weaker = lists.weakens(before, rules.rules_of(body), request.entry.msisdn, now_ns)
+            if is_weaker or self._approval_rules.of_document(put):
+                proposal = await self._proposals.propose(lists.FRAUD_LIST, person, [command])
+                return config_pb2.ChangeFraudListResponse(proposal_id=proposal.request_id)
+            return _list_changed((await self._admission.submit(commands=[command])).commands[0].status)
+
     async def ListApprovals(
         self, request: config_pb2.ListApprovalsRequest, context: Any
     ) -> config_pb2.ListApprovalsResponse:
         async with self._guard.call("ListApprovals", context):
             await self._barrier()
-            return await asyncio.to_thread(pending_approvals, self._store, self._policies_of(context), self._time_ns())
+            answer = counted_approvals if request.count_only else pending_approvals
+            return await asyncio.to_thread(answer, self._store, self._policies_of(context), self._time_ns())
 
     async def GetApproval(self, request: config_pb2.GetApprovalRequest, context: Any) -> config_pb2.GetApprovalResponse:
         async with self._guard.call("GetApproval", context):
@@ -284,6 +318,12 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         if time_ns < 0:
             raise InvalidRequestError("time_ns: must be a time after 1970, or 0 for now")
         return self._tariffs.in_force(CURRENCIES[currency].number, time_ns or self._time_ns())
+
+
+def _list_changed(status: int) -> config_pb2.ChangeFraudListResponse:
+    if status not in (CommandStatus.OK, CommandStatus.EXISTS):
+        raise InvalidRequestError("entry: somebody else changed the fraud rules at the same time; retry with a new ID")
+    return config_pb2.ChangeFraudListResponse()
 
 
 def _table(kind: PaymentKind, table: Table, *, is_commission: bool) -> config_pb2.TariffTable:

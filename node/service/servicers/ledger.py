@@ -14,11 +14,12 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import normalised
-from node.ledger.columns import HANDLE_KEYS, Column
+from node.ledger.columns import HANDLE_KEYS, AccountFlag, Column
 from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
+from node.service.accounts import freezes
 from node.service.accounts.blocks import marks_for
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals import staff_rules
@@ -34,6 +35,7 @@ from node.service.limits import (
 )
 from node.service.payments.manual_debits import ManualReceipts
 from node.service.payments.usage import usage_of
+from node.service.rpc.actors import current_actor
 from node.service.rpc.admission import Admission, Applied
 from node.service.rpc.audit_records import MANUAL_CODE
 from node.service.rpc.auth import person_of, role_of
@@ -85,6 +87,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._pipeline = pipeline
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
+        self._freezing = asyncio.Lock()
         self._statement_style = style_in_force(store)
         self._reports = reports or ReportThreads(guard.queue_full)
 
@@ -185,35 +188,47 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
     ) -> ledger_pb2.UpdateAccountsResponse:
         async with self._guard.call("UpdateAccounts", context, leader_only=True):
             check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
-            commands = [
-                self._known_to_all(
-                    self._key_ring.command(partial(changing, update, f"updates[{i}]")), update.account_number
-                )
-                for i, update in enumerate(request.updates)
-            ]
-            if not commands:
-                return ledger_pb2.UpdateAccountsResponse()
-            proposals: dict[int, str] = {}
-            role, person = role_of(context.auth_context()), person_of(context.auth_context())
-            for i, update in enumerate(request.updates):
-                needs_two = self._approval_rules.of_update(update)
-                if role in STAFF:
-                    staff_rules.check_update(self._store, role, update)
-                    needs_two = needs_two or staff_rules.needs_second_approver(self._approval_rules, update)
-                if needs_two and self._store.remembered(update.request_id) is None:
-                    proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
-            beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
+            if not any(map(freezes.depends_on_freeze, request.updates)):
+                return await self._update(request, context)
+            async with self._freezing:  # so that no freeze is in flight while another call's authority is checked
+                await self._barrier()
+                return await self._update(request, context)
+
+    async def _update(
+        self, request: ledger_pb2.UpdateAccountsRequest, context: Any
+    ) -> ledger_pb2.UpdateAccountsResponse:
+        commands = [
+            self._known_to_all(
+                self._key_ring.command(partial(changing, update, f"updates[{i}]")), update.account_number
+            )
+            for i, update in enumerate(request.updates)
+        ]
+        if not commands:
+            return ledger_pb2.UpdateAccountsResponse()
+        proposals: dict[int, str] = {}
+        role, person = role_of(context.auth_context()), person_of(context.auth_context())
+        for i, update in enumerate(request.updates):
+            needs_two = self._approval_rules.of_update(update)
             if role in STAFF:
-                # Proposals already record their maker.
-                at_once = (one for i, one in enumerate(request.updates) if i not in proposals)
-                new = (one for one in at_once if self._store.remembered(one.request_id) is None)
-                beside += staff_rules.author_records(self._store, new, person, self._time_ns())
-            applied = await self._admission.submit(commands=[*commands, *beside])
-            results = _command_results(applied)[: len(commands)]
-            for i, proposal_id in proposals.items():
-                results[i].account_number = request.updates[i].account_number
-                self._proposals.fill_result(proposal_id, results[i])
-            return ledger_pb2.UpdateAccountsResponse(results=results)
+                staff_rules.check_update(self._store, role, update, self._time_ns())
+                needs_two = needs_two or staff_rules.needs_second_approver(
+                    self._store, self._approval_rules, role, update
+                )
+            if needs_two and self._store.remembered(update.request_id) is None:
+                proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
+        beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
+        at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # Proposals record their maker.
+        new = [one for one in at_once if self._store.remembered(one.request_id) is None]
+        freeze = freezes.Freeze(role, actor.reason if (actor := current_actor()) is not None else "")
+        beside += freezes.freeze_records(self._store, new, person, freeze)
+        if role in STAFF:
+            beside += staff_rules.author_records(self._store, new, person, self._time_ns())
+        applied = await self._admission.submit(commands=[*commands, *beside])
+        results = _command_results(applied)[: len(commands)]
+        for i, proposal_id in proposals.items():
+            results[i].account_number = request.updates[i].account_number
+            self._proposals.fill_result(proposal_id, results[i])
+        return ledger_pb2.UpdateAccountsResponse(results=results)
 
     def _known_to_all(self, command: raft_pb2.Command, number: int) -> raft_pb2.Command:
         store = self._store
@@ -388,6 +403,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             pin_is_set=bool(np.any(row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1])),
             last_position=int(row[Column.LAST_REFERENCE]) >> OFFSET_BITS,
             sim_swap_time_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * 1_000_000_000,
+            freeze=freezes.freeze_of(self._store, number) if row[Column.FLAGS] & AccountFlag.FROZEN else None,
             usage=usage_of(row, self._store.tiers, max(self._time_ns(), self._store.last_timestamp_ns)),
         )
 

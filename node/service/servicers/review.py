@@ -63,7 +63,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         async with self._guard.call("ListHeldPayments", context):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
-            payments, total = self._queue.waiting(size)
+            payments, total = self._queue.waiting(size, request.skip)
             return review_pb2.ListHeldPaymentsResponse(payments=payments, waiting_total=total)
 
     async def GetHeldPayment(
@@ -127,7 +127,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
             only = id_from_bytes(request.payment_id, "payment_id") if request.payment_id else 0
-            reversals, total = await asyncio.to_thread(pending_reversals, self._view.store, size, only)
+            reversals, total = await asyncio.to_thread(pending_reversals, self._view.store, size, only, request.skip)
             return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
 
     async def ProposeReversal(

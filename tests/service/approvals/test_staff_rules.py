@@ -56,12 +56,13 @@ async def test_a_change_is_signed_once_whatever_ids_were_used_before(desk: Desk)
 async def test_each_role_has_its_changes_and_one_wrong_refuses_the_call(desk: Desk) -> None:
     of_nobody = [
         {"set_flags": 0}, {"set_overdraft_limit_minor": 1}, {"set_pin": "7391"}, {"set_name": "X"},
-        {"set_sim_swap_time_ns": 0}, {"add_handle": {"key": "msisdn", "value": "254799000001"}},
+        {"add_handle": {"key": "msisdn", "value": "254799000001"}},
         {"remove_handle": {"key": "msisdn", "value": desk.me.phone}}, {"change_flags": {"remove": BOUNDED | FROZEN}},
-        {"change_flags": {"add": AccountFlag.CLOSED}}, {"change_flags": {"add": FROZEN | 1 << 20}},
+        {"change_flags": {"remove": AccountFlag.CLOSED}}, {"change_flags": {"add": FROZEN | 1 << 20}},
         *(FREEZE | {"account_number": number} for number in (0, 10**6, desk.town.system("fees"))),
     ]  # fmt: skip
-    of_care = [UNLOCK, {"block": True}, {"reset_pin": "7391"}, {"set_tier": 0}]
+    of_care = [UNLOCK, {"block": True}, {"reset_pin": "7391"}, {"set_tier": 0}, {"set_sim_swap_time_ns": 0}]
+    of_care.append({"change_flags": {"add": AccountFlag.CLOSED}})
     position = desk.store.applied_position
     for who, changes in ((CARE, of_nobody), (ANALYST, of_nobody + of_care)):
         for change in changes:

@@ -31,8 +31,11 @@ OF_SECOND_PERSONS = (
 RIGHTS = {
     "review": "LookupAccounts Follow ListHeldPayments GetHeldPayment ListLabels",
     "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain "
+    + "LookupIdNumber RecordId "
     + OF_OUTGOING,
-    "analyst": f"{OF_ALL_STAFF} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment",
+    "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
+    "PutDocument GetFraudLists ChangeFraudList",
+    "auditor": "LookupAccounts GetCustomerStatement LookupPayment Follow ListAuditRecords",
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest",
     "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys",
     "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
@@ -84,7 +87,7 @@ async def test_no_other_process_calls_what_is_for_staff(role: str, methods: list
 
 
 def test_the_command_uses_the_same_words() -> None:
-    assert set(vocabulary.CONSOLE_ROLES) == roles.STAFF | {roles.BUSINESS}
+    assert set(vocabulary.CONSOLE_ROLES) == roles.STAFF | {roles.BUSINESS, roles.AUDITOR}
     assert (
         set().union(*roles.ROLES_BY_METHOD.values()) - {"edge"}
         == {*vocabulary.CONSOLE_ROLES, roles.CONSOLE}

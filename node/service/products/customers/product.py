@@ -41,7 +41,7 @@ PRODUCT = Product(
         "kibubu.customers.v1.CustomersService": {
             ALL_METHODS: {"operator"},
             "GetStanding Register CheckPin CheckIdNumber SetPin Cancel": {"edge"},
-            "GetRegistration": {CARE},
+            "GetRegistration LookupIdNumber RecordId": {CARE},
         }
     },
     api_orders=_api_orders,

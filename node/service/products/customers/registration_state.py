@@ -29,6 +29,7 @@ from node.service.accounts.customer_records import (
     Registration,
 )
 from node.service.accounts.customer_settings import NOTHING_OFFERED, CustomerSettings
+from node.service.accounts.identity import ID_KINDS, read_id_number
 from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS, RESET_READY_DAYS
 from node.service.payments.usage import usage_of
 from node.service.payments.view import LedgerView
@@ -152,6 +153,12 @@ class CustomerStates:
         claims = self._claims(currency, customer.identity)
         holders = {self._holder(one) for one in claims if one.id_was_seen or not customer.id_was_seen}
         return bool(holders - {0, but_by})
+
+    def holders_of(self, typed_id_number: str) -> list[int]:
+        """Return the open accounts whose current ID has this number."""
+        number = read_id_number(typed_id_number)
+        kinds = ((currency, Identity(kind, number, "")) for currency in CURRENCIES for kind in ID_KINDS if number)
+        return sorted({self._holder(claim) for one in kinds for claim in self._claims(*one)} - {0})
 
     def with_claim(self, currency: str, customer: Customer, account: int = 0) -> raft_pb2.Command:
         """Return the command that makes this customer findable by their ID."""

@@ -171,6 +171,13 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             await self._barrier()
             return self._office.registration(request)
 
+    async def LookupIdNumber(
+        self, request: customers_pb2.LookupIdNumberRequest, context: Any
+    ) -> customers_pb2.LookupIdNumberResponse:
+        async with self._guard.call("LookupIdNumber", context):
+            await self._barrier()
+            return customers_pb2.LookupIdNumberResponse(account_numbers=self._states.holders_of(request.id_number))
+
     async def RecordId(self, request: customers_pb2.RecordIdRequest, context: Any) -> CustomerResponse:
         async with self._guard.call("RecordId", context, leader_only=True):
             await self._barrier()

@@ -7,6 +7,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.payments.tariff_changes import Changes
 from node.service.product import Product, Setting
 from node.service.products.fraud_review import labels
+from node.service.products.fraud_review.lists import FRAUD_LIST
 from node.service.products.fraud_review.queue import FRAUD
 from node.service.rpc.roles import ANALYST, CONSOLE
 from node.service.settings.changes import DocumentChanges
@@ -21,12 +22,15 @@ def _describe_label(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
 
 PRODUCT = Product(
     settings=[Setting(labels.KIND, labels.check_document, _describe_label)],
-    approval_policies=[FRAUD],
+    approval_policies=[FRAUD, FRAUD_LIST],
     permissions={
         "kibubu.review.v1.ReviewService": {
             "ListHeldPayments GetHeldPayment": {ANALYST, CONSOLE},
             "ListLabels": {CONSOLE},
             "DecideHeldPayment": {ANALYST},
-        }
+        },
+        "kibubu.config.v1.ConfigService": {
+            "GetFraudLists ChangeFraudList GetDocument PutDocument ListProposals GetProposal DecideProposal": {ANALYST}
+        },
     },
 )

@@ -48,18 +48,18 @@ class ReviewQueue:
         self._thresholds = thresholds
         self._tariffs = tariffs
 
-    def waiting(self, limit: int) -> tuple[list[review_pb2.HeldPayment], int]:
-        """Return the oldest held payments, and an upper bound of their total number."""
+    def waiting(self, limit: int, skip: int = 0) -> tuple[list[review_pb2.HeldPayment], int]:
+        """Return the oldest held payments after the first `skip`, and an upper bound of their total number."""
         references = self._store.waiting_references(_PRINCIPALS, held=True, timed=True)
-        found, others = list[review_pb2.HeldPayment](), 0
+        found, others = list[StoredPayment | HeldChain](), 0
         for reference in references:
-            if len(found) >= limit:
+            if len(found) >= skip + limit:
                 break
             if (stored := _held_at(self._store, reference)) is not None:
-                found.append(self.describe(stored))
+                found.append(stored)
             else:
                 others += 1
-        return found, len(references) - others
+        return [*map(self.describe, found[skip:])], len(references) - others
 
     def held(self, number: int) -> StoredPayment | HeldChain | None:
         return _held(self._store, number)
@@ -145,7 +145,11 @@ class ReviewQueue:
         return links_around(self._store, *self.parties(stored))
 
     def history(self, account: int) -> list[review_pb2.HistoryItem]:
-        """Return an account's recent payments, newest first, without fees. A posted reservation has the post's time."""
+        """Return an account's recent payments, newest first. A posted reservation has the post's time.
+
+        Fees have no item of their own, but each balance is the one after the payment's fee and commission.
+        """
+        last_legs: dict[tuple[int, int, int], StoredTransfer] = {}  # by `_payment_key`
         moved: dict[tuple[int, int], StoredTransfer] = {}  # by the ID of the pending transfer
         rows: list[tuple[StoredTransfer, StoredTransfer]] = []
         for stored in self._store.statement(account, 0, REVIEW_HISTORY_MAX):
@@ -153,10 +157,19 @@ class ReviewQueue:
             flags = int(record["flags"])
             if flags & TransferFlag.POST:
                 moved[int(record["pending_id_lo"]), int(record["pending_id_hi"])] = stored
-            elif not flags & TransferFlag.VOID and int(record["code"]) not in _BESIDE:
-                rows.append((stored, moved.get((int(record["id_lo"]), int(record["id_hi"])), stored)))
+            elif not flags & TransferFlag.VOID:
+                end = moved.get((int(record["id_lo"]), int(record["id_hi"])), stored)
+                if int(record["code"]) not in _BESIDE:
+                    rows.append((stored, end))
+                elif record["group_id_lo"] or record["group_id_hi"]:
+                    last_legs.setdefault(_payment_key(stored), end)
         rows.sort(key=lambda row: (row[1].position, row[1].offset), reverse=True)
-        return [self._item(stored, end, account) for stored, end in rows]
+        items = [self._item(stored, end, account) for stored, end in rows]
+        for item, (stored, end) in zip(items, rows, strict=True):
+            last = max(end, last_legs.get(_payment_key(stored), end), key=lambda one: (one.position, one.offset))
+            side = "debit" if int(last.record["debit_account"]) == account else "credit"
+            item.balance_after_minor = int(last.outcome[f"{side}_balance_minor"])
+        return items
 
     def _item(self, stored: StoredTransfer, end: StoredTransfer, account: int) -> review_pb2.HistoryItem:
         """Describe one transfer. `end` is the transfer that posted it, or the transfer itself."""
@@ -173,7 +186,6 @@ class ReviewQueue:
             is_debit=is_debit,
             other_account=other,
             other_name=profile.name if profile is not None else "",
-            balance_after_minor=int(end.outcome["debit_balance_minor" if is_debit else "credit_balance_minor"]),
             is_pending=is_reserved and not ended,
             came_back=ended in (layout.VOIDED, layout.EXPIRED),
         )
@@ -192,6 +204,10 @@ class FraudPolicy(Policy):
         held = (_held_at(store, one) for one in store.waiting_references(_PRINCIPALS, held=True, timed=True))
         thresholds = thresholds_in_force(store)()
         return (_request_of(store, one, thresholds) for one in held if one is not None)
+
+    def count(self, store: LedgerStore, now_ns: int) -> int:
+        references = store.waiting_references(_PRINCIPALS, held=True, timed=True)
+        return sum(_held_at(store, one) is not None for one in references)
 
 
 FRAUD = FraudPolicy()
@@ -243,6 +259,10 @@ def _analyst(store: LedgerStore, number: int, state: State) -> str:
         return narrative.partition(":")[2] if not int(verdict.outcome["status"]) else ""
     opinions = OPINIONS.read(store, number)
     return opinions[-1].analyst if opinions and state in (State.APPROVED, State.REJECTED) else ""
+
+
+def _payment_key(leg: StoredTransfer) -> tuple[int, int, int]:
+    return leg.position, int(leg.record["group_id_lo"]), int(leg.record["group_id_hi"])
 
 
 def _riskiest(chain: HeldChain) -> int:

@@ -126,14 +126,16 @@ class ReversalDecisions:
         return await end_reservation(self._store, self._admission, packed)
 
 
-def pending_reversals(store: LedgerStore, limit: int, only_id: int = 0) -> tuple[list[review_pb2.Reversal], int]:
+def pending_reversals(
+    store: LedgerStore, limit: int, only_id: int = 0, skip: int = 0
+) -> tuple[list[review_pb2.Reversal], int]:
     """Return the oldest pending reversals, or only the given one, and the total number of pending reversals."""
     references = _pending_references(store)
     if only_id:
         stored = _reversal(store, only_id)
         found = [stored] if stored is not None and PaymentHistory(store).end(stored) == layout.ACTIVE else []
     else:
-        found = [*_reversals_at(store, references[:limit])]
+        found = [*_reversals_at(store, references[skip : skip + limit])]
     return [_described(store, one) for one in found], len(references)
 
 

@@ -68,6 +68,8 @@ async def ledger_and_staff(bank: Watched) -> None:
     proposal = await bank.shown((await bank.write("PutDocument", "finance/juma", **document)).proposal_id)
     await bank.write("DecideProposal", BARAKA, proposal_id=proposal.proposal_id, digest=proposal.digest, approve=True)
     await bank.write("PayInterest", "finance/juma", key=KEY, shares=packed(page))
+    listed = {"msisdn": "254799000001", "verdict": "refuse", "until": "2100-01-01"}
+    await bank.write("ChangeFraudList", "analyst/imani", request_id=bank.new_id(), entry=listed)
 
 
 async def payments(bank: Watched) -> None:

@@ -91,6 +91,16 @@ class ConfigServiceStub:
                 request_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalRequest.SerializeToString,
                 response_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalResponse.FromString,
                 _registered_method=True)
+        self.GetFraudLists = channel.unary_unary(
+                '/kibubu.config.v1.ConfigService/GetFraudLists',
+                request_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetFraudListsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetFraudListsResponse.FromString,
+                _registered_method=True)
+        self.ChangeFraudList = channel.unary_unary(
+                '/kibubu.config.v1.ConfigService/ChangeFraudList',
+                request_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.ChangeFraudListRequest.SerializeToString,
+                response_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.ChangeFraudListResponse.FromString,
+                _registered_method=True)
 
 
 class ConfigServiceServicer:
@@ -180,6 +190,21 @@ class ConfigServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetFraudLists(self, request, context):
+        """Returns the phone numbers on the allow, hold and refuse lists of the fraud rules.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChangeFraudList(self, request, context):
+        """Puts one phone number on a fraud list, or takes it off. A change that treats the number more leniently becomes a
+        proposal. Repeating a change that has been applied changes nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ConfigServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -237,6 +262,16 @@ def add_ConfigServiceServicer_to_server(servicer, server):
                     servicer.GetApproval,
                     request_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalRequest.FromString,
                     response_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalResponse.SerializeToString,
+            ),
+            'GetFraudLists': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetFraudLists,
+                    request_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetFraudListsRequest.FromString,
+                    response_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.GetFraudListsResponse.SerializeToString,
+            ),
+            'ChangeFraudList': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeFraudList,
+                    request_deserializer=kibubu_dot_config_dot_v1_dot_config__pb2.ChangeFraudListRequest.FromString,
+                    response_serializer=kibubu_dot_config_dot_v1_dot_config__pb2.ChangeFraudListResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -538,6 +573,60 @@ class ConfigService:
             '/kibubu.config.v1.ConfigService/GetApproval',
             kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalRequest.SerializeToString,
             kibubu_dot_config_dot_v1_dot_config__pb2.GetApprovalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetFraudLists(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.config.v1.ConfigService/GetFraudLists',
+            kibubu_dot_config_dot_v1_dot_config__pb2.GetFraudListsRequest.SerializeToString,
+            kibubu_dot_config_dot_v1_dot_config__pb2.GetFraudListsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChangeFraudList(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.config.v1.ConfigService/ChangeFraudList',
+            kibubu_dot_config_dot_v1_dot_config__pb2.ChangeFraudListRequest.SerializeToString,
+            kibubu_dot_config_dot_v1_dot_config__pb2.ChangeFraudListResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -65,6 +65,12 @@ class ConfigServiceStub:
     """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first."""
     GetApproval: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetApprovalRequest, _config_pb2.GetApprovalResponse]
     """Returns one such request in any state, with the reason if it was rejected."""
+    GetFraudLists: _grpc.UnaryUnaryMultiCallable[_config_pb2.GetFraudListsRequest, _config_pb2.GetFraudListsResponse]
+    """Returns the phone numbers on the allow, hold and refuse lists of the fraud rules."""
+    ChangeFraudList: _grpc.UnaryUnaryMultiCallable[_config_pb2.ChangeFraudListRequest, _config_pb2.ChangeFraudListResponse]
+    """Puts one phone number on a fraud list, or takes it off. A change that treats the number more leniently becomes a
+    proposal. Repeating a change that has been applied changes nothing.
+    """
 
 @_typing.type_check_only
 class ConfigServiceAsyncStub(ConfigServiceStub):
@@ -103,6 +109,12 @@ class ConfigServiceAsyncStub(ConfigServiceStub):
     """Lists the pending requests of all maker-checker policies that the caller's role may decide, oldest first."""
     GetApproval: _aio.UnaryUnaryMultiCallable[_config_pb2.GetApprovalRequest, _config_pb2.GetApprovalResponse]  # type: ignore[assignment]
     """Returns one such request in any state, with the reason if it was rejected."""
+    GetFraudLists: _aio.UnaryUnaryMultiCallable[_config_pb2.GetFraudListsRequest, _config_pb2.GetFraudListsResponse]  # type: ignore[assignment]
+    """Returns the phone numbers on the allow, hold and refuse lists of the fraud rules."""
+    ChangeFraudList: _aio.UnaryUnaryMultiCallable[_config_pb2.ChangeFraudListRequest, _config_pb2.ChangeFraudListResponse]  # type: ignore[assignment]
+    """Puts one phone number on a fraud list, or takes it off. A change that treats the number more leniently becomes a
+    proposal. Repeating a change that has been applied changes nothing.
+    """
 
 class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages configuration documents and maker-checker proposals. Documents are replicated to all nodes, timestamped by
@@ -204,5 +216,23 @@ class ConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_config_pb2.GetApprovalResponse, _abc.Awaitable[_config_pb2.GetApprovalResponse]]:
         """Returns one such request in any state, with the reason if it was rejected."""
+
+    @_abc_1.abstractmethod
+    def GetFraudLists(
+        self,
+        request: _config_pb2.GetFraudListsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_config_pb2.GetFraudListsResponse, _abc.Awaitable[_config_pb2.GetFraudListsResponse]]:
+        """Returns the phone numbers on the allow, hold and refuse lists of the fraud rules."""
+
+    @_abc_1.abstractmethod
+    def ChangeFraudList(
+        self,
+        request: _config_pb2.ChangeFraudListRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_config_pb2.ChangeFraudListResponse, _abc.Awaitable[_config_pb2.ChangeFraudListResponse]]:
+        """Puts one phone number on a fraud list, or takes it off. A change that treats the number more leniently becomes a
+        proposal. Repeating a change that has been applied changes nothing.
+        """
 
 def add_ConfigServiceServicer_to_server(servicer: ConfigServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -72,6 +72,11 @@ class CustomersServiceStub:
                 request_serializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.GetRegistrationRequest.SerializeToString,
                 response_deserializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.GetRegistrationResponse.FromString,
                 _registered_method=True)
+        self.LookupIdNumber = channel.unary_unary(
+                '/kibubu.customers.v1.CustomersService/LookupIdNumber',
+                request_serializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.LookupIdNumberRequest.SerializeToString,
+                response_deserializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.LookupIdNumberResponse.FromString,
+                _registered_method=True)
         self.RecordId = channel.unary_unary(
                 '/kibubu.customers.v1.CustomersService/RecordId',
                 request_serializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.RecordIdRequest.SerializeToString,
@@ -138,6 +143,13 @@ class CustomersServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def LookupIdNumber(self, request, context):
+        """Finds the open accounts that were registered with an ID number, of any kind of document and in any currency.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def RecordId(self, request, context):
         """Records or corrects the ID of a customer who has an account. Operators only.
         """
@@ -182,6 +194,11 @@ def add_CustomersServiceServicer_to_server(servicer, server):
                     servicer.GetRegistration,
                     request_deserializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.GetRegistrationRequest.FromString,
                     response_serializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.GetRegistrationResponse.SerializeToString,
+            ),
+            'LookupIdNumber': grpc.unary_unary_rpc_method_handler(
+                    servicer.LookupIdNumber,
+                    request_deserializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.LookupIdNumberRequest.FromString,
+                    response_serializer=kibubu_dot_customers_dot_v1_dot_customers__pb2.LookupIdNumberResponse.SerializeToString,
             ),
             'RecordId': grpc.unary_unary_rpc_method_handler(
                     servicer.RecordId,
@@ -381,6 +398,33 @@ class CustomersService:
             '/kibubu.customers.v1.CustomersService/GetRegistration',
             kibubu_dot_customers_dot_v1_dot_customers__pb2.GetRegistrationRequest.SerializeToString,
             kibubu_dot_customers_dot_v1_dot_customers__pb2.GetRegistrationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LookupIdNumber(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.customers.v1.CustomersService/LookupIdNumber',
+            kibubu_dot_customers_dot_v1_dot_customers__pb2.LookupIdNumberRequest.SerializeToString,
+            kibubu_dot_customers_dot_v1_dot_customers__pb2.LookupIdNumberResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -57,6 +57,8 @@ class CustomersServiceStub:
     """Cancels the phone's pending registration or PIN reset ("That was not me"). Needs no PIN."""
     GetRegistration: _grpc.UnaryUnaryMultiCallable[_customers_pb2.GetRegistrationRequest, _customers_pb2.GetRegistrationResponse]
     """Returns a customer's registration, including the ID details. Operators only."""
+    LookupIdNumber: _grpc.UnaryUnaryMultiCallable[_customers_pb2.LookupIdNumberRequest, _customers_pb2.LookupIdNumberResponse]
+    """Finds the open accounts that were registered with an ID number, of any kind of document and in any currency."""
     RecordId: _grpc.UnaryUnaryMultiCallable[_customers_pb2.RecordIdRequest, _customers_pb2.CustomerResponse]
     """Records or corrects the ID of a customer who has an account. Operators only."""
 
@@ -89,6 +91,8 @@ class CustomersServiceAsyncStub(CustomersServiceStub):
     """Cancels the phone's pending registration or PIN reset ("That was not me"). Needs no PIN."""
     GetRegistration: _aio.UnaryUnaryMultiCallable[_customers_pb2.GetRegistrationRequest, _customers_pb2.GetRegistrationResponse]  # type: ignore[assignment]
     """Returns a customer's registration, including the ID details. Operators only."""
+    LookupIdNumber: _aio.UnaryUnaryMultiCallable[_customers_pb2.LookupIdNumberRequest, _customers_pb2.LookupIdNumberResponse]  # type: ignore[assignment]
+    """Finds the open accounts that were registered with an ID number, of any kind of document and in any currency."""
     RecordId: _aio.UnaryUnaryMultiCallable[_customers_pb2.RecordIdRequest, _customers_pb2.CustomerResponse]  # type: ignore[assignment]
     """Records or corrects the ID of a customer who has an account. Operators only."""
 
@@ -160,6 +164,14 @@ class CustomersServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_customers_pb2.GetRegistrationResponse, _abc.Awaitable[_customers_pb2.GetRegistrationResponse]]:
         """Returns a customer's registration, including the ID details. Operators only."""
+
+    @_abc_1.abstractmethod
+    def LookupIdNumber(
+        self,
+        request: _customers_pb2.LookupIdNumberRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_customers_pb2.LookupIdNumberResponse, _abc.Awaitable[_customers_pb2.LookupIdNumberResponse]]:
+        """Finds the open accounts that were registered with an ID number, of any kind of document and in any currency."""
 
     @_abc_1.abstractmethod
     def RecordId(

@@ -97,6 +97,7 @@ class Account(_message.Message):
     LAST_POSITION_FIELD_NUMBER: _builtins.int
     USAGE_FIELD_NUMBER: _builtins.int
     SIM_SWAP_TIME_NS_FIELD_NUMBER: _builtins.int
+    FREEZE_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     ledger: _builtins.int
     """currency, ISO 4217 number"""
@@ -124,6 +125,10 @@ class Account(_message.Message):
     def usage(self) -> Global___Usage:
         """set only if the account has a KYC tier"""
 
+    @_builtins.property
+    def freeze(self) -> Global___Freeze:
+        """set only if the account is frozen"""
+
     def __init__(
         self,
         *,
@@ -145,14 +150,47 @@ class Account(_message.Message):
         last_position: _builtins.int = ...,
         usage: Global___Usage | None = ...,
         sim_swap_time_ns: _builtins.int = ...,
+        freeze: Global___Freeze | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["usage", b"usage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["freeze", b"freeze", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "create_time_ns", b"create_time_ns", "credits_pending_minor", b"credits_pending_minor", "credits_posted_minor", b"credits_posted_minor", "debits_pending_minor", b"debits_pending_minor", "debits_posted_minor", b"debits_posted_minor", "flags", b"flags", "handles", b"handles", "kind", b"kind", "last_position", b"last_position", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "pin_is_set", b"pin_is_set", "sim_swap_time_ns", b"sim_swap_time_ns", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "create_time_ns", b"create_time_ns", "credits_pending_minor", b"credits_pending_minor", "credits_posted_minor", b"credits_posted_minor", "debits_pending_minor", b"debits_pending_minor", "debits_posted_minor", b"debits_posted_minor", "flags", b"flags", "freeze", b"freeze", "handles", b"handles", "kind", b"kind", "last_position", b"last_position", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "pin_is_set", b"pin_is_set", "sim_swap_time_ns", b"sim_swap_time_ns", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Account: _TypeAlias = Account  # noqa: Y015
+
+@_typing.final
+class Freeze(_message.Message):
+    """Who froze an account, and why. All fields are empty if a release before 0.3.0 froze it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROLE_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    TIME_NS_FIELD_NUMBER: _builtins.int
+    role: _builtins.str
+    """care, analyst, operator or business"""
+    person: _builtins.str
+    """for the role business, the name of the business"""
+    reason: _builtins.str
+    time_ns: _builtins.int
+    def __init__(
+        self,
+        *,
+        role: _builtins.str = ...,
+        person: _builtins.str = ...,
+        reason: _builtins.str = ...,
+        time_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["person", b"person", "reason", b"reason", "role", b"role", "time_ns", b"time_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Freeze: _TypeAlias = Freeze  # noqa: Y015
 
 @_typing.final
 class Usage(_message.Message):

@@ -1,0 +1,74 @@
+"""Records who froze an account and why, because the ledger has one frozen flag for freezes of different authority."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountFlag, Column
+from node.service.accounts.customer_records import SUSPENSION
+from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
+from node.service.rpc.roles import BUSINESS, CARE
+from node.storage.books.ledger_store import LedgerStore
+
+_FROZEN = int(AccountFlag.FROZEN)
+
+
+class Freeze(JsonRecord, frozen=True):
+    """The latest freeze by staff or an operator, keyed by account number. The record's author is the person."""
+
+    role: str
+    reason: str
+
+
+FREEZE = RecordType("account_freeze", NUMBER_KEY, versioned_json(Freeze))
+
+
+def freeze_of(store: LedgerStore, account: int) -> ledger_pb2.Freeze | None:
+    """Return the account's freeze, or None if it is not frozen. It is empty if an older release froze the account."""
+    if not 0 < account <= store.accounts_total or not store.columns[account, Column.FLAGS] & _FROZEN:
+        return None
+    suspension, record = SUSPENSION.newest(store, account), FREEZE.newest(store, account)
+    if suspension is not None and (business := suspension.value.business):
+        return ledger_pb2.Freeze(role=BUSINESS, person=business, time_ns=suspension.timestamp_ns)
+    if record is None:
+        return ledger_pb2.Freeze()
+    role, reason = record.value.role, record.value.reason
+    return ledger_pb2.Freeze(role=role, person=record.author, reason=reason, time_ns=record.timestamp_ns)
+
+
+def is_above_care(store: LedgerStore, account: int) -> bool:
+    """Return whether the account has a freeze that customer care may not lift alone, which includes an unknown one."""
+    freeze = freeze_of(store, account)
+    return freeze is not None and freeze.role not in (CARE, BUSINESS)
+
+
+def depends_on_freeze(update: ledger_pb2.AccountUpdate) -> bool:
+    flags = update.change_flags
+    return update.HasField("set_flags") or bool((flags.add | flags.remove) & (_FROZEN | AccountFlag.CLOSED))
+
+
+def freeze_records(
+    store: LedgerStore, updates: Iterable[ledger_pb2.AccountUpdate], person: str, freeze: Freeze
+) -> Iterator[raft_pb2.Command]:
+    """Yield a record for each update that freezes an account, to be logged in the same entry.
+
+    Care's freeze never replaces one of higher authority, or care could freeze again and then unfreeze. `set_flags`
+    repeats the flags that it keeps, so it counts only if the account is not frozen yet.
+    """
+    for update in updates:
+        account = update.account_number
+        freezes = update.change_flags.add & _FROZEN or (update.set_flags & _FROZEN and not _is_staffs(store, account))
+        if (
+            freezes
+            and 0 < account <= store.accounts_total
+            and not (freeze.role == CARE and is_above_care(store, account))
+        ):
+            yield FREEZE.put(account, freeze, author=person or None)
+
+
+def _is_staffs(store: LedgerStore, account: int) -> bool:
+    return (freeze := freeze_of(store, account)) is not None and freeze.role != BUSINESS
