@@ -18,7 +18,7 @@ import numpy as np
 
 from kibubu_client.currencies import BY_NUMBER, clock_of_ledger
 from node.ledger import fraud_stops, relations
-from node.ledger.columns import AccountFlag, Column
+from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.compiled import inlined, merged, njit
 from node.ledger.statuses import PaymentKind, TransferCode
 
@@ -129,6 +129,11 @@ D_PENDING, OVERDRAFT, PIN_SET = int(Column.DEBITS_PENDING), int(Column.OVERDRAFT
 VOUCHER, _BUY_AIRTIME = int(TransferCode.VOUCHER), int(PaymentKind.BUY_AIRTIME)
 FIRST_PIN_NS = HOUR_NS  # a PIN set this soon after the account was opened is its first, not a reset
 NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
+OUTSIDE_KINDS = (int(PaymentKind.PAY_UTILITY), int(PaymentKind.SEND_TO_WALLET), int(PaymentKind.SEND_TO_BANK))
+"""The payment kinds whose payee in the ledger is a partner's account, which stands for all of its destinations."""
+_PAY_UTILITY, _PAY_BILL, _SEND_MONEY = map(int, (PaymentKind.PAY_UTILITY, PaymentKind.PAY_BILL, PaymentKind.SEND_MONEY))
+_PAYBILL, _CUSTOMER = int(AccountKind.PAYBILL), int(AccountKind.CUSTOMER)
+NEVER_S = 1e9  # the time since an event that has not happened
 
 
 @njit
@@ -326,8 +331,8 @@ def _now(row: Any, block: int, which: int, now_ns: int, quarter_ns: int) -> floa
 
 @njit
 def _since_s(then_ns: int, now_ns: int) -> float:
-    """Return the seconds since `then_ns`, or 1e9 if it is 0, which means never."""
-    return max(0.0, (now_ns - then_ns) / 1e9) if then_ns else 1e9
+    """Return the seconds since `then_ns`, or NEVER_S if it is 0."""
+    return max(0.0, (now_ns - then_ns) / 1e9) if then_ns else NEVER_S
 
 
 @njit
@@ -364,6 +369,31 @@ def extract_one(
 ) -> None:
     extract_first(payer, payee, payer_number, payee_number, amount_minor, kind, now_ns, out)
     _extract_relations(payer, payee, payer_number, payee_number, amount_minor, kind, now_ns, out)
+    if kind in OUTSIDE_KINDS:
+        _describe_outside_payee(payer, amount_minor, kind, now_ns, out)
+
+
+@njit
+def _describe_outside_payee(payer: Any, amount_minor: int, kind: int, now_ns: int, out: Any) -> None:
+    """Replace the features of a partner's account with those of a new payee without any history.
+
+    Otherwise one transfer to the customer's own bank would make every bank account a known payee. The payment appears
+    as a send or a bill payment, which the models of earlier releases know too. Newer models recognise an outside payee
+    by its age, which no account has.
+    """
+    is_bill, to_new = kind == _PAY_UTILITY, float(_to_new(payer, now_ns))
+    out[1] = _PAY_BILL if is_bill else _SEND_MONEY
+    out[5] = NEVER_S / 3_600.0
+    out[6] = _PAYBILL if is_bill else _CUSTOMER
+    out[26] = 1.0
+    out[32] = out[41] = NEVER_S
+    out[43] = _ratio(float(amount_minor), 0.0)
+    out[46] = 1_000.0
+    out[49] = _ratio(to_new + amount_minor, _available(payer) + to_new)
+    for counted in (28, 29, 30, 31, 36, 38, 39, 40, 42, 45, 47, 58, 59):
+        out[counted] = 0.0
+    for unknown in (44, 48, 56, 57):
+        out[unknown] = -1.0
 
 
 @njit

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.ledger import features as f
-from node.ledger.columns import COLUMN_COUNT, AccountFlag
-from node.ledger.statuses import TransferCode
+from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
+from node.ledger.statuses import PaymentKind, TransferCode
 
 NOW = 1_795_500_000_000_000_000
 PRINCIPAL = int(TransferCode.PRINCIPAL)
@@ -40,6 +40,28 @@ def test_the_columns_are_within_their_room() -> None:
     assert f.AIRTIME_SUM == f._AT + f.FEATURE_COLUMN_COUNT - 1
     assert len(set(f.FEATURE_NAMES)) == f.FEATURE_COUNT < 255
     assert 0 < f.FEATURE_SCHEMA < 1 << 63
+
+
+@pytest.mark.parametrize(
+    ("kind", "seen_as", "payee_kind"),
+    [
+        (PaymentKind.SEND_TO_BANK, PaymentKind.SEND_MONEY, AccountKind.CUSTOMER),
+        (PaymentKind.SEND_TO_WALLET, PaymentKind.SEND_MONEY, AccountKind.CUSTOMER),
+        (PaymentKind.PAY_UTILITY, PaymentKind.PAY_BILL, AccountKind.PAYBILL),
+    ],
+)
+def test_a_payment_through_a_familiar_partner_looks_like_one_to_a_new_payee(
+    kind: PaymentKind, seen_as: PaymentKind, payee_kind: AccountKind
+) -> None:
+    columns, payer, partner, stranger = town(), 1, 2, 3
+    columns[partner, f.KIND], columns[stranger, f.KIND], columns[stranger, f.CREATED] = (
+        AccountKind.LIQUIDITY, payee_kind, 0,
+    )  # fmt: skip
+    for days_ago in (30, 9, 1):
+        for debit, credit in ((payer, partner), (partner, payer), (4, partner), (partner, 5)):
+            f.update(columns, debit, credit, 50_000, PRINCIPAL, NOW - days_ago * 24 * HOUR)
+    assert seen(columns, payer, partner, 40_000, NOW)["relation_count"] == 3
+    assert seen(columns, payer, partner, 40_000, NOW, kind) == seen(columns, payer, stranger, 40_000, NOW, seen_as)
 
 
 def test_a_payment_is_seen_on_both_sides() -> None:
