@@ -40,7 +40,7 @@ from node.service.approvals.maker_checker import (
     objections,
     write_once,
 )
-from node.service.approvals.summaries import Summary, texts_of
+from node.service.approvals.summaries import Summary, float_movement, texts_of
 from node.service.limits import PROPOSALS_SHOWN_MAX
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType, RecordVersion
@@ -204,11 +204,11 @@ class Proposals:
 
     async def decide(
         self, stored: StoredProposal, decision: Decision,
-        check_transfers: Callable[[bytes], Awaitable[None]] | None = None,
+        check_approval: Callable[[raft_pb2.Proposed], Awaitable[None]] | None = None,
     ) -> config_pb2.Proposal:  # fmt: skip
         """Apply a decision, and return the proposal with the decision that came first. Raises a ServiceError.
 
-        `check_transfers` may refuse an otherwise valid approval by raising an error.
+        `check_approval` may refuse an otherwise valid approval by raising an error.
         """
         request = (policy := self._policy_of(stored)).request_of(self._store, stored)
         _check_role(policy, stored, decision)
@@ -218,8 +218,8 @@ class Proposals:
         if found:
             raise InvalidRequestError(next(text for objection, text in _ERRORS.items() if objection in found))
         key, commands, transfers = f"{stored.header.key}/decision", stored.proposed.commands, stored.proposed.transfers
-        if decision.approve and check_transfers is not None:
-            await check_transfers(transfers)
+        if decision.approve and check_approval is not None:
+            await check_approval(stored.proposed)
         if decision.approve:
             claims = claims_on_approval(self._store, stored.proposed)
             verdict, effects = _APPROVE, [*claims, *(_by_both(one, decision.person) for one in commands)]
@@ -260,6 +260,7 @@ class Proposals:
             decide_time_ns=stored.decision.timestamp_ns if stored.decision is not None else 0,
             outcome=self._outcome(stored.proposed) if request.state is State.APPROVED else "",
             kind=texts.kind, subject=texts.subject,
+            float_movement=float_movement(self._store, np.frombuffer(stored.proposed.transfers, TRANSFER)),
         )  # fmt: skip
         if in_full:
             shown.now, shown.asked = texts.now if stored.decision is None else "", texts.proposed

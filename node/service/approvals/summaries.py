@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 import numpy as np
+from kibubu.config.v1 import config_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
@@ -193,23 +194,30 @@ def _party(store: LedgerStore, number: int) -> str:
     return f"{profile.name} ({handle})"
 
 
-def _of_float(store: LedgerStore, transfers: Records) -> Summary | None:
-    """Describe one issue or redemption of e-money. Return None for any other transfers."""
-    one = transfers[0]
-    debit, credit = int(one["debit_account"]), int(one["credit_account"])
-    if len(transfers) > 1 or one["code"] != TransferCode.ISSUE or one["flags"]:
+def float_movement(store: LedgerStore, transfers: Records) -> config_pb2.FloatMovement | None:
+    """Return the terms of one issue or redemption of e-money, or None for any other transfers."""
+    if len(transfers) != 1 or (one := transfers[0])["code"] != TransferCode.ISSUE or one["flags"]:
         return None
-    if max(debit, credit) > store.accounts_total:
+    sides = int(one["debit_account"]), int(one["credit_account"])
+    if max(sides) > store.accounts_total or one["amount_minor"] <= 0:
         return None
-    is_issue, is_redemption = (store.columns[side, Column.KIND] == AccountKind.ISSUANCE for side in (debit, credit))
+    is_issue, is_redemption = (store.columns[side, Column.KIND] == AccountKind.ISSUANCE for side in sides)
     if is_issue == is_redemption:
         return None
-    amount = money_text(int(one["ledger"]), int(one["amount_minor"]))
-    what = (
-        f"Issue {amount} of e-money to {account_text(store, credit)}" if is_issue
-        else f"Redeem {amount} of e-money from {account_text(store, debit)}"
+    return config_pb2.FloatMovement(
+        ledger=int(one["ledger"]), amount_minor=int(one["amount_minor"]) * (1 if is_issue else -1),
+        bank_reference=bytes(one["narrative"]).rstrip(b"\0").decode(errors="replace"),
     )  # fmt: skip
-    reference = bytes(one["narrative"]).rstrip(b"\0").decode(errors="replace")
+
+
+def _of_float(store: LedgerStore, transfers: Records) -> Summary | None:
+    if (movement := float_movement(store, transfers)) is None:
+        return None
+    amount, reference = money_text(movement.ledger, abs(movement.amount_minor)), movement.bank_reference
+    if movement.amount_minor > 0:
+        what = f"Issue {amount} of e-money to {account_text(store, int(transfers[0]['credit_account']))}"
+    else:
+        what = f"Redeem {amount} of e-money from {account_text(store, int(transfers[0]['debit_account']))}"
     return Summary(what, "", f"{what}\n" + (f"Bank reference: {reference}\n" if reference else "No bank reference\n"))
 
 

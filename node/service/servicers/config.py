@@ -28,7 +28,7 @@ from node.service.fraud import rules
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
 from node.service.products.fraud_review import lists
-from node.service.products.treasury.public import BankReferences
+from node.service.products.treasury.public import BankReferences, check_interest_approval
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size
@@ -187,7 +187,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")
             decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
-            decided = await self._proposals.decide(stored, decision, self._bank_references.check_approval)
+            decided = await self._proposals.decide(stored, decision, self._check_approval)
             return config_pb2.DecideProposalResponse(proposal=decided)
 
     async def GetFraudLists(
@@ -219,6 +219,11 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                 proposal = await self._proposals.propose(lists.FRAUD_LIST, person, [command])
                 return config_pb2.ChangeFraudListResponse(proposal_id=proposal.request_id)
             return _list_changed((await self._admission.submit(commands=[command])).commands[0].status)
+
+    async def _check_approval(self, proposed: raft_pb2.Proposed) -> None:
+        """Refuse float or interest that another proposal has paid while this one was pending."""
+        check_interest_approval(self._store, proposed)
+        await self._bank_references.check_approval(proposed.transfers)
 
     async def ListApprovals(
         self, request: config_pb2.ListApprovalsRequest, context: Any

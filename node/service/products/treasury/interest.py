@@ -18,11 +18,13 @@ from typing import Annotated
 
 import msgspec
 import numpy as np
+from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.records import TRANSFER, Records
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
+from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "interest"
@@ -67,8 +69,8 @@ def check_document(key: str, body: bytes) -> str:
 def paying_key(store: LedgerStore, key: str, interest: Interest) -> str:
     """Return the key of a document that pays interest for any day of this period, or "" if none does.
 
-    Two overlapping documents may have been pending together, and both been approved. The later one then pays nothing,
-    and does not block another document for its remaining days.
+    Two overlapping documents may have been approved at the same moment, or by an earlier release. The later one then
+    pays nothing, and does not block another document for its remaining days.
     """
     letters = key.partition("/")[0]
     documents = [one for page in _INTEREST.pages(store) for one in page if one.key.startswith(f"{letters}/")]
@@ -78,6 +80,15 @@ def paying_key(store: LedgerStore, key: str, interest: Interest) -> str:
         if not _overlapped(paying, one.key, last):
             paying[one.key] = last
     return _overlapped(paying, key, f"{letters}/{interest.last_day}")
+
+
+def check_interest_approval(store: LedgerStore, proposed: raft_pb2.Proposed) -> None:
+    """Raise InvalidRequestError if the proposal is an interest period that overlaps an approved one."""
+    for put in (one.put_document for one in proposed.commands if one.put_document.kind == KIND):
+        if other := paying_key(store, put.key, interest_from(put.body)):
+            raise InvalidRequestError(
+                f"proposal_id: {other} already pays interest for some of these days; reject this proposal"
+            )
 
 
 def _overlapped(periods: dict[str, str], first: str, last: str) -> str:

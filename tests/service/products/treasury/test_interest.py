@@ -124,16 +124,14 @@ async def test_days_that_are_paid_for_or_not_over_cannot_be_proposed(desk: Desk)
         assert await pay(desk, page, f"KES/2026-{first}") == (70, {})
 
 
-@pytest.mark.parametrize("at_once", [False, True])
-async def test_of_two_that_waited_for_the_same_days_one_pays(desk: Desk, at_once: bool) -> None:
+async def test_only_one_of_two_overlapping_periods_is_approved_or_paid(desk: Desk) -> None:
     page, late = [(desk.me.account, 70)], "KES/2026-07-31"
     bodies = {KEY: body_of(page), late: body_of(page, last_day="2026-08-31")}
     waiting = [(await desk.put("interest", key, body)).proposal_id for key, body in bodies.items()]
-    if at_once:
-        await asyncio.gather(*map(desk.second, waiting))
-    else:
-        for proposal_id in waiting:
-            await desk.second(proposal_id)
+    await desk.second(waiting[0])
+    with pytest.raises(AbortedError, match=f"^proposal_id: {KEY} already pays interest"):
+        await desk.second(waiting[1])
+    desk.town.document("interest", late, bodies[late].encode())  # as an earlier release approved it
     with pytest.raises(AbortedError, match=f"{KEY} already pays interest for some of these days"):
         await pay(desk, page, late)
     await agree(desk, page, key="KES/2026-08-01", last_day="2026-08-31")

@@ -37,6 +37,8 @@ def test_a_narrative_has_the_normal_form_of_its_reference(reference: str) -> Non
 
 async def test_a_pending_or_used_reference_is_refused_in_every_spelling(desk: Desk) -> None:
     first = await desk.move(5_000, reference=REFERENCE)
+    movement = (await desk.shown(first.proposal_id)).float_movement
+    assert (movement.ledger, movement.amount_minor, movement.bank_reference) == (404, 5_000, REFERENCE)
     desk.wait(DAY_S)
     for spelling in SPELLINGS:
         again = await desk.move(7_000, SECOND, reference=spelling)

@@ -579,6 +579,7 @@ class Proposal(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     SUBJECT_FIELD_NUMBER: _builtins.int
     FACTS_FIELD_NUMBER: _builtins.int
+    FLOAT_MOVEMENT_FIELD_NUMBER: _builtins.int
     proposal_id: _builtins.str
     state: Global___ProposalState.ValueType
     what: _builtins.str
@@ -605,6 +606,10 @@ class Proposal(_message.Message):
     def facts(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProposalFact]:
         """a readable summary of `now` and `asked`; empty in lists"""
 
+    @_builtins.property
+    def float_movement(self) -> Global___FloatMovement:
+        """set if the proposal is one issue or redemption of e-money"""
+
     def __init__(
         self,
         *,
@@ -623,14 +628,41 @@ class Proposal(_message.Message):
         kind: _builtins.str = ...,
         subject: _builtins.str = ...,
         facts: _abc.Iterable[Global___ProposalFact] | None = ...,
+        float_movement: Global___FloatMovement | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["float_movement", b"float_movement"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked", b"asked", "checker", b"checker", "decide_time_ns", b"decide_time_ns", "digest", b"digest", "facts", b"facts", "kind", b"kind", "maker", b"maker", "now", b"now", "outcome", b"outcome", "proposal_id", b"proposal_id", "propose_time_ns", b"propose_time_ns", "rejection_reason", b"rejection_reason", "state", b"state", "subject", b"subject", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked", b"asked", "checker", b"checker", "decide_time_ns", b"decide_time_ns", "digest", b"digest", "facts", b"facts", "float_movement", b"float_movement", "kind", b"kind", "maker", b"maker", "now", b"now", "outcome", b"outcome", "proposal_id", b"proposal_id", "propose_time_ns", b"propose_time_ns", "rejection_reason", b"rejection_reason", "state", b"state", "subject", b"subject", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Proposal: _TypeAlias = Proposal  # noqa: Y015
+
+@_typing.final
+class FloatMovement(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LEDGER_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    BANK_REFERENCE_FIELD_NUMBER: _builtins.int
+    ledger: _builtins.int
+    amount_minor: _builtins.int
+    """negative for a redemption"""
+    bank_reference: _builtins.str
+    def __init__(
+        self,
+        *,
+        ledger: _builtins.int = ...,
+        amount_minor: _builtins.int = ...,
+        bank_reference: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "bank_reference", b"bank_reference", "ledger", b"ledger"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FloatMovement: _TypeAlias = FloatMovement  # noqa: Y015
 
 @_typing.final
 class ProposalFact(_message.Message):
