@@ -14,6 +14,7 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.payments import PaymentsServicer
 from tests.service.every_kind.by_key import ByKey
+from tests.service.every_kind.by_partner import FromPartner, ToInstitution
 from tests.service.every_kind.ways import (
     AGENT,
     CUSTOMER,
@@ -140,6 +141,11 @@ WAYS: dict[str, Way] = {
     "pay a bill": Way(PaymentKind.PAY_BILL, reference="ACC 9"),
     "buy airtime": Airtime(waits=False),
     "airtime of a provider": Airtime(waits=True),
+    "pay a utility": ToInstitution(PaymentKind.PAY_UTILITY, institution="one", payee="123"),
+    "pay another wallet": ToInstitution(PaymentKind.SEND_TO_WALLET, institution="one", payee="+254733000007"),
+    "pay a bank account": ToInstitution(PaymentKind.SEND_TO_BANK, institution="one", payee="123"),
+    "settle to the bank": ToInstitution(PaymentKind.SETTLE_TO_BANK, TILL, payee=""),
+    "receive from a partner": FromPartner(),
     "take cash": Way(PaymentKind.CASH_OUT),
     "deposit cash": Way(PaymentKind.CASH_IN, AGENT),
     "send float": Way(PaymentKind.AGENT_FLOAT, AGENT),

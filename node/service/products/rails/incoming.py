@@ -65,17 +65,16 @@ class IncomingPayments:
         """Record and credit one payment, or return the result of its first report."""
         try:
             new = self._facts_of(incoming)
-            if (facts := INCOMING.read(self._store, new.incoming_id)) is None:
-                facts = await self._record(new)
+            earlier = INCOMING.read(self._store, new.incoming_id)
+            facts = earlier or await self._record(new)
             if facts.content != new.content:
                 return pb.Received(result=pb.INCOMING_RESULT_DIFFERS, digest=bytes.fromhex(facts.digest))
-            was_done = not standing_of(self._view, facts).next_id and facts.time_ns != new.time_ns
             received = await self._finish(facts)
         except InvalidRequestError as error:
             return pb.Received(result=pb.INCOMING_RESULT_INVALID, detail=str(error))
         except ServiceError as error:
             return pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, detail=str(error))
-        received.is_repeat = was_done
+        received.is_repeat = earlier is not None
         return received
 
     async def result_of(self, partner: str, reference: str) -> pb.Received:
