@@ -6,6 +6,7 @@ A tone selects a colour: "good", "wait", "bad" or "".
 from __future__ import annotations
 
 from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2
 
 from console.languages import N_
 from kibubu_admin.vocabulary import AccountKind
@@ -31,6 +32,11 @@ _KINDS: dict[int, str] = {
     PaymentKind.REMITTANCE: N_("Sent abroad"),
     PaymentKind.PAY_REQUEST: N_("Request paid"),
     PaymentKind.BULK_PAYOUT: N_("Bulk payment"),
+    payments_pb2.PAYMENT_KIND_PAY_UTILITY: N_("Utility payment"),
+    payments_pb2.PAYMENT_KIND_SEND_TO_WALLET: N_("Sent to another provider"),
+    payments_pb2.PAYMENT_KIND_SEND_TO_BANK: N_("Sent to a bank"),
+    payments_pb2.PAYMENT_KIND_SETTLE_TO_BANK: N_("Settled to the bank"),
+    payments_pb2.PAYMENT_KIND_RECEIVE_FROM_PARTNER: N_("Received through a partner"),
 }
 _ACCOUNTS: dict[int, str] = {
     AccountKind.CUSTOMER: N_("Customer"),

@@ -48,6 +48,10 @@ PAYMENT_KINDS = {
     "refund": "PAYMENT_KIND_REFUND",
     "remit": "PAYMENT_KIND_REMITTANCE",
     "request": "PAYMENT_KIND_PAY_REQUEST",
+    "utility": "PAYMENT_KIND_PAY_UTILITY",
+    "wallet": "PAYMENT_KIND_SEND_TO_WALLET",
+    "bank": "PAYMENT_KIND_SEND_TO_BANK",
+    "settle": "PAYMENT_KIND_SETTLE_TO_BANK",
 }
 """Maps each kind's name on the command line to its protobuf name."""
 

@@ -106,8 +106,8 @@ class Attempts:
         self._pause_s, self._pause_s_max = pauses_s
         self._skipped_pause = False
 
-    def timeout_s(self, now_s: float) -> float:
-        return max(0.001, min(self._end_s - now_s, ATTEMPT_S_MAX))
+    def timeout_s(self, now_s: float, attempt_s_max: float = 0.0) -> float:
+        return max(0.001, min(self._end_s - now_s, attempt_s_max or ATTEMPT_S_MAX))
 
     def failed(self, failure: Failure, now_s: float, *, retries_denied: bool = False) -> Ending | None:
         """Record a failed attempt. Return the reason to give up, or None if the call should be retried."""

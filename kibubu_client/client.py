@@ -15,6 +15,7 @@ from kibubu_client.callbacks import CallbackCalls
 from kibubu_client.consents import ConsentCalls
 from kibubu_client.credentials import CredentialCalls
 from kibubu_client.customers import CustomerCalls
+from kibubu_client.destinations import DestinationCalls
 from kibubu_client.feed import Feed
 from kibubu_client.habits import HabitCalls
 from kibubu_client.pay_requests import PayRequestCalls
@@ -29,6 +30,7 @@ class Client(
     HabitCalls,
     PayRequestCalls,
     CustomerCalls,
+    DestinationCalls,
     CredentialCalls,
     CallbackCalls,
     ConsentCalls,

@@ -110,16 +110,20 @@ class LeaderCaller:
         await channel.close()
         del self._replaced[channel]
 
-    async def call(self, stub: type[Any], method: str, request: Any, deadline_s: float, *, waits: bool = False) -> Any:
+    async def call(
+        self, stub: type[Any], method: str, request: Any, deadline_s: float, *, waits: bool = False,
+        attempt_s_max: float = 0.0,
+    ) -> Any:  # fmt: skip
         """Call `method` on the leader, retrying until the deadline, and return the response.
 
         Raise NotAppliedError or UnknownOutcomeError at the deadline, and InvalidRequestError at once. Set `waits` for a
-        long poll, where a slow response is no reason to try another node.
+        long poll, where a slow response is no reason to try another node. `attempt_s_max` replaces the usual limit of
+        one attempt.
         """
         attempts = Attempts(self._route, time.monotonic() + deadline_s, older_nodes_max=self._older_nodes_max)
         while True:
             now_s = time.monotonic()
-            address, timeout_s = self._route.address, attempts.timeout_s(now_s)
+            address, timeout_s = self._route.address, attempts.timeout_s(now_s, attempt_s_max)
             self._follow_files(now_s)
             channels = self._channels
             call = self._method(address, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())

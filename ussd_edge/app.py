@@ -33,6 +33,7 @@ from ussd_edge.gateways.interface import (
 )
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
 from ussd_edge.http_server import Request, Response
+from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.limits import (
     ACTIVITY_DEADLINE_S,
     ANSWER_MS_MAX,
@@ -131,11 +132,17 @@ class UssdApp:
         self._client, self._store = client, store = self._make_client(), self._make_store()
         records = records_in(store, Sealer(settings.session_key), self._clock_ms)
         languages = LedgerLanguages(client, records, settings.currency, settings.default_language)
-        self._steps = Steps(client, records, self._words_of, languages, refuses_dialled_pin=settings.refuse_dialled_pin)
+        self.institutions = InstitutionCache(client, settings.currency)
+        self._steps = Steps(
+            client, records, self._words_of, languages, institutions=self.institutions,
+            refuses_dialled_pin=settings.refuse_dialled_pin,
+        )  # fmt: skip
         self._readiness = Readiness(partial(probe, client))
         client.screen_reads.start()
+        self.institutions.start()
 
     async def close(self) -> None:
+        await self.institutions.close()
         await self._client.close()
         await self._store.close()
 

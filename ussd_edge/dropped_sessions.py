@@ -7,7 +7,7 @@ resumed, and one that ended with a payment is stored to repeat its result.
 from __future__ import annotations
 
 from ussd_edge.limits import RESUME_S_MAX
-from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN
+from ussd_edge.menu.answers import NOT_APPLIED, PROCESSING, SESSION_LOST, UNKNOWN
 from ussd_edge.menu.marks import stoppable_s
 from ussd_edge.menu.paging import Screen
 from ussd_edge.records import Records
@@ -47,6 +47,8 @@ class DroppedSessions:
         )
 
     def _kept(self, origin: Origin, screen: Screen) -> StoredSession | None:
+        if screen.outcome == PROCESSING and screen.ends:  # the next dial asks the ledger whether it was delivered
+            return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)
         if screen.recap:  # an edge of an earlier release ignores `recap` and uses the path
             return StoredSession(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), recap=screen.recap)
         if screen.depth:

@@ -46,6 +46,7 @@ LEDGER_DEADLINE_S = 4.0
 PAYMENT_INTERVAL_S = 0.02  # a busy edge sends its payments together this often, so that they share consensus rounds
 LANGUAGE_DEADLINE_S = STORE_LOSS_DEADLINE_S = 1.0
 HINT_DEADLINE_S = 1.0  # for a profile or the last payees; after it the plain screen is shown
+INSTITUTIONS_REFRESH_S, INSTITUTIONS_RETRY_S = 10.0, 1.0  # how often the list of billers, banks and providers is read
 STORE_TIMEOUT_S = 0.5
 STORE_CALL_S_MAX = 1.0  # one attempt, including finding the primary and waiting for a connection
 STORE_PAUSE_S = 0.1  # between attempts while Redis fails over

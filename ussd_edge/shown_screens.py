@@ -23,7 +23,10 @@ from ussd_edge.store import StoreDownError
 
 @dataclass(frozen=True, slots=True)
 class ShownQuote:
-    """A remittance quote as a screen showed it. `what` identifies its order."""
+    """The signed quote of a remittance or an outgoing payment, as a screen showed it.
+
+    `what` identifies its order.
+    """
 
     what: str
     quote: str  # the node's opaque quote, in base64
@@ -34,6 +37,8 @@ class ShownQuote:
     rate: str
     until_ns: int
     hides_name: bool = False
+    number: str = ""  # the recipient of an outgoing payment
+    institution_name: str = ""
 
     @property
     def sealed_quote(self) -> bytes:

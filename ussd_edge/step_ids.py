@@ -24,6 +24,8 @@ def step_id(gateway: str, session_id: str, msisdn: str, step: int, what: str) ->
 
 def what_of(order: Order) -> str:
     payee = order.payee or order.original or (f"request {order.request}" if order.request else "")
+    if order.institution:
+        payee = f"{order.institution} {payee}"
     return f"{int(order.kind)}\x1f{payee}\x1f{order.amount_minor}\x1f{order.reference}"
 
 

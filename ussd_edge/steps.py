@@ -26,6 +26,7 @@ from ussd_edge.deadlines import Deadlines
 from ussd_edge.dropped_sessions import DroppedSessions
 from ussd_edge.gateways.interface import Gateway, Phase, Step
 from ussd_edge.ledger import LedgerAnswers
+from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import (
     ANSWER_MS_MAX,
@@ -80,9 +81,10 @@ class _Call(Struct, gc=False):
 class Steps:
     def __init__(
         self, client: Client, records: Records, words_of: Mapping[str, Words], languages: Languages, *,
-        refuses_dialled_pin: bool = False,
+        institutions: InstitutionCache, refuses_dialled_pin: bool = False,
     ) -> None:  # fmt: skip
         self._client = client
+        self._institutions = institutions
         self._records = records
         self._clock_ms = records.clock_ms
         self._words_of = words_of
@@ -289,7 +291,7 @@ class Steps:
         return await self._answers(live, place.origin).run(asking, call.until_s)
 
     def _answers(self, live: _Live, origin: Origin) -> LedgerAnswers:
-        return LedgerAnswers(live.holder, self._records, origin, self._deadlines)
+        return LedgerAnswers(live.holder, self._records, origin, self._deadlines, self._institutions)
 
     # --- storing the session ----------------------------------------------------------------------------------------
 

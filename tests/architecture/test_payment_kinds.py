@@ -21,7 +21,7 @@ _IN_PROTO = dict(payments_pb2.PaymentKind.items())
 
 def places_without(terms: KindTerms) -> list[str]:
     kind = terms.kind
-    is_requested_singly = not terms.only_in_batch
+    is_requested_singly = not terms.only_in_batch and kind != _IN_PROTO["PAYMENT_KIND_RECEIVE_FROM_PARTNER"]
     is_there = {
         "PaymentKind in proto/kibubu/payments/v1/payments.proto": _IN_PROTO.get(f"PAYMENT_KIND_{kind.name}") == kind,
         "the tariff's tables": not terms.is_priced or (terms.priced_as or kind) in KIND_NAMES,

@@ -19,6 +19,7 @@ from tests.ussd_edge.town import Town
 from ussd_edge.catalogues import load_words
 from ussd_edge.deadlines import Deadlines
 from ussd_edge.ledger import LedgerAnswers
+from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import run_menu
@@ -44,7 +45,11 @@ class Lives(Town):
     async def shows(self, who: str, session: int, inputs: list[str], language: str) -> Screen:
         origin = Origin("test", f"{who}.{session}")
         records = records_in(self.store, self.sealer, lambda: 1)
-        answers = LedgerAnswers(PhoneReader(self.client, PHONES[who], "KES"), records, origin, Deadlines())
+        institutions = InstitutionCache(self.client, "KES")
+        await institutions.refresh()
+        answers = LedgerAnswers(
+            PhoneReader(self.client, PHONES[who], "KES"), records, origin, Deadlines(), institutions
+        )
         conversation = run_menu(tuple(inputs), Phone(PHONES[who], WORDS_OF, language))
         try:
             ask = next(conversation)

@@ -13,6 +13,7 @@ from kibubu.screens.v1 import screens_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from kibubu_client import KibubuError
+from kibubu_client.errors import OlderReleaseError
 from kibubu_client.screen_reads import answers_in
 from node.payments.pin import verifier
 from node.service.api_keys.keys import Keys
@@ -108,6 +109,9 @@ class DirectClient:
         return lambda request: self._call(_AS_THEY_ARE[name], request)
 
     async def close(self) -> None: ...
+
+    async def institutions(self, currency: str) -> Any:
+        raise OlderReleaseError("this ledger has no rails")
 
     async def language(self, msisdn: str, currency: str, *, deadline_s: float) -> Any:
         return (await self._call("GetLanguage", p.GetLanguageRequest(msisdn=msisdn, currency=currency))).language

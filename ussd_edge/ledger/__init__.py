@@ -7,6 +7,7 @@ from typing import Any, get_args
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from ussd_edge.deadlines import Deadlines
 from ussd_edge.ledger import account, consents, customers
+from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import HINT_DEADLINE_S
@@ -27,6 +28,7 @@ from ussd_edge.menu.asks import (
     AskPastPayees,
     AskProfile,
     AskQuote,
+    AskRails,
     Result,
 )
 from ussd_edge.menu.orders import Kind
@@ -45,9 +47,17 @@ _READS = frozenset({AskQuote, *_HINTS, *get_args(AskOfList)})
 class LedgerAnswers:
     """Answers the menu's requests in one session."""
 
-    __slots__ = ("_deadlines", "_holder", "_records", "_shown", "origin")
+    __slots__ = ("_deadlines", "_holder", "_institutions", "_records", "_shown", "origin")
 
-    def __init__(self, holder: PhoneReader, records: Records, origin: Origin, deadlines: Deadlines) -> None:
+    def __init__(
+        self,
+        holder: PhoneReader,
+        records: Records,
+        origin: Origin,
+        deadlines: Deadlines,
+        institutions: InstitutionCache,
+    ) -> None:
+        self._institutions = institutions
         self._holder, self._records, self.origin, self._deadlines = holder, records, origin, deadlines
         self._shown = ShownScreens(records, origin, holder.msisdn)
 
@@ -61,6 +71,8 @@ class LedgerAnswers:
                     answer = await self._shown.offer(ask)
                 elif type(ask) is AskProfile and holder.profile is not None:
                     answer = Answer("ok", profile=holder.profile)
+                elif type(ask) is AskRails and self._institutions.was_asked.is_set():
+                    answer = self._institutions.answer
                 elif holder.payees is not None and ask == _HABITS_OF_SEND:
                     answer = account.recent_payees(holder.payees)
                 else:
@@ -92,7 +104,10 @@ class LedgerAnswers:
     def _payments(self) -> PaymentAnswers:
         return PaymentAnswers(self._holder, self._ids(), self._shown)
 
-    async def _dispatch(self, ask: AskProfile | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
+    async def _dispatch(self, ask: AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
+        if isinstance(ask, AskRails):
+            await self._institutions.was_asked.wait()
+            return self._institutions.answer
         holder, ids = self._holder, self._ids()
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await holder.read_profile())

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2
 
 from ussd_edge.ledger.phone_reader import PhoneReader
-from ussd_edge.menu.answers import Answer, ListItem, PastPayees, PastPayment, StatementLine, Voucher
+from ussd_edge.menu.answers import Answer, ListItem, PastPayees, PastPayment, PrepaidTokens, StatementLine, Voucher
 from ussd_edge.menu.asks import (
     AskBalance,
     AskDeclineRequest,
@@ -19,6 +20,7 @@ from ussd_edge.menu.asks import (
     AskPastPayees,
     AskPaymentRequests,
     AskReturnable,
+    AskTokens,
 )
 from ussd_edge.menu.journeys import OF_KIND
 from ussd_edge.menu.orders import Kind, Order
@@ -64,6 +66,8 @@ async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfAccount) -> Answer
             return Answer(
                 (await client.decline_pay_request(b"", msisdn, number=request, currency=currency)).status_name
             )
+        case AskTokens():
+            return Answer("ok", purchases=tuple(map(_purchase, await client.tokens(msisdn, currency))))
         case AskForPayment():
             return await _request_payment(holder, ids, ask)
 
@@ -108,6 +112,12 @@ async def _request_payment(holder: PhoneReader, ids: StepIds, ask: AskForPayment
 def _recent(one: payments_pb2.RecentPayment) -> StatementLine:
     return StatementLine(
         one.timestamp_ns, one.amount_minor, one.other_name, one.other_number, one.kind, one.waits, one.commission_minor
+    )
+
+
+def _purchase(one: rails_pb2.Token) -> PrepaidTokens:
+    return PrepaidTokens(
+        one.receipt, one.institution_name, one.account, one.amount_minor, one.pay_time_ns, tuple(one.tokens), one.units
     )
 
 

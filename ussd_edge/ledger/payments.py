@@ -9,7 +9,17 @@ from msgspec.structs import replace
 
 from kibubu_process.payment_tracing import ERROR, TRACER
 from ussd_edge.ledger.phone_reader import PhoneReader
-from ussd_edge.menu.answers import NOT_MADE, SESSION_LOST, STOPPABLE, UNKNOWN, WAS_STOPPED, Answer, ListItem
+from ussd_edge.menu.answers import (
+    NOT_DELIVERED,
+    NOT_MADE,
+    PROCESSING,
+    SESSION_LOST,
+    STOPPABLE,
+    UNKNOWN,
+    WAS_STOPPED,
+    Answer,
+    ListItem,
+)
 from ussd_edge.menu.asks import (
     AskAnswerChallenge,
     AskDroppedPayment,
@@ -22,18 +32,27 @@ from ussd_edge.menu.asks import (
     AskStop,
     AskStoppable,
 )
-from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.orders import OUTGOING, Kind, Order
 from ussd_edge.shown_screens import ShownQuote, ShownScreens
 from ussd_edge.step_ids import StepIds, what_of
 
 RECEIPT_CHARACTERS = 10
 _ENDED = {payments_pb2.PAYMENT_END_POSTED: "ok", payments_pb2.PAYMENT_END_VOIDED: WAS_STOPPED}
+_DELIVERY_ENDED = {
+    payments_pb2.PAYMENT_END_POSTED: "ok",
+    payments_pb2.PAYMENT_END_VOIDED: NOT_DELIVERED,
+    payments_pb2.PAYMENT_END_EXPIRED: NOT_DELIVERED,
+}
+# The ledger would make an outgoing payment without any quote, and so to a name that the customer may not have seen.
+# With this invalid quote it returns the payment's first outcome, or refuses it.
+_LOST_QUOTE = b"lost"
 
 
 def _answer_of_shown(shown_quote: ShownQuote) -> Answer:
     return Answer(
         "ok", shown_quote.name, shown_quote.fee_minor, gets_minor=shown_quote.gets_minor, currency=shown_quote.currency,
         rate=shown_quote.rate, until_ns=shown_quote.until_ns, hides_name=shown_quote.hides_name,
+        payee_number=shown_quote.number, institution_name=shown_quote.institution_name,
     )  # fmt: skip
 
 
@@ -77,6 +96,7 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
         commission_minor=outcome.commission_minor,
         request_kind=outcome.request_kind,
         request_reference=outcome.request_reference,
+        institution_name=outcome.institution_name,
     )
 
 
@@ -101,9 +121,9 @@ class PaymentAnswers:
             payment_id=payment_id, kind=payments_pb2.PaymentKind.ValueType(order.kind), payer_msisdn=self._msisdn,
             payee=order.payee, amount_minor=order.amount_minor, currency=self._currency,
         )  # fmt: skip
-        if order.reference or order.request or order.to_currency:
+        if order.reference or order.request or order.to_currency or order.institution:
             payment.reference, payment.pay_request_number = order.reference, order.request
-            payment.payee_currency = order.to_currency
+            payment.payee_currency, payment.institution = order.to_currency, order.institution
         if len(order.original) == RECEIPT_CHARACTERS:
             payment.original_receipt = order.original
         elif 0 < len(order.original) < RECEIPT_CHARACTERS:
@@ -111,19 +131,20 @@ class PaymentAnswers:
         return payment
 
     async def _quote(self, ask: AskQuote) -> Answer:
-        order = ask.order
-        if not order.to_currency and (quote := await self._holder.quote(self._payment(order, b""))) is not None:
+        order, needs_quote = ask.order, ask.order.needs_quote
+        if not needs_quote and (quote := await self._holder.quote(self._payment(order, b""))) is not None:
             return _quoted(quote)
         what = what_of(order)
-        shown_quote = await self._shown.quote(ask.screen, what) if order.to_currency else None
+        shown_quote = await self._shown.quote(ask.screen, what) if needs_quote else None
         if shown_quote is not None:
             return _answer_of_shown(shown_quote)
-        quote = await self._client.quote(self._payment(order, self._ids.of_quote(order, ask.screen)))
-        if order.to_currency and quote.status_name == "ok":
+        payment, is_outgoing = self._payment(order, self._ids.of_quote(order, ask.screen)), order.kind in OUTGOING
+        quote = await (self._client.quote_outgoing if is_outgoing else self._client.quote)(payment)
+        if needs_quote and quote.status_name == "ok":
             shown_quote = ShownQuote(
                 what, base64.b64encode(quote.quote).decode(), quote.payee_name, quote.fee_minor,
                 quote.payee_amount_minor, quote.payee_currency, quote.rate, quote.expire_time_ns,
-                quote.is_name_withheld,
+                quote.is_name_withheld, quote.payee_number if is_outgoing else "", quote.institution_name,
             )  # fmt: skip
             return replace(
                 _answer_of_shown(await self._shown.keep(ask.screen, shown_quote)), earlier_ns=quote.earlier.pay_time_ns
@@ -139,13 +160,17 @@ class PaymentAnswers:
         payment = self._payment(order, self._ids.of_payment(order, step))
         payment.question_max = payments_pb2.QUESTION_ID_DIGITS
         payment.save_biller = order.kind is Kind.PAY_BILL
-        shown_quote = await self._shown.quote(ask.screen, what_of(order)) if order.to_currency else None
+        shown_quote = await self._shown.quote(ask.screen, what_of(order)) if order.needs_quote else None
         if shown_quote is not None:
             payment.quote = shown_quote.sealed_quote
         if offer is not None:  # without an offer, the confirmation of a duplicate could not be remembered
             payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
                 payment.quoted_fee_minor, payment.quoted_payee_account = offer.fee_minor, offer.payee_account
+        if order.kind in OUTGOING and shown_quote is not None:
+            payment.quoted_fee_minor = shown_quote.fee_minor
+        elif order.kind in OUTGOING:
+            payment.quote = _LOST_QUOTE
         request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin, secret=order.secret, answer=answer)
         outcome = await self._outcome(request)
         self._client.screen_reads.note_position(outcome.position)
@@ -199,6 +224,8 @@ class PaymentAnswers:
         answer = _answer_of(found.outcome, None)
         if found.payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:
             answer.request_reference = found.payment.reference
+        if answer.status == PROCESSING:
+            return replace(answer, status=_DELIVERY_ENDED.get(found.end, PROCESSING))
         if not found.found or answer.status != STOPPABLE:
             return answer if found.found else Answer(unless_found)
         return replace(answer, status=_ENDED.get(found.end, STOPPABLE), left_s=-(-found.stop_left_ms // 1_000))

@@ -87,6 +87,41 @@ class PastPayees(Struct, frozen=True, gc=False):
     last: PastPayment | None = None
 
 
+class Institution(Struct, frozen=True, gc=False):
+    """A biller, a bank or another provider. `prefixes` are those of a provider's phone numbers."""
+
+    id: str
+    name: str
+    prefixes: tuple[str, ...] = ()
+
+
+class Rails(Struct, frozen=True, gc=False):
+    """What can be paid through partners. The defaults apply to a ledger that has no such list."""
+
+    has_airtime: bool = True
+    billers: tuple[Institution, ...] = ()
+    wallets: tuple[Institution, ...] = ()
+    banks: tuple[Institution, ...] = ()
+
+    def wallet_of(self, msisdn: str) -> Institution | None:
+        """Return the provider with the longest prefix of this number, or None."""
+        matches = ((len(prefix), one) for one in self.wallets for prefix in one.prefixes if msisdn.startswith(prefix))
+        return max(matches, key=lambda match: match[0], default=(0, None))[1]
+
+
+@dataclass(frozen=True, slots=True)
+class PrepaidTokens:
+    """The tokens of one purchase, in the order in which they must be entered."""
+
+    receipt: str
+    institution_name: str
+    account: str
+    amount_minor: int
+    time_ns: int
+    tokens: tuple[str, ...]
+    units: str = ""
+
+
 class Profile(Struct, frozen=True, gc=False):
     """The facts about a phone's account that decide which menu it sees.
 
@@ -186,6 +221,9 @@ class Answer(Struct, gc=False):
     turn: InputResult | None = None
     digest: str = ""
     hides_balance: bool = False  # a retry came without the right PIN
+    institution_name: str = ""
+    rails: Rails = Rails()
+    purchases: tuple[PrepaidTokens, ...] = ()
 
 
 NEW_QUOTE = frozenset(
@@ -196,6 +234,8 @@ NO_CASH = "amount_has_cents"  # the menu's own refusal of a withdrawal or deposi
 NOT_MADE = "not_made"
 STOPPABLE = "may_still_be_stopped"  # the money is reserved, and the payee does not have it yet
 WAS_STOPPED = "was_stopped"
+PROCESSING = "provider_has_not_answered"  # the money is reserved until the partner confirms delivery or failure
+NOT_DELIVERED = "not_delivered"  # the partner failed, and the money is back
 MAY_BE_STOPPED = "may_be_stopped"  # the outcome of the screen that offers to stop a payment
 SESSION_LOST = "session_lost"  # this step pays nothing, because it might be a retry
 CHALLENGED = "payment_challenged"  # a step-up challenge is pending, and nothing was paid yet

@@ -154,6 +154,15 @@ class AskProfile(Struct, frozen=True, gc=False):
     """Read this phone's profile."""
 
 
+class AskRails(Struct, frozen=True, gc=False):
+    """List the billers, banks and other providers that can be paid."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskTokens:
+    """List this phone's latest prepaid tokens."""
+
+
 class AskPastPayees(Struct, frozen=True, gc=False):
     """List this phone's frequent payees."""
 
@@ -270,16 +279,18 @@ class AskDigest:
     pin: str
 
 
-AskOfList = AskPaymentRequests | AskReturnable | AskStoppable | AskConsents
-AskOfHint = AskProfile | AskPastPayees | AskIdentity  # the menu works without these if the ledger is slow
+AskOfList = AskPaymentRequests | AskReturnable | AskStoppable | AskConsents | AskTokens
+AskOfHint = AskProfile | AskRails | AskPastPayees | AskIdentity  # the menu works without these if the ledger is slow
 AskOfStop = AskPaymentState | AskDroppedPayment | AskStop | AskStoppable | AskStopNumbered
 AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswerChallenge | AskOfStop
 AskOfRequest = AskPaymentRequests | AskDeclineRequest | AskForPayment
-AskOfAccount = AskBalance | AskReturnable | AskDispute | AskPastPayees | AskIdentity | AskForgetBiller | AskOfRequest
+AskOfAccount = (
+    AskBalance | AskReturnable | AskDispute | AskPastPayees | AskIdentity | AskForgetBiller | AskTokens | AskOfRequest
+)
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
 AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
 AskOfMemory = AskOffer | AskInputResult | AskDigest  # the edge answers these without the ledger
-Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskProfile | AskOfMemory
+Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskProfile | AskRails | AskOfMemory
 
 Result = TypeVar("Result")
 Asking = Generator[Ask, Answer, Result]

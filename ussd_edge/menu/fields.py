@@ -13,6 +13,7 @@ from ussd_edge.menu import abroad, texts
 from ussd_edge.menu.texts import LANGUAGES, N_
 
 Accepts = Callable[[str, Currency], bool]
+_ACCOUNT = re.compile("[0-9A-Za-z][0-9A-Za-z-]{4,33}")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -54,6 +55,7 @@ def _or_phone(pattern: str) -> Accepts:
 
 CHOICE = Field("", lambda *_: False, texts.NOT_A_CHOICE)  # accepts only a key of the screen's list
 LAST_PAYMENT, SAVED_BILLER, ID_KIND = replace(CHOICE), replace(CHOICE), replace(CHOICE)
+BILLER, PROVIDER, BANK, PURCHASE = (replace(CHOICE) for _ in range(4))
 LANGUAGE = Field("", _matches(rf"[1-{len(LANGUAGES)}]"), texts.NOT_A_CHOICE)
 YES = Field(N_("1 Yes"), _matches("1"), texts.NOT_A_CHOICE)
 
@@ -75,6 +77,13 @@ REFERENCE = Field(
     _matches("[0-9A-Za-z #/._-]{1,20}"),
     N_("An account number has 1 to 20 letters or digits."),
 )
+# These numbers are sent to a partner, so four digits, which may be the PIN, are never accepted.
+BANK_ACCOUNT = Field(
+    N_("Enter bank account number"),
+    lambda text, _: _ACCOUNT.fullmatch(text.replace(" ", "")) is not None,
+    N_("This number must have 5 to 34 letters or digits."),
+)
+METER = replace(BANK_ACCOUNT, prompt=N_("Enter meter or account number"))
 AMOUNT = Field(N_("Enter amount in {currency}"), lambda text, money: typed_minor(text, money) > 0, texts.NOT_AN_AMOUNT)
 RECEIPT = Field(
     N_("Enter receipt number"), _matches("[0-9A-Za-z]{10}"), N_("A receipt number has 10 letters and digits.")

@@ -91,6 +91,21 @@ def _refund(given: Sequence[str], who: Caller) -> Order:
     return Order(Kind.REFUND, "", typed_minor(given[1], who.currency), original=given[0].upper())
 
 
+def _to_account(kind: Kind) -> MakeOrder:
+    return lambda given, who: Order(
+        kind, given[1].replace(" ", ""), typed_minor(given[2], who.currency), institution=given[0]
+    )
+
+
+def _to_wallet(given: Sequence[str], who: Caller) -> Order:
+    payee = payee_of(given[1], who.currency)
+    return Order(Kind.SEND_TO_WALLET, payee, typed_minor(given[2], who.currency), institution=given[0])
+
+
+def _settlement(given: Sequence[str], who: Caller) -> Order:
+    return Order(Kind.SETTLE_TO_BANK, "", typed_minor(given[0], who.currency))
+
+
 _IDENTITY = (fields.NAMES, fields.ID_KIND, fields.ID_NUMBER, fields.BIRTH_DATE)
 
 SEND = Journey(N_("Send money"), (fields.PAYEE, AMOUNT), _payee_and_amount(Kind.SEND_MONEY))
@@ -106,6 +121,9 @@ PAY_AGAIN = Journey(N_("Pay again"), (fields.LAST_PAYMENT,))
 HELP = Journey(N_("Help"), last=fields.CHOICE, needs_account=False)
 OPEN_ACCOUNT = Journey(N_("Register"), _IDENTITY, last=fields.YES, needs_account=False)
 NOT_ME = Journey(N_("I did not request this"), last=fields.YES, needs_account=False)
+PAY_UTILITY = Journey(N_("Pay a utility"), (fields.BILLER, fields.METER, AMOUNT), _to_account(Kind.PAY_UTILITY))
+SEND_TO_WALLET = Journey(N_("Other provider"), (fields.PROVIDER, fields.RECEIVER_NUMBER, AMOUNT), _to_wallet)
+SEND_TO_BANK = Journey(N_("Send to a bank"), (fields.BANK, fields.BANK_ACCOUNT, AMOUNT), _to_account(Kind.SEND_TO_BANK))
 
 STATEMENT = Journey(N_("Mini statement"))
 RETURN_A_PAYMENT = Journey(N_("Sent by mistake?"), (fields.RETURN,), _reversal)
@@ -120,27 +138,30 @@ COLLECT_VOUCHER = Journey(N_("Collect a voucher"), (fields.RECEIPT,), last=field
 FORGET_BILLER = Journey(N_("Remove a saved bill"), (fields.SAVED_BILLER,), last=fields.YES)
 ALLOW_A_BUSINESS = Journey(N_("Allow a business"), (fields.CONSENT,))
 END_A_CONSENT = Journey(N_("View or cancel"), (fields.CONSENT,), last=fields.YES)
+TOKENS = Journey(N_("Prepaid tokens"), (fields.PURCHASE,), last=fields.CHOICE)
 
 DEPOSIT = Journey(N_("Deposit cash"), (NUMBER, AMOUNT), _payee_and_amount(Kind.CASH_IN))
 SEND_FLOAT = Journey(N_("Send float"), (fields.AGENT, AMOUNT), _payee_and_amount(Kind.AGENT_FLOAT))
 PAY_OUT_VOUCHER = Journey(N_("Pay out a voucher"), (fields.RECEIPT, fields.SECRET), _redemption)
 REGISTER = Journey(N_("Register a customer"), (fields.NEW_NUMBER, *_IDENTITY))
+SETTLE_FLOAT = Journey(N_("Settle to my bank"), (AMOUNT,), _settlement)
 
 PAY_A_CUSTOMER = Journey(N_("Pay a customer"), (NUMBER, AMOUNT), _payee_and_amount(Kind.MERCHANT_PAYOUT))
 REFUND = Journey(N_("Refund a payment"), (fields.RECEIPT, AMOUNT), _refund)
 ASK_FOR_PAYMENT = Journey(N_("Request payment"), (NUMBER, AMOUNT))
+SETTLE = Journey(SETTLE_FLOAT.item, (AMOUNT,), _settlement)
 
 AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (AMOUNT,), _own_airtime), OTHER_AIRTIME))
 CONSENTS = Menu(N_("Permissions"), N_("Permissions"), (ALLOW_A_BUSINESS, END_A_CONSENT))
 ACCOUNT = Menu(N_("My account"), N_("My account"), (
     STATEMENT, RETURN_A_PAYMENT, PAY_A_REQUEST, REFUSE_A_REQUEST, CHANGE_PIN, LOCK, STOP_A_PAYMENT, PIN_FORGOTTEN,
-    VOUCHER_SECRET, FORGET_BILLER, CONSENTS, COLLECT_VOUCHER,
+    VOUCHER_SECRET, FORGET_BILLER, CONSENTS, COLLECT_VOUCHER, TOKENS,
 ))  # fmt: skip
-AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER))
-BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT))
+AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER, SETTLE_FLOAT))
+BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT, SETTLE))
 HOME = Menu("", texts.BRAND, (
     SEND, PAY_TILL, PAY_BILL, AIRTIME, BALANCE, LANGUAGE, WITHDRAW, SEND_VOUCHER, ACCOUNT, AGENT, BUSINESS, SEND_ABROAD,
-    PAY_AGAIN, LOCK, HELP, OPEN_ACCOUNT, NOT_ME,
+    PAY_AGAIN, LOCK, HELP, OPEN_ACCOUNT, NOT_ME, PAY_UTILITY, SEND_TO_WALLET, SEND_TO_BANK,
 ))  # fmt: skip
 OF_KIND = {
     Kind.SEND_MONEY: SEND, Kind.PAY_TILL: PAY_TILL, Kind.PAY_BILL: PAY_BILL, Kind.BUY_AIRTIME: OTHER_AIRTIME,
@@ -151,8 +172,11 @@ OF_KIND = {
 # every numbering, because SMS messages contain codes that begin with it.
 NUMBERINGS: Mapping[str, Mapping[str, str]] = {
     "classic": {},
-    "withdraw_second": {"2": "7", "3": "4", "4": "2", "5": "3", "6": "5", "7": "9", "8": "6", "18": "8"},
-}
+    "withdraw_second": {
+        "2": "7", "3": "4", "4": "2", "5": "3", "6": "5", "7": "9", "8": "6", "18": "8", "19": "18", "20": "19",
+        "21": "20",
+    },
+}  # fmt: skip
 _KEYS = tuple(str(number) for number in range(1, 21))  # ASCII digits only, without leading zeros
 
 

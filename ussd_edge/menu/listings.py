@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import takewhile
 
 from ussd_edge.menu import fields, journeys, menus, texts
-from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer
+from ussd_edge.menu.answers import NOT_APPLIED, Answer, Institution, Offer, Rails
 from ussd_edge.menu.asks import (
     Ask,
     Asking,
@@ -19,12 +19,15 @@ from ussd_edge.menu.asks import (
     AskPastPayees,
     AskPaymentRequests,
     AskProfile,
+    AskRails,
     AskReturnable,
     AskStoppable,
+    AskTokens,
 )
 from ussd_edge.menu.fields import Field
 from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import REFUSED
 from ussd_edge.menu.registering import id_kind_name
 from ussd_edge.menu.state import HOME, MenuState, last_view
 from ussd_edge.menu.texts import N_
@@ -32,6 +35,7 @@ from ussd_edge.septets import abridged, to_gsm
 
 LISTED_NAME_SEPTETS_MAX = 14
 _KEYS = tuple(str(number) for number in range(1, 11))
+_INSTITUTION_KEYS = tuple(str(number) for number in range(1, 98))  # 98 and 99 have other meanings
 # Valid inputs of these fields cannot be an amount or a PIN, so one that follows a list key must replace that key.
 _RETYPABLE = (fields.PAYEE, fields.RETURN)
 NO_LIST = N_("The list is not available now.")
@@ -47,6 +51,7 @@ class _Listing:
     title: str = ""  # a list without a title is only a shortcut, and the field works without it
     prompt: str = ""  # replaces the field's prompt
     none: str = ""  # shown if the list is empty; if this is "", the customer can type a value instead
+    keys: tuple[str, ...] = _KEYS
 
 
 def _payees(at: MenuState, answer: Answer) -> Choices:
@@ -87,7 +92,28 @@ def _id_kinds(at: MenuState, answer: Answer) -> Choices:
         yield id_kind_name(at.words, kind), (*at.accepted, kind)
 
 
+def _institutions(title: str, listed: Callable[[Rails], tuple[Institution, ...]]) -> _Listing:
+    """Return a list whose keys stand for the institutions' IDs, so that a later change of the list cannot move them."""
+
+    def choices(at: MenuState, answer: Answer) -> Choices:
+        for one in listed(answer.rails):
+            yield at.words.name(one.name), (*at.accepted, one.id)
+
+    return _Listing(AskRails(), choices, title, none=REFUSED["tariff_missing"], keys=_INSTITUTION_KEYS)
+
+
+def _purchases(at: MenuState, answer: Answer) -> Choices:
+    for one in answer.purchases:
+        amount = at.words.currency.plain(one.amount_minor)
+        account = abridged(one.account, LISTED_NAME_SEPTETS_MAX)
+        yield f"{at.words.day(one.time_ns)} {amount} {account}", (*at.accepted, one.receipt)
+
+
 LISTED: Mapping[Field, _Listing] = {
+    fields.BILLER: _institutions(N_("Choose a biller"), lambda rails: rails.billers),
+    fields.PROVIDER: _institutions(N_("Choose a provider"), lambda rails: rails.wallets),
+    fields.BANK: _institutions(N_("Choose a bank"), lambda rails: rails.banks),
+    fields.PURCHASE: _Listing(AskTokens(), _purchases, journeys.TOKENS.item, none=texts.NO_TOKENS),
     fields.PAYEE: _Listing(AskPastPayees(Kind.SEND_MONEY), _payees),
     fields.TILL: _Listing(AskPastPayees(Kind.PAY_TILL), _payees),
     fields.PAYBILL: _Listing(AskPastPayees(Kind.PAY_BILL), _billers),
@@ -109,7 +135,7 @@ LISTED: Mapping[Field, _Listing] = {
 
 
 def is_key(field: Field, text: str) -> bool:
-    return text in _KEYS and field in LISTED and LISTED[field].choices is not None
+    return field in LISTED and text in LISTED[field].keys and LISTED[field].choices is not None
 
 
 def choose(at: MenuState, key: str) -> Asking[None]:
@@ -182,7 +208,7 @@ def _kept(at: MenuState, choices: Choices) -> Asking[str | None]:
     """
     if at.is_list_lost:
         return None
-    keyed = dict(zip(_KEYS, choices, strict=False))
+    keyed = dict(zip(LISTED[at.place.field].keys, choices, strict=False))
     text = "\n".join(f"{key} {line}" for key, (line, _) in keyed.items())
     offer = Offer(text, {key: accepted for key, (_, accepted) in keyed.items()})
     kept = (yield AskOffer(at.screen, _about(at), offer)).offer

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from functools import lru_cache
+from itertools import compress
 
 from ussd_edge.menu import fields, texts
 from ussd_edge.menu import journeys as j
-from ussd_edge.menu.answers import Answer, Profile
-from ussd_edge.menu.asks import Asking, AskProfile
+from ussd_edge.menu.answers import Answer, Profile, Rails
+from ussd_edge.menu.asks import Asking, AskProfile, AskRails
 from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
@@ -19,17 +21,27 @@ BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported 
 Items = tuple[Menu | Journey, ...]
 _PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN)
 _FOR_EVERY_ACCOUNT: Items = (
-    j.SEND, j.PAY_TILL, j.PAY_BILL, j.AIRTIME, j.BALANCE, j.LANGUAGE, j.WITHDRAW, j.SEND_VOUCHER, j.ACCOUNT,
-    j.SEND_ABROAD, j.LOCK, j.HELP,
+    j.SEND, j.PAY_TILL, j.PAY_BILL, j.BALANCE, j.LANGUAGE, j.WITHDRAW, j.SEND_VOUCHER, j.ACCOUNT, j.SEND_ABROAD, j.LOCK,
+    j.HELP,
 )  # fmt: skip
+_THROUGH_PARTNERS: Items = (j.AIRTIME, j.PAY_UTILITY, j.SEND_TO_WALLET, j.SEND_TO_BANK)
+# What each item needs in order to be listed.
+_PROVIDERS: Mapping[Menu | Journey, Callable[[Rails], object]] = {
+    **dict.fromkeys((j.AIRTIME, *j.AIRTIME.items), lambda rails: rails.has_airtime),
+    **dict.fromkeys((j.PAY_UTILITY, j.TOKENS), lambda rails: rails.billers),
+    j.SEND_TO_WALLET: lambda rails: rails.wallets,
+    **dict.fromkeys((j.SEND_TO_BANK, j.SETTLE, j.SETTLE_FLOAT), lambda rails: rails.banks),
+}
+_RAILS = AskRails()
 _WELCOME = N_("Welcome to Kibubu. To register, take your ID to any agent.")
 
 
 def view(at: MenuState, menu: Menu) -> Asking[View]:
     if menu is j.HOME:
         return (yield from home(at))
-    lines = (f"{key} {at.words(one.item)}" for key, one in enumerate(menu.items, 1))
-    barring = (yield from barred(at)) if menu in (j.AGENT, j.BUSINESS) else None
+    rails = (yield _RAILS).rails
+    lines = (f"{key} {at.words(one.item)}" for key, one in enumerate(menu.items, 1) if _is_offered(one, rails))
+    barring = (yield from barred(at)) if menu in (j.AGENT, j.BUSINESS) or not _is_offered(menu, rails) else None
     return barring or at.view(at.words(menu.title), *lines)
 
 
@@ -45,10 +57,12 @@ def home(at: MenuState) -> Asking[View]:
         agent = " ".join((*j.path_to(j.HELP), words(N_("Find an agent"))))
         lines = (words(_WELCOME), *_lines(words, (j.LANGUAGE, j.LOCK)), agent, *own)
     else:
+        rails = (yield _RAILS).rails
+        offered = rails.has_airtime, bool(rails.billers), bool(rails.wallets), bool(rails.banks)
         lines = (
             *_of_pin(words, profile),
             texts.BRAND,
-            *_main_lines(words, profile.is_agent, profile.is_business, profile.has_paid),
+            *_main_lines(words, profile.is_agent, profile.is_business, profile.has_paid, offered),
         )
     return View((at.notice, *lines), words.exit)
 
@@ -85,10 +99,16 @@ def barred(at: MenuState) -> Asking[View | None]:
         text = N_("Dial again and enter your ID number first.") if profile.is_first_pin_due else texts.NO_ACCOUNT
         return last_view(at.words(text), "payer_not_found")
     status = _refusal(node, profile)
+    if not status and node in _PROVIDERS and not _is_offered(node, (yield _RAILS).rails):
+        status = "tariff_missing"
     if not status:
         return (yield from locked(at))
     text = refused(at.words, Answer(status))
     return at.view(text, outcome=status) if isinstance(node, Menu) else last_view(text, status)
+
+
+def _is_offered(item: Menu | Journey, rails: Rails) -> bool:
+    return item not in _PROVIDERS or bool(_PROVIDERS[item](rails))
 
 
 def _refusal(node: Menu | Journey, profile: Profile) -> str:
@@ -102,9 +122,12 @@ def _refusal(node: Menu | Journey, profile: Profile) -> str:
 
 
 @lru_cache(maxsize=256)  # one entry for each language and kind of account
-def _main_lines(words: Words, is_agent: bool, is_business: bool, has_paid: bool) -> tuple[str, ...]:
+def _main_lines(
+    words: Words, is_agent: bool, is_business: bool, has_paid: bool, offered: tuple[bool, ...]
+) -> tuple[str, ...]:
+    """Return the main menu's lines. `offered` says which of the items in _THROUGH_PARTNERS have a provider."""
     optional = (j.AGENT,) * is_agent + (j.BUSINESS,) * is_business + (j.PAY_AGAIN,) * has_paid
-    return _lines(words, _FOR_EVERY_ACCOUNT + optional)
+    return _lines(words, (*_FOR_EVERY_ACCOUNT, *optional, *compress(_THROUGH_PARTNERS, offered)))
 
 
 def _of_pin(words: Words, profile: Profile) -> tuple[str, ...]:

@@ -30,7 +30,7 @@ def is_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
         quote = yield AskFirstQuote(order, at.screen)
         if quote.status in _UNANSWERED:
             return is_pin and at.is_newest  # a corrected amount would count as a wrong PIN, and pay nothing
-        if quoting.may_go_abroad(at, quote.status):
+        if (yield from quoting.may_go_on(at, quote.status)):
             return False  # the exchange rate is only in the session store
         at.offer = yield from quoting.to_correct(at, order, quote)
     if is_pin and not at.is_newest:
@@ -59,7 +59,7 @@ def _rebuilt_offer(at: MenuState, order: Order, first: Answer) -> Asking[Offer |
     """Rebuild an offer that defers the PIN. Its keys stay within this payment, so a current quote can replace a missing
     first one.
     """
-    if order.to_currency:
+    if order.needs_quote:
         return None
     quote = first if first.status == "ok" else (yield AskQuote(order))
     offer = (yield from quoting.to_pay(at, order, quote)) if quote.status == "ok" else None

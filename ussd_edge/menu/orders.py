@@ -24,6 +24,14 @@ class Kind(IntEnum):
     REFUND = 13
     REMITTANCE = 14
     PAY_REQUEST = 15
+    PAY_UTILITY = 17
+    SEND_TO_WALLET = 18
+    SEND_TO_BANK = 19
+    SETTLE_TO_BANK = 20
+
+
+# These kinds leave through a partner, which supplies the recipient's name.
+OUTGOING = frozenset({Kind.PAY_UTILITY, Kind.SEND_TO_WALLET, Kind.SEND_TO_BANK, Kind.SETTLE_TO_BANK})
 
 
 class Order(Struct, frozen=True, gc=False):
@@ -41,3 +49,9 @@ class Order(Struct, frozen=True, gc=False):
     secret: str = ""
     request: int = 0  # the number of a payment request, which determines all other fields
     to_currency: str = ""  # the destination currency of a remittance
+    institution: str = ""  # the ID of a biller, a bank or another provider
+
+    @property
+    def needs_quote(self) -> bool:
+        """Whether the PIN pays only on the terms of the signed quote that the screen showed."""
+        return bool(self.to_currency) or self.kind in OUTGOING

@@ -144,12 +144,12 @@ def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9))
     if answer.status in NEW_QUOTE:
-        return StaleQuote(is_of_payee=answer.status == "quote_has_expired" and not order.to_currency)
+        return StaleQuote(is_of_payee=answer.status == "quote_has_expired" and not order.needs_quote)
     if answer.status == "pin_wrong":
         return at.failed(answer)
     if answer.status in pins.MUST_CHANGE:
         return (yield from pins.change_here(at, pin)) or _ending(at, order, answer)
-    if at.offer is None and quoting.may_go_abroad(at, answer.status):
+    if at.offer is None and (yield from quoting.may_go_on(at, answer.status)):
         return at.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status == "same_payment_was_just_made":
         return InputResult(refused(at.words, answer), at.filled_in)

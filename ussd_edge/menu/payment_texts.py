@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from kibubu_client.currencies import currency_of
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
-from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer
-from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu import outgoing_texts, texts
+from ussd_edge.menu.answers import NOT_DELIVERED, PROCESSING, Answer
+from ussd_edge.menu.orders import OUTGOING, Kind, Order
 from ussd_edge.menu.refusals import not_paid, refused
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import NAME_SEPTETS_MAX, Words
@@ -16,6 +16,7 @@ NAME_ABROAD_SEPTETS_MAX, RATE_SEPTETS_MAX = 14, 8
 NOT_PAID_TO = N_("{amount} for {name} was not paid.")
 NOT_PAID_YET = N_("Not paid yet: {amount} to {name}.")
 _FEE, _NO_FEE = N_("Fee {fee}."), N_("No fee.")
+_TO_AN_ACCOUNT = (Kind.SEND_TO_WALLET, Kind.SEND_TO_BANK, Kind.SETTLE_TO_BANK)
 _DONE = {
     Kind.SEND_MONEY: N_("Sent {amount} to {name}."),
     Kind.PAY_TILL: N_("Paid {amount} to {name}."),
@@ -31,6 +32,8 @@ _DONE = {
     Kind.REVERSAL: N_("{amount} was returned to {name}."),
     Kind.REFUND: N_("{amount} was returned to {name}."),
     Kind.REMITTANCE: N_("Sent {amount} to {name}, who gets {gets}."),
+    Kind.PAY_UTILITY: N_("Paid {amount} to {institution} for {name}."),
+    **dict.fromkeys(_TO_AN_ACCOUNT, N_("Sent {amount} to {name}.")),
 }
 # A recap must not repeat "collect" or "hand out", or the cash could change hands twice.
 _DONE_BEFORE = _DONE | {
@@ -52,6 +55,8 @@ _CONFIRM = {
     Kind.REVERSAL: N_("Return {amount} to {name}?"),
     Kind.REFUND: N_("Refund {amount} of {original} to {name}?"),
     Kind.REMITTANCE: N_("Send {amount} to {name}? They get {gets} (rate {rate} until {until})."),
+    Kind.PAY_UTILITY: N_("Pay {amount} to {institution} for {name}?"),
+    **dict.fromkeys(_TO_AN_ACCOUNT, N_("Send {amount} to {name} at {institution}?")),
 }
 # A request to send abroad has no exchange rate to show.
 _REQUEST_SHOWN_AS: dict[int, Kind] = {
@@ -69,7 +74,8 @@ _TAKE_BACK = N_("Cancel the voucher of {amount} for {name}?")
 _TAKEN_BACK = N_("You cancelled the voucher of {amount} for {name}.")
 _SPEAK_FOR_THEMSELVES = (
     "held_for_review",
-    "provider_has_not_answered",
+    PROCESSING,
+    NOT_DELIVERED,
     "request_already_paid",
     "voucher_already_redeemed",
     "was_stopped",
@@ -83,11 +89,17 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
 
     It shows the number beside the name, as the only guard against a wrong number.
     """
-    name = quote.asked_name or quote.payee_name
-    name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
+    is_outgoing = order.kind in OUTGOING
+    if is_outgoing:
+        name = outgoing_texts.recipient(words, order, quote, with_number=True)
+    else:
+        name = quote.asked_name or quote.payee_name
+        name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
     if quote.asked_name:
         return about(words, _ASK_BACK, order, quote, name=name)
     fee = words.say(_FEE, fee=words.currency.text(quote.fee_minor)) if quote.fee_minor else words(_NO_FEE)
+    if is_outgoing:
+        fee = f"{outgoing_texts.arrival(words, order, quote)} {fee}".lstrip()
     if quote.hides_name:
         fee = f"{words(texts.NAME_WITHHELD)} {fee}"
     asks_again = quote.earlier_ns and not is_agreed
@@ -161,7 +173,10 @@ def about(words: Words, template: str, order: Order, answer: Answer, **values: o
     """Fill in a sentence about a payment. `values` override those from the order and the answer."""
     values["amount"] = words.currency.text(order.amount_minor or answer.amount_minor)
     values["original"], values["secret"] = order.original, answer.secret
-    if "name" not in values:
+    if order.kind in OUTGOING:
+        values.setdefault("name", outgoing_texts.recipient(words, order, answer))
+        values["institution"] = words.name(answer.institution_name or order.institution)
+    elif "name" not in values:
         values["name"] = words.name(answer.payee_name, order.payee or answer.payee_number, _name_septets_max(order))
     if "{reference}" in template:
         reference = to_gsm(order.reference) or abridged(answer.request_reference, REQUEST_REFERENCE_SEPTETS_MAX)

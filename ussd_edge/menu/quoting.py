@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from kibubu_client import phones
 from ussd_edge.menu import fields, journeys, menus, payment_texts, texts
-from ussd_edge.menu.answers import NO_CASH, Answer, Offer
-from ussd_edge.menu.asks import AskIdentity, Asking, AskOffer, AskQuote, AskReturnable
+from ussd_edge.menu.answers import NO_CASH, Answer, Institution, Offer
+from ussd_edge.menu.asks import AskIdentity, Asking, AskOffer, AskQuote, AskRails, AskReturnable
 from ussd_edge.menu.journeys import Journey, path_to, place_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
@@ -19,6 +20,8 @@ from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
 
 INSTEAD, DISPUTE = "1", "2"
+_OTHER_PROVIDER = "2"  # 1 is the released key for a voucher
+_NOT_OURS = ("payee_not_found", "currency_differs", "rate_missing", "tariff_missing", "operator_account_missing")
 OF_AMOUNT = frozenset({
     "amount_outside_tariff", "amount_under_tier_minimum", "amount_over_tier_maximum", "amount_too_small_to_convert",
     "day_limit_exceeded", "week_limit_exceeded", "month_limit_exceeded", "payee_balance_limit_exceeded",
@@ -57,6 +60,25 @@ def may_go_abroad(at: MenuState, status: str) -> bool:
     return is_unknown and fields.NUMBER_ABROAD.accepts(at.place.given[0], at.words.currency)
 
 
+def partner_abroad(at: MenuState, status: str) -> Asking[Institution | None]:
+    """Return the provider that takes over a remittance which this cluster's own ledgers cannot deliver, or None."""
+    is_refused = at.place.node is journeys.SEND_ABROAD and status in _NOT_OURS
+    return (yield from _provider_of_payee(at)) if is_refused else None
+
+
+def may_go_on(at: MenuState, status: str) -> Asking[bool]:
+    """Return whether this refusal's screen may have shown the quote of another journey instead."""
+    return may_go_abroad(at, status) or (yield from partner_abroad(at, status)) is not None
+
+
+def _provider_of_payee(at: MenuState) -> Asking[Institution | None]:
+    return (yield AskRails()).rails.wallet_of(phones.normalised(at.place.given[0], at.words.currency.letters))
+
+
+def _to_provider(at: MenuState, provider: Institution) -> tuple[str, ...]:
+    return (*path_to(journeys.SEND_TO_WALLET), provider.id, *at.place.given[:2])
+
+
 def has_cents_in_cash(at: MenuState, order: Order) -> bool:
     """Return whether a cash amount has cents. An agent cannot count out cents, so one party would lose them."""
     return order.kind in (Kind.CASH_OUT, Kind.CASH_IN) and order.amount_minor % 10**at.words.currency.exponent > 0
@@ -69,7 +91,7 @@ def view(at: MenuState, order: Order) -> Asking[View]:
     if quote.hides_name and (locked := (yield from menus.locked(at))) is not None:
         return locked
     # A new PIN reactivates a dormant account, and is asked for after the old PIN.
-    is_payable = quote.status == "ok" or (quote.status == "payer_dormant" and not order.to_currency)
+    is_payable = quote.status == "ok" or (quote.status == "payer_dormant" and not order.needs_quote)
     question = _question(at, order, quote) if is_payable else None
     offer = yield from (to_pay(at, order, quote, question) if is_payable else to_correct(at, order, quote))
     kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
@@ -127,6 +149,8 @@ def to_pay(at: MenuState, order: Order, quote: Answer, question: View | None = N
 def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | None]:
     """Return the offer that lets the customer correct a refused order, or None if no input would help."""
     status, form = quote.status, at.place.form
+    if (provider := (yield from partner_abroad(at, status))) is not None:
+        return Offer(goes_on=_to_provider(at, provider))
     if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
         return None
     if status == "payee_not_found" and order.kind is Kind.REDEEM_VOUCHER and not order.payee:
@@ -136,12 +160,14 @@ def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | Non
         return replace(offer, field_index=form.index(fields.AMOUNT))
     if status not in _OF_FIRST_FIELD or form[0] is fields.AMOUNT:
         return None
+    if order.institution:  # the number follows the list of institutions
+        return replace(offer, field_index=1)
     if may_go_abroad(at, status):
         return Offer(goes_on=(*path_to(journeys.SEND_ABROAD), *at.place.given))
     if status == "payee_is_registered":
         return _or_instead(at, offer, journeys.SEND, order.payee)
     if status == "payee_not_found" and order.kind is Kind.SEND_MONEY:
-        return (yield from _or_voucher(at, offer, order))
+        return (yield from _or_provider(at, (yield from _or_voucher(at, offer, order))))
     if status in ("payee_not_found", "payee_is_no_customer"):
         return (yield from _or_other_kind(at, offer, order))
     return offer
@@ -153,6 +179,14 @@ def _or_voucher(at: MenuState, offer: Offer, order: Order) -> Asking[Offer]:
         return offer
     line = at.words.say(N_("Send as voucher, fee {fee}"), fee=at.words.currency.plain(quote.fee_minor))
     return _or_instead(at, offer, journeys.SEND_VOUCHER, order.payee, line)
+
+
+def _or_provider(at: MenuState, offer: Offer) -> Asking[Offer]:
+    if (provider := (yield from _provider_of_payee(at))) is None:
+        return offer
+    line = at.words.say(N_("Send to {institution}"), institution=at.words.name(provider.name))
+    choices = offer.choices | {_OTHER_PROVIDER: _to_provider(at, provider)}
+    return replace(offer, text=f"{offer.text}\n{_OTHER_PROVIDER} {line}", choices=choices)
 
 
 def _or_other_kind(at: MenuState, offer: Offer, order: Order) -> Asking[Offer]:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import NO_CASH, NOT_APPLIED, SESSION_LOST, Answer
-from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.answers import NO_CASH, NOT_APPLIED, NOT_DELIVERED, PROCESSING, SESSION_LOST, Answer
+from ussd_edge.menu.orders import OUTGOING, Kind, Order
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
@@ -23,6 +23,14 @@ _NOBODY = {
     Kind.REVERSAL: N_("Receipt number not found."),
     Kind.REFUND: N_("Receipt number not found."),
     Kind.REMITTANCE: N_("This number abroad is not registered."),
+    Kind.PAY_UTILITY: N_("Meter or account number not found."),
+    Kind.SEND_TO_WALLET: N_("{number} is not registered."),
+    Kind.SEND_TO_BANK: N_("Bank account not found."),
+    Kind.SETTLE_TO_BANK: N_("You have no registered bank account that can be paid. {care}"),
+}
+_OF_OUTGOING = {
+    PROCESSING: N_("Your payment is being processed. The money is on hold. You will get an SMS."),
+    "provider_refused": N_("The other provider refused or did not answer. Nothing was paid."),
 }
 REFUSED = {
     NOT_APPLIED: texts.BUSY,
@@ -90,7 +98,8 @@ REFUSED = {
     "original_may_still_be_stopped": N_("This payment is still pending. It can still be stopped."),
     "was_stopped": N_("You stopped this payment. Nothing was paid."),
     "held_for_review": N_("Your payment is being checked. The money is on hold. You will get an SMS."),
-    "provider_has_not_answered": N_("Your airtime is being processed. The money is on hold. You will get an SMS."),
+    NOT_DELIVERED: N_("Your payment was not completed. The money is back in your account."),
+    PROCESSING: N_("Your airtime is being processed. The money is on hold. You will get an SMS."),
     "same_payment_was_just_made": N_("You just made the same payment. It was not paid again."),
     "payee_is_abroad": N_("Money cannot be sent to this country now."),
     "voucher_cannot_be_paid_out": N_("This payment was stopped. Do not hand out cash. {care}"),
@@ -134,7 +143,7 @@ _REFUSED_OTHERWISE = N_("The request failed. Nothing was paid.")
 _TOO_LITTLE = N_("Insufficient balance. You need {cost} with the fee and have {has}.")
 _SAY_IF_MONEY_MOVED = frozenset({
     SESSION_LOST, "held_for_review", "reversal_is_reserved", "refused_by_fraud_check", "request_already_paid",
-    "voucher_already_redeemed", "same_payment_was_just_made", "provider_has_not_answered",
+    "voucher_already_redeemed", "same_payment_was_just_made", PROCESSING, NOT_DELIVERED,
 })  # fmt: skip
 
 
@@ -165,6 +174,8 @@ def _sentence(answer: Answer, order: Order | None) -> str:
             return _NOBODY[order.kind]
         if status == "payer_not_found":
             return texts.NO_ACCOUNT
+        if order.kind in OUTGOING and status in _OF_OUTGOING:
+            return _OF_OUTGOING[status]
         if order.kind is Kind.REDEEM_VOUCHER and status in _WHEN_REDEEMING:
             return REFUSED[_WHEN_REDEEMING[status]]
         if status == "amount_outside_tariff":

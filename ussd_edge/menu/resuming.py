@@ -140,7 +140,7 @@ def _with_last_payment(words: Words, recap: str) -> Asking[str]:
 
 def _quote(order: Order) -> Asking[Answer]:
     """Return a quote for the name and the amount, which the order for a request or a reversal does not contain."""
-    return Answer(NOT_APPLIED) if order.to_currency else (yield AskQuote(order))
+    return Answer(NOT_APPLIED) if order.needs_quote else (yield AskQuote(order))
 
 
 def _about(words: Words, sentence: str, in_general: str, order: Order, quote: Answer) -> str:

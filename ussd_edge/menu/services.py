@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from kibubu_client.amounts import typed_minor
-from ussd_edge.menu import account_texts, consents, listings, paying, pins, registering, vouchers
+from ussd_edge.menu import account_texts, consents, listings, outgoing_texts, paying, pins, registering, vouchers
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import NOT_APPLIED, Answer
 from ussd_edge.menu.asks import (
@@ -18,13 +18,14 @@ from ussd_edge.menu.asks import (
     Asking,
     AskProfile,
     AskStopNumbered,
+    AskTokens,
 )
 from ussd_edge.menu.fields import payee_of
 from ussd_edge.menu.marks import InputResult, Mark, WrongPin
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
-from ussd_edge.menu.state import MenuState
-from ussd_edge.menu.texts import LANGUAGES, LOCKED, N_
+from ussd_edge.menu.state import MenuState, last_view
+from ussd_edge.menu.texts import BUSY_READING, LANGUAGES, LOCKED, N_, NO_TOKENS
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
 
@@ -49,6 +50,8 @@ def view(at: MenuState) -> Asking[View]:
         if (yield AskProfile()).profile.has_account:
             return at.view(words.say(_HELP))
         return at.view(words(_HELP_TO_JOIN), words.say("{care}") if words.customer_care else "")
+    if place.node is j.TOKENS:
+        return (yield from _tokens(at, place.given[0]))
     if place.node is j.PIN_FORGOTTEN:
         return (yield from pins.view_forgotten(at))
     if place.node is j.NOT_ME:
@@ -63,6 +66,14 @@ def view(at: MenuState) -> Asking[View]:
     question = words.say(_QUESTIONS.get(place.node, ""), number=words.number(first), amount=amount, bill=to_gsm(first))
     which = (yield from listings.request_line(at, int(first))) if place.node is j.REFUSE_A_REQUEST else ""
     return at.view(question, which, prompt)
+
+
+def _tokens(at: MenuState, receipt: str) -> Asking[View]:
+    answer = yield AskTokens()
+    for purchase in answer.purchases:
+        if purchase.receipt == receipt:
+            return last_view(outgoing_texts.tokens(at.words, purchase), "ok")
+    return last_view(at.words(NO_TOKENS if answer.status == "ok" else BUSY_READING), answer.status)
 
 
 def do(at: MenuState, typed: str) -> Asking[Mark]:

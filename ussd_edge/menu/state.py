@@ -119,9 +119,10 @@ class MenuState(Struct, gc=False):
                 self.paid_step = self.step if self.question is None else self.paid_step
                 self.question, self.is_stoppable = None, True
             case StaleQuote(is_of_payee):
-                is_abroad = (order := self.order()) is not None and order.to_currency
                 changed = texts.PAYEE_CHANGED if is_of_payee else texts.PRICE_CHANGED
-                self.go(self.accepted, self.words(texts.RATE_CHANGED if is_abroad else changed))
+                if (order := self.order()) is not None and order.needs_quote:
+                    changed = texts.RATE_CHANGED if order.to_currency else texts.CHECK_AGAIN
+                self.go(self.accepted, self.words(changed))
             case InputResult() if mark.outcome:
                 self.ending = mark
                 self.path[-1] = mark if self.goes_on_after(mark) else ""

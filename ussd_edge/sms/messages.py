@@ -11,12 +11,14 @@ from kibubu.payments.v1 import payments_pb2
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu.abroad import language_of
 from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
+from ussd_edge.menu.orders import OUTGOING
+from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
 from ussd_edge.sms import mpesa, notices, sentences
 from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, is_within, joined, money, readable
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
-from ussd_edge.sms.parties import Party, parties_of, parties_of_dispute
+from ussd_edge.sms.parties import INCOMING_KIND, Party, parties_of, parties_of_dispute
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
 
 _Owes = Callable[[str, int | None], bool]  # takes the party and the account
@@ -26,6 +28,7 @@ AS_TYPED = (  # these kinds show the payee's number as it was typed
     payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL, payments_pb2.PAYMENT_KIND_CASH_OUT,
     payments_pb2.PAYMENT_KIND_AGENT_FLOAT, *FOR_A_NUMBER,
 )  # fmt: skip
+_SENDER_DIGITS_MAX = 15
 _UNDECIDED = (sentences.REVERSAL_ASKED_OF_YOU, sentences.REVERSAL_REQUESTED, sentences.YOU_DISPUTE, sentences.DISPUTED)
 _REFUSED = frozenset({
     sentences.FAILED, sentences.INSUFFICIENT, sentences.OVER_DAY, sentences.OVER_WEEK, sentences.OVER_MONTH,
@@ -79,6 +82,11 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
         if owes("payer", asked.payer_account if asked.HasField("payer_account") else None):
             writer = writers[asked.payer_language, request.currency]
             yield "payer", request.payer_msisdn, notices.requested(request, writer)
+    elif what == "token":
+        writer = writers[event.token.payer_language, event.token.currency]
+        for number, text in enumerate(notices.of_tokens(event.token, writer), 1):
+            if owes(f"token{number}", event.token.payer_account):
+                yield f"token{number}", event.token.payer_msisdn, text
     elif what == "consent" and owes("owner", event.consent.account_number or None):
         writer = writers[event.consent.language, event.consent.consent.currency]
         yield "owner", event.consent.msisdn, notices.of_consent(event.consent.consent, writer)
@@ -147,7 +155,7 @@ def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -
     # the ledger's payee is one of the operator's accounts
     is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER
     is_request = payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST
-    return {
+    fields = {
         "receipt": details.outcome.receipt,
         "amount": writer.money(_amount_minor(details, side)),
         "name": number if is_for_a_number else name or number,
@@ -157,6 +165,34 @@ def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -
         "gets": money(details.payee_amount_minor, details.payee_currency or payment.currency),
         "help": writer.where_to_get_help,
     }
+    if payment.kind in OUTGOING:
+        fields |= _of_outgoing(details, side, writer)
+    elif payment.kind == INCOMING_KIND:
+        fields |= _of_incoming(details, writer)
+    return fields
+
+
+def _of_outgoing(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> dict[str, str]:
+    payment, outcome = details.payment, details.outcome
+    institution = readable(outcome.institution_name)
+    # The holder's name is left out of a refusal, for the same reason as a customer's name.
+    is_named = side.sentence not in _REFUSED and payment.kind != payments_pb2.PAYMENT_KIND_PAY_UTILITY
+    holder = partner_name(outcome.payee_name) if is_named and outcome.payee_name != payment.payee else ""
+    currency = outcome.payee_currency or payment.currency
+    number = writer.number(payment.payee) if currency == payment.currency else f"+{payment.payee}"
+    return {
+        "name": holder or institution or payment.payee,
+        "number": number,
+        "reference": payment.payee,
+        "gets": money(outcome.payee_amount_minor, currency),
+    }
+
+
+def _of_incoming(details: feed_pb2.PaymentEvent, writer: SmsFormatter) -> dict[str, str]:
+    """Return the sender, whose name and number come from the partner. Only the end of a long number is shown."""
+    name = partner_name(details.payer_name) or readable(details.outcome.institution_name)
+    number = "".join(filter(str.isalnum, to_gsm(details.payment.payer)))
+    return {"name": name, "number": writer.number(number) if len(number) <= _SENDER_DIGITS_MAX else f"..{number[-4:]}"}
 
 
 def _amount_minor(details: feed_pb2.PaymentEvent, side: Party) -> int:

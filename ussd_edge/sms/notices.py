@@ -1,10 +1,11 @@
-"""This module writes the SMS messages that are not receipts: payment requests, consents, and account or PIN changes."""
+"""This module writes the SMS messages that are not receipts: requests, consents, tokens, and account changes."""
 
 from __future__ import annotations
 
 from kibubu.consents.v1 import consents_pb2
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2
 
 from ussd_edge.menu.journeys import ALLOW_A_BUSINESS, END_A_CONSENT, PAY_A_REQUEST, PIN_FORGOTTEN, path_to
 from ussd_edge.menu.texts import N_
@@ -23,6 +24,9 @@ _ASKS_OF_KIND = {
 _ASKS_CONSENT = N_("{name} asks to use your account. Allow it only if you requested this.")
 _ALLOWED = N_("You allowed {name} to use your account (permission {number}).")
 _TO_PAY, _TO_CANCEL = N_("To pay, dial {code}."), N_("To cancel, dial {code}.")
+# The token comes first, so that shortening a long message cannot damage it.
+_TOKEN = N_("Token: {token} for {name} {reference}.")
+_ONE_OF_SEVERAL = N_("Token {index} of {count}: {token} for {name} {reference}. Enter them in order.")
 _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED: N_("Your {brand} PIN was changed on {date} at {time}. Not you? {help}"),
     feed_pb2.ACCOUNT_CHANGE_PIN_RESET: N_(
@@ -81,6 +85,20 @@ def of_consent(consent: consents_pb2.PhoneConsent, writer: SmsFormatter) -> str:
         return writer.say(N_("Permission {number} for {name} is cancelled."), name=name, number=number)
     to_cancel = writer.dial(_TO_CANCEL, (*path_to(END_A_CONSENT), number))
     return joined(writer.say(_ALLOWED, name=name, number=number), to_cancel)
+
+
+def of_tokens(purchase: rails_pb2.Token, writer: SmsFormatter) -> list[str]:
+    """Return one SMS for each prepaid token of a purchase."""
+    count, name = len(purchase.tokens), readable(purchase.institution_name)
+    fields = {"name": name, "reference": purchase.account, "count": str(count)}
+    return [
+        joined(
+            writer.say(_TOKEN if count == 1 else _ONE_OF_SEVERAL, token=token, index=str(index), **fields),
+            purchase.units if index == count else "",
+            purchase.receipt,
+        )
+        for index, token in enumerate(purchase.tokens, 1)
+    ]
 
 
 def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: SmsFormatter) -> str:

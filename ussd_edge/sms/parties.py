@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from ussd_edge.sms import sentences
 
-_BULK_KIND = 16
+_BULK_KIND, INCOMING_KIND = 16, 21
 # The payer's and the payee's sentence, by kibubu.payments.v1.PaymentKind number. "" means no SMS.
 SENTENCES: Mapping[int, tuple[str, str]] = {
     1: (sentences.SENT, sentences.RECEIVED),  # send money
@@ -27,6 +27,11 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
     14: (sentences.SENT_ABROAD, sentences.RECEIVED),
     15: (sentences.PAID, sentences.RECEIVED),  # an approved payment request
     _BULK_KIND: ("", sentences.RECEIVED),  # the payer sees the results in the batch, not in thousands of messages
+    17: (sentences.BILL, ""),  # a utility
+    18: (sentences.SENT, ""),  # to another provider
+    19: (sentences.BILL, ""),  # to a bank
+    20: (sentences.BILL, ""),  # a settlement
+    INCOMING_KIND: ("", sentences.RECEIVED),
 }
 _OTHERWISE = (sentences.SENT, sentences.RECEIVED)
 _VOUCHER_KIND, _REQUEST_KIND = 6, 15
@@ -82,6 +87,8 @@ def parties_of(details: feed_pb2.PaymentEvent) -> Iterator[Party]:
     payers, payees = when_done(payment.kind, payment.payee, payment.payer_msisdn)
     if payment.kind == _REQUEST_KIND and payment.reference:
         payers, payees = sentences.BILL, sentences.BILL_RECEIVED
+    if payers == sentences.SENT and outcome.payee_currency not in ("", payment.currency):
+        payers = sentences.SENT_ABROAD
     if details.state in (_DONE, _RELEASED):
         yield Party(
             "payer", payment.payer_msisdn, details.payer_language, payers, details.payer_available_minor,
@@ -110,7 +117,7 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
         return _when_freed(details)
     if details.state == feed_pb2.PAYMENT_STATE_DECIDED:
         return "", "", None
-    if details.payment.kind == _BULK_KIND:
+    if details.payment.kind in (_BULK_KIND, INCOMING_KIND):
         return "", "", None
     return _NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
 

@@ -63,6 +63,12 @@ def every_event() -> Iterator[feed_pb2.Event]:
     own_airtime = payment(4)
     own_airtime.payment.payment.payee = own_airtime.payment.payment.payer_msisdn
     yield own_airtime
+    for count in (1, 3):
+        tokens = ["1234 5678 9012 3456 7890"] * count
+        yield feed_pb2.Event(token={
+            "receipt": "UK55F7AQHX", "tokens": tokens, "units": "179.9 kWh", "institution_name": NAME,
+            "account": "54401234567", "currency": "KES", "payer_msisdn": "254712000001",
+        })  # fmt: skip
     yield from map(change, feed_pb2.AccountChange.keys())
     asked = feed_pb2.Event()
     request = asked.pay_request.request

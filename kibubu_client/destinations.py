@@ -1,0 +1,34 @@
+"""Provides the calls that prepare a payment to a biller, a bank or another provider. `pay` then makes it."""
+
+from __future__ import annotations
+
+from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2
+from kibubu.rails.v1.rails_pb2_grpc import DestinationsServiceStub
+
+from kibubu_client.calls import Calls
+
+LOOKUP_S_MAX = 6.0  # longer than the leader waits for a partner
+
+
+class DestinationCalls(Calls):
+    async def institutions(self, currency: str) -> rails_pb2.ListInstitutionsResponse:
+        """Return the billers, banks and other providers that can be paid now, and whether airtime is sold."""
+        request = rails_pb2.ListInstitutionsRequest(currency=currency)
+        response: rails_pb2.ListInstitutionsResponse = await self._leader.call(
+            DestinationsServiceStub, "ListInstitutions", request, self._deadline_s
+        )
+        return response
+
+    async def quote_outgoing(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
+        """Return a quote with the recipient's name from the partner. Copy its `quote` into the payment."""
+        response: rails_pb2.QuoteOutgoingPaymentResponse = await self._leader.call(
+            DestinationsServiceStub, "QuoteOutgoingPayment", rails_pb2.QuoteOutgoingPaymentRequest(payment=payment),
+            self._deadline_s, waits=True, attempt_s_max=LOOKUP_S_MAX,
+        )  # fmt: skip
+        return response.quote
+
+    async def tokens(self, msisdn: str, currency: str) -> list[rails_pb2.Token]:
+        """Return a customer's latest prepaid tokens, newest first."""
+        request = rails_pb2.ListTokensRequest(msisdn=msisdn, currency=currency)
+        return list((await self._leader.call(DestinationsServiceStub, "ListTokens", request, self._deadline_s)).tokens)
