@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from functools import cached_property
+
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 from kibubu.rails.v1.rails_pb2_grpc import DestinationsServiceStub
 
 from kibubu_client.calls import Calls
+from kibubu_client.errors import NotAppliedError
 
 LOOKUP_S_MAX = 6.0  # longer than the leader waits for a partner
+# A connection carries 1,024 calls at once. Look-ups at a partner that hangs must leave room for all other calls.
+LOOKUPS_MAX, LOOKUPS_OF_INSTITUTION_MAX = 600, 150
 
 
 class DestinationCalls(Calls):
@@ -22,11 +28,24 @@ class DestinationCalls(Calls):
 
     async def quote_outgoing(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
         """Return a quote with the recipient's name from the partner. Copy its `quote` into the payment."""
-        response: rails_pb2.QuoteOutgoingPaymentResponse = await self._leader.call(
-            DestinationsServiceStub, "QuoteOutgoingPayment", rails_pb2.QuoteOutgoingPaymentRequest(payment=payment),
-            self._deadline_s, waits=True, attempt_s_max=LOOKUP_S_MAX,
-        )  # fmt: skip
+        waiting, institution = self._lookups, payment.institution
+        if waiting[institution] >= LOOKUPS_OF_INSTITUTION_MAX or waiting.total() >= LOOKUPS_MAX:
+            raise NotAppliedError("too many look-ups are waiting for a partner; try again later")
+        waiting[institution] += 1
+        try:
+            request = rails_pb2.QuoteOutgoingPaymentRequest(payment=payment)
+            response: rails_pb2.QuoteOutgoingPaymentResponse = await self._leader.call(
+                DestinationsServiceStub, "QuoteOutgoingPayment", request, self._deadline_s, waits=True,
+                attempt_s_max=LOOKUP_S_MAX,
+            )  # fmt: skip
+        finally:
+            waiting -= Counter([institution])
         return response.quote
+
+    @cached_property
+    def _lookups(self) -> Counter[str]:
+        """Count the look-ups in flight, by institution."""
+        return Counter()
 
     async def tokens(self, msisdn: str, currency: str) -> list[rails_pb2.Token]:
         """Return a customer's latest prepaid tokens, newest first."""

@@ -23,7 +23,8 @@ from kibubu_admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
     "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
     help=f"The payer's PIN. The command prompts for it unless KIBUBU_PIN is set. {HOW}",
 )  # fmt: skip
-@click.option("--reference", default="", help="The account number for a bill payment.")
+@click.option("--reference", default="", help="The account number for a bill payment, or a note for a bank.")
+@click.option("--institution", default="", help="The ID of the biller, the bank or the other provider.")
 @click.option(
     "--original",
     default="",
@@ -38,7 +39,7 @@ from kibubu_admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 @IN_CURRENCY
 def pay(
     kind: str, payer: str, payee: str, amount_minor: int | None, pin: str, reference: str, original: str, secret: str,
-    to: str, payment_id: bytes | None, answer: str, currency: str, *, yes: bool, again: bool,
+    to: str, payment_id: bytes | None, answer: str, institution: str, currency: str, *, yes: bool, again: bool,
 ) -> None:  # fmt: skip
     """Quote and make a payment.
 
@@ -46,13 +47,21 @@ def pay(
 
     With --original, omit PAYEE and AMOUNT: they come from the original payment or request. The exception is redeeming a
     voucher on nodes with `vouchers.needs_number`, where PAYEE is the receiver's phone number.
+
+    For utility, wallet and bank, PAYEE is the meter, phone or account number at --institution. For settle, give only
+    PAYER and AMOUNT: the money goes to the payer's registered bank account.
     """
     from cluster.operations import payments
     from kibubu_admin.ids import new_id
 
+    if kind == "settle" and amount_minor is None and payee:  # The second argument is the amount.
+        context = click.get_current_context()
+        argument = next(one for one in context.command.params if one.name == "amount_minor")
+        payee, amount_minor = "", AMOUNT.convert(payee, argument, context)
     with caller_as("operator") as caller:
         raw_id = payment_id or new_id()
         payment = payments.payment_of(kind, raw_id, payer, payee, currency, amount_minor or 0, reference, original, to)
+        payment.institution = institution
         quote = payments.quote_for_retry(caller, payment) if payment_id else payments.quote(caller, payment)
         has_earlier = quote is not None and quote.HasField("earlier")
         click.echo(

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
+from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from cluster.json_fields import fields_of
@@ -22,6 +23,10 @@ from kibubu_client.currencies import currency_of
 from kibubu_client.errors import KibubuError
 
 _P = payments_pb2
+_OUTGOING = (
+    _P.PAYMENT_KIND_PAY_UTILITY, _P.PAYMENT_KIND_SEND_TO_WALLET, _P.PAYMENT_KIND_SEND_TO_BANK,
+    _P.PAYMENT_KIND_SETTLE_TO_BANK,
+)  # fmt: skip
 QUESTIONS = {
     _P.QUESTION_STRANGER: 'did a stranger, or "customer care", tell you to pay this? 1 yes, 2 no, 9 check it',
     _P.QUESTION_MONEY_BACK: "did somebody say that money came by mistake, and ask for it? 1 yes, 2 no, 9 check it",
@@ -71,8 +76,12 @@ def _id_of(text: str, name: str) -> bytes:
 
 def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
     """Return a payment's quote. Raises KibubuError if the payment would be refused."""
-    request = _P.QuotePaymentRequest(payment=payment)
-    answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).QuotePayment, request)
+    if payment.kind in _OUTGOING:
+        outgoing = rails_pb2.QuoteOutgoingPaymentRequest(payment=payment)
+        answer = caller.leader(lambda c: rails_pb2_grpc.DestinationsServiceStub(c).QuoteOutgoingPayment, outgoing).quote
+    else:
+        request = _P.QuotePaymentRequest(payment=payment)
+        answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).QuotePayment, request)
     if answer.gsma_code:
         raise RefusedError(answer.status_name)
     return answer
@@ -95,6 +104,8 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
     amount_minor = answer.amount_minor or payment.amount_minor
     text = currency_of(payment.currency).plain
     parts = [f"{money(payment.currency, amount_minor)} to {answer.payee_name or payment.payee}"]
+    if answer.institution_name:
+        parts[0] += f" ({answer.institution_name} {answer.payee_number})"
     if reference := answer.request_reference or payment.reference:
         parts[0] += f" for {reference}"
     parts.append(f"fee {text(answer.fee_minor)}")
@@ -104,7 +115,7 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
         parts.append(f"may be stopped for {answer.stop_s} s")
     if answer.commission_minor:
         parts.append(f"commission {text(answer.commission_minor)}")
-    if answer.payee_currency:
+    if answer.payee_currency and (answer.payee_currency, answer.payee_amount_minor) != (payment.currency, amount_minor):
         parts.append(f"arrives as {money(answer.payee_currency, answer.payee_amount_minor)}")
     if answer.HasField("earlier"):
         parts.append(_earlier_text(answer.earlier, payment.currency))
@@ -141,6 +152,8 @@ def pay(
     if outcome.stop_until_ns:
         until = clock_of(payment.currency).local(outcome.stop_until_ns)
         line += f"; `kibubu stop-payment` takes it back until {until:%H:%M:%S}"
+    if outcome.status_name == "provider_has_not_answered" and payment.kind in _OUTGOING:
+        line += f"; the money is reserved until the partner answers: `kibubu rails show {outcome.receipt}`"
     if outcome.voucher_secret:
         line += f"; secret {outcome.voucher_secret}"
     return Report(line, currency=payment.currency, **fields_of(outcome))

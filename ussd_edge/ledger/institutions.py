@@ -1,4 +1,4 @@
-"""This module caches the billers, banks and other providers that can be paid, so that no session has to ask for them."""
+"""This module caches the billers, banks and other providers that can be paid, so that no session asks for them."""
 
 from __future__ import annotations
 

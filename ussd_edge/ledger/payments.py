@@ -169,6 +169,7 @@ class PaymentAnswers:
                 payment.quoted_fee_minor, payment.quoted_payee_account = offer.fee_minor, offer.payee_account
         if order.kind in OUTGOING and shown_quote is not None:
             payment.quoted_fee_minor = shown_quote.fee_minor
+            payment.payee = order.payee or shown_quote.number  # a settlement goes only to the account that was shown
         elif order.kind in OUTGOING:
             payment.quote = _LOST_QUOTE
         request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin, secret=order.secret, answer=answer)
@@ -182,6 +183,8 @@ class PaymentAnswers:
         if outcome.stop_until_ns and outcome.duplicate:
             # a retry returns the first outcome, not the current state
             return await self._made(request.payment.payment_id)
+        if order.kind is Kind.SETTLE_TO_BANK and outcome.status_name == "payee_not_found":
+            return Answer("quote_has_expired")  # the registered account has changed since it was shown
         return _answer_of(outcome, shown_quote)
 
     async def _outcome(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
@@ -191,7 +194,9 @@ class PaymentAnswers:
         decision then stands, and without one the outcome is unknown.
         """
         outcome = await (self._pay_with_trail(request) if TRACER.is_on else self._client.pay(request))
-        if not request.payment.payee_currency or outcome.status_name != "payment_id_used_for_another_payment":
+        if outcome.status_name != "payment_id_used_for_another_payment":
+            return outcome
+        if not request.payment.payee_currency and request.payment.kind not in OUTGOING:
             return outcome
         found = await self._client.lookup_payment(request.payment.payment_id, self._msisdn)
         if not found.found:

@@ -32,7 +32,7 @@ _PROVIDERS: Mapping[Menu | Journey, Callable[[Rails], object]] = {
     j.SEND_TO_WALLET: lambda rails: rails.wallets,
     **dict.fromkeys((j.SEND_TO_BANK, j.SETTLE, j.SETTLE_FLOAT), lambda rails: rails.banks),
 }
-_RAILS = AskRails()
+_RAILS, _NO_PARTNERS = AskRails(), Rails()
 _WELCOME = N_("Welcome to Kibubu. To register, take your ID to any agent.")
 
 
@@ -58,7 +58,8 @@ def home(at: MenuState) -> Asking[View]:
         lines = (words(_WELCOME), *_lines(words, (j.LANGUAGE, j.LOCK)), agent, *own)
     else:
         rails = (yield _RAILS).rails
-        offered = rails.has_airtime, bool(rails.billers), bool(rails.wallets), bool(rails.banks)
+        listed = _NO_PARTNERS if profile.is_known and profile.is_agent else rails  # float leaves only by a settlement
+        offered = rails.has_airtime, bool(listed.billers), bool(listed.wallets), bool(listed.banks)
         lines = (
             *_of_pin(words, profile),
             texts.BRAND,

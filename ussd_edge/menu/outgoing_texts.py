@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from decimal import Context, Decimal
 
 from kibubu_client.currencies import currency_of
 from ussd_edge.menu.answers import Answer, PrepaidTokens
@@ -13,7 +12,6 @@ from ussd_edge.menu.words import NAME_SEPTETS_MAX, Words
 from ussd_edge.septets import shortened, to_gsm
 
 _NOT_OF_A_NAME = re.compile(r"[^\w'&-]|_")
-_RATE_DIGITS = Context(prec=5)
 
 
 def partner_name(name: str) -> str:
@@ -42,13 +40,8 @@ def arrival(words: Words, order: Order, quote: Answer) -> str:
     home, currency = words.currency, currency_of(quote.currency or words.currency.letters)
     if not quote.gets_minor or (currency == home and quote.gets_minor == order.amount_minor):
         return ""
-    if currency == home:
-        return words.say(N_("They get {gets}."), gets=currency.text(quote.gets_minor))
-    rate = _RATE_DIGITS.divide(
-        Decimal(quote.gets_minor).scaleb(-currency.exponent), Decimal(order.amount_minor).scaleb(-home.exponent)
-    )
-    gets = currency.text(quote.gets_minor)
-    return words.say(N_("They get {gets} (rate {rate})."), gets=gets, rate=f"{rate.normalize():f}")
+    sentence = N_("They get {gets} (rate {rate}).") if quote.rate else N_("They get {gets}.")
+    return words.say(sentence, gets=currency.text(quote.gets_minor), rate=quote.rate)
 
 
 def tokens(words: Words, purchase: PrepaidTokens) -> str:

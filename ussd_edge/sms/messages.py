@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from string import ascii_lowercase
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
@@ -84,9 +85,9 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
             yield "payer", request.payer_msisdn, notices.requested(request, writer)
     elif what == "token":
         writer = writers[event.token.payer_language, event.token.currency]
-        for number, text in enumerate(notices.of_tokens(event.token, writer), 1):
-            if owes(f"token{number}", event.token.payer_account):
-                yield f"token{number}", event.token.payer_msisdn, text
+        for letter, text in zip(ascii_lowercase, notices.of_tokens(event.token, writer), strict=False):
+            if owes(party := f"token_{letter}", event.token.payer_account):  # nodes accept no digit in a party's name
+                yield party, event.token.payer_msisdn, text
     elif what == "consent" and owes("owner", event.consent.account_number or None):
         writer = writers[event.consent.language, event.consent.consent.currency]
         yield "owner", event.consent.msisdn, notices.of_consent(event.consent.consent, writer)

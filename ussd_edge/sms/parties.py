@@ -137,6 +137,8 @@ def _when_freed(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
     available_minor = details.payer_available_minor if is_cancelled else None  # an expiry event has no balance
     if details.payment.kind == _REVERSAL_KIND:
         return sentences.REVERSAL_ENDED, sentences.NOT_RETURNED, available_minor
+    if details.is_reversed:
+        return sentences.REVERSED, "", available_minor
     return (
         sentences.STOPPED if is_cancelled and details.outcome.stop_until_ns else sentences.NOT_COMPLETED,
         "",

@@ -41,6 +41,7 @@ DISPUTED = N_("{receipt} {name} disputes the reversal of {amount}. It stays on h
 REVERSAL_ENDED = N_("{receipt} You keep {amount} from {name}. It is no longer on hold.")
 NOT_RETURNED = N_("{receipt} {amount} that you sent to {name} was not reversed. {help}")
 NOT_COMPLETED = N_("{receipt} Your payment of {amount} to {name} was not completed. The money is back in your account.")
+REVERSED = N_("{receipt} Your payment of {amount} to {name} was reversed. The money is back in your account.")
 CHALLENGE = N_(
     "{amount} to {name} is not paid yet. To continue, dial {menu} and answer. If a stranger told you to pay, do not."
 )

@@ -55,6 +55,7 @@ def every_event() -> Iterator[feed_pb2.Event]:
         yield payment(kind, *end)
     yield payment(7, payer_available_minor=2_000_00)  # the float runs out
     yield payment(12, "HELD", decide_by_time_ns=0)
+    yield payment(19, "CANCELLED", is_reversed=True)
     yield disputed(payment(12, "HELD"))
     yield feed_pb2.Event(manual_debit=payment(0).payment)
     credited_voucher = payment(11)  # collected into the receiver's own account, not at an agent

@@ -109,7 +109,7 @@ def _refund_id(payment: Outgoing, attempt: int, leg: int) -> int:
 
 
 def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
-    """Report a refunded reversal as a cancelled payment, so that the payer gets the same SMS as for a failure."""
+    """Report a refunded reversal as a cancelled payment, so that the payer gets an SMS."""
     follow_up = FOLLOW_UP.decode(put.body)
     payment = find(view, int(follow_up.payment_id, 16)) if follow_up.is_refunded else None
     if payment is None:
@@ -123,6 +123,7 @@ def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event 
         payment=found.payment,
         outcome=found.outcome,
         state=feed_pb2.PAYMENT_STATE_CANCELLED,
+        is_reversed=True,
         payer_account=payment.payer_account,
         payee_account=payment.partner_account,
         payer_name=view.parties.name_of(payment.payer_account),

@@ -770,6 +770,7 @@ class PaymentEvent(_message.Message):
     DECIDE_BY_TIME_NS_FIELD_NUMBER: _builtins.int
     PAYER_CAN_SEND_TODAY_MINOR_FIELD_NUMBER: _builtins.int
     PAYEE_BUSINESS_NUMBER_FIELD_NUMBER: _builtins.int
+    IS_REVERSED_FIELD_NUMBER: _builtins.int
     state: Global___PaymentState.ValueType
     payer_account: _builtins.int
     payee_account: _builtins.int
@@ -799,6 +800,8 @@ class PaymentEvent(_message.Message):
     """
     payee_business_number: _builtins.str
     """for a reversal or refund: the payee's till, paybill or agent number, if it has one"""
+    is_reversed: _builtins.bool
+    """with CANCELLED: the partner took back a delivery that it had confirmed"""
     @_builtins.property
     def payment(self) -> _payments_pb2.Payment: ...
     @_builtins.property
@@ -827,10 +830,11 @@ class PaymentEvent(_message.Message):
         decide_by_time_ns: _builtins.int = ...,
         payer_can_send_today_minor: _builtins.int | None = ...,
         payee_business_number: _builtins.str = ...,
+        is_reversed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "outcome", b"outcome", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "decide_by_time_ns", b"decide_by_time_ns", "outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_business_number", b"payee_business_number", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "decide_by_time_ns", b"decide_by_time_ns", "is_reversed", b"is_reversed", "outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_business_number", b"payee_business_number", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["payer_can_send_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor"]  # noqa: Y015
