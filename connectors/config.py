@@ -12,7 +12,9 @@ from msgspec import Meta
 
 from connectors.adapter import PartnerConfig
 from connectors.adapters.africastalking import AfricasTalkingTable
+from connectors.adapters.iso20022 import Iso20022Table
 from connectors.adapters.reloadly import ReloadlyTable
+from connectors.adapters.vtpass import VtpassTable
 from kibubu_client import TlsFiles
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import Address, Listen, Log, Nodes, TlsPaths, Traces, host_and_port
@@ -32,7 +34,7 @@ class ConnectorFile(Table, frozen=True):
     listen: ConnectorListen
     tls: TlsPaths
     partners: Annotated[
-        dict[str, AfricasTalkingTable | ReloadlyTable],
+        dict[str, AfricasTalkingTable | ReloadlyTable | VtpassTable | Iso20022Table],
         Meta(min_length=1, max_length=PARTNERS_MAX, title=f"1 to {PARTNERS_MAX} tables"),
         "The partners that this connector serves, by their names in the `rails` document.",
     ]

@@ -80,8 +80,10 @@ class LeaderLink:
         incoming.partner = self._partner
         return await self._incoming.submit(incoming)
 
-    async def get_received(self, reference: str) -> pb.Received:
-        request = pb.GetReceivedPaymentRequest(partner=self._partner, reference=reference)
+    async def get_received(self, reference: str, *, is_trust_deposit: bool = False) -> pb.Received:
+        request = pb.GetReceivedPaymentRequest(
+            partner=self._partner, reference=reference, is_trust_deposit=is_trust_deposit
+        )
         received: pb.Received = (await self._call_leader("GetReceivedPayment", request)).result
         return received
 

@@ -82,6 +82,7 @@ kind = "africastalking"
 url = "{url}/africastalking"
 username = "demo"
 api_key_file = {secret_file}
+bare_failed_is_final = true
 
 [partners.reloadly]
 kind = "reloadly"

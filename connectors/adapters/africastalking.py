@@ -7,7 +7,7 @@ the payment goes to review.
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Annotated
+from typing import Annotated, Any
 from urllib.parse import parse_qs, urlencode
 
 import msgspec
@@ -15,7 +15,16 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Struct
 from yarl import URL
 
-from connectors.adapter import Adapter, BaseUrl, MakeAdapter, PartnerTable, Result, amount_of, text_secret, unknown
+from connectors.adapter import (
+    Adapter,
+    MakeAdapter,
+    PartnerTable,
+    Result,
+    amount_of,
+    minor_of,
+    text_secret,
+    unknown,
+)
 from connectors.provider_http import Answer, ProviderHttp, Request, read_json
 from kibubu_process.settings import FilePath, Text
 
@@ -31,10 +40,13 @@ _OUTCOMES = {
 class AfricasTalkingTable(PartnerTable, frozen=True, kw_only=True, tag="africastalking"):
     username: Annotated[Text, "The user name of your Africa's Talking account."]
     api_key_file: Annotated[FilePath, "The file with that account's API key."]
+    bare_failed_is_final: Annotated[
+        bool, "Whether to refund when a status query returns `Failed` without naming the transaction."
+    ] = False
 
     def load(self, key: str) -> MakeAdapter:
         api_key = text_secret(self.api_key_file, f"{key}.api_key_file")
-        return lambda http, leader: AfricasTalking(http, self.url, self.username, api_key)
+        return lambda http, leader: AfricasTalking(http, self, api_key)
 
 
 class _Entry(Struct, rename="camel"):
@@ -42,6 +54,7 @@ class _Entry(Struct, rename="camel"):
     request_id: str | None = None
     phone_number: str | None = None
     error_message: str | None = None
+    discount: Any = None  # such as "KES 2.0000"
 
 
 class _Sent(Struct, rename="camel"):
@@ -56,8 +69,9 @@ class _Found(_Entry):
 class AfricasTalking(Adapter):
     deliveries = frozenset({"airtime"})
 
-    def __init__(self, http: ProviderHttp, url: BaseUrl, username: str, api_key: str) -> None:
-        self._http, self._url, self._username = http, URL(url), username
+    def __init__(self, http: ProviderHttp, table: AfricasTalkingTable, api_key: str) -> None:
+        self._http, self._url, self._username = http, URL(table.url), table.username
+        self._bare_failed_is_final = table.bare_failed_is_final
         self._headers = {"apiKey": api_key, "Accept": "application/json"}
 
     async def prepare_send(self, claim: pb.Claim) -> Request:
@@ -86,7 +100,8 @@ class AfricasTalking(Adapter):
         url = self._url / "query/transaction/find" % {
             "username": self._username, "transactionId": claim.provider_reference,
         }  # fmt: skip
-        return read_status(claim, await self._http.call(Request("GET", url, self._headers)))
+        answer = await self._http.call(Request("GET", url, self._headers))
+        return read_status(claim, answer, bare_failed_is_final=self._bare_failed_is_final)
 
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
         """The provider documents both JSON and a form."""
@@ -95,7 +110,7 @@ class AfricasTalking(Adapter):
         return pb.QueryRequest(provider_reference=reference) if reference else None
 
 
-def read_status(claim: pb.Claim, answer: Answer) -> Result:
+def read_status(claim: pb.Claim, answer: Answer, *, bare_failed_is_final: bool = False) -> Result:
     found = read_json(answer.body, _Found) if answer.is_success else None
     if found is None:
         return unknown(f"HTTP {answer.status} without a readable status")
@@ -105,6 +120,9 @@ def read_status(claim: pb.Claim, answer: Answer) -> Result:
     entry = found.data or found
     if _text(entry.request_id) not in ("", claim.provider_reference):
         return unknown("the answer is about another transaction")
+    is_bare = found.data is None and not _text(entry.request_id)
+    if entry.status == "Failed" and is_bare and not bare_failed_is_final:  # It may mean that the search failed.
+        return Result(pb.OUTCOME_UNKNOWN, "Failed, but the answer names no transaction")
     return _result(claim, entry)
 
 
@@ -114,7 +132,9 @@ def _result(claim: pb.Claim, entry: _Entry) -> Result:
     outcome = _OUTCOMES.get(entry.status or "", pb.OUTCOME_UNKNOWN)
     detail = _text(entry.error_message) or entry.status or "the answer has no status"
     is_fault = outcome == pb.OUTCOME_UNKNOWN or "insufficient" in detail.lower()
-    return Result(outcome, detail, _text(entry.request_id), is_fault)
+    currency, _, discount = str(entry.discount).partition(" ")
+    discount_minor = minor_of(discount, currency, rounds_down=True) if currency == claim.currency else None
+    return Result(outcome, detail, _text(entry.request_id), is_fault, discount_minor=discount_minor or 0)
 
 
 def _text(value: str | None) -> str:

@@ -9,14 +9,24 @@ import asyncio
 import re
 import time
 from http import HTTPStatus
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Meta, Struct
 from yarl import URL
 
-from connectors.adapter import Adapter, BaseUrl, MakeAdapter, PartnerTable, Result, amount_of, text_secret, unknown
+from connectors.adapter import (
+    Adapter,
+    BaseUrl,
+    MakeAdapter,
+    PartnerTable,
+    Result,
+    amount_of,
+    minor_of,
+    text_secret,
+    unknown,
+)
 from connectors.provider_http import Answer, NotSentError, ProviderHttp, Request, read_json
 from kibubu_client.phones import country_of, currency_of_phone
 from kibubu_process.settings import FilePath, Text
@@ -58,6 +68,8 @@ class _Transaction(Struct, rename="camel"):
     transaction_id: int | None = None
     custom_identifier: str | None = None
     status: str | None = None
+    discount: Any = None
+    discount_currency_code: Any = None  # that of the Reloadly account
 
 
 class _Status(_Transaction):
@@ -178,4 +190,8 @@ def _result(claim: pb.Claim, transaction: _Transaction, status: str | None) -> R
         return unknown("the answer is about another payment")
     outcome = _OUTCOMES.get(status or "", pb.OUTCOME_UNKNOWN)
     reference = str(transaction.transaction_id or "")
-    return Result(outcome, status or "the answer has no status", reference, is_fault=outcome == pb.OUTCOME_UNKNOWN)
+    discount = str(transaction.discount) if transaction.discount_currency_code == claim.currency else ""
+    return Result(
+        outcome, status or "the answer has no status", reference, is_fault=outcome == pb.OUTCOME_UNKNOWN,
+        discount_minor=minor_of(discount, claim.currency, rounds_down=True) or 0,
+    )  # fmt: skip

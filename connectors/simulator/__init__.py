@@ -1,1 +1,1 @@
-"""A simulator of the airtime providers, for the demo cluster and for tests. It delivers no real airtime."""
+"""A simulator of the outside providers, for the demo cluster and for tests. It delivers nothing."""

@@ -1,6 +1,6 @@
-"""Run the simulator of airtime providers: `python -m connectors.simulator --config FILE`.
+"""Run the simulator of outside providers: `python -m connectors.simulator --config FILE`.
 
-It listens only on loopback, keeps its top-ups in memory, and delivers no real airtime.
+It listens only on loopback, keeps its orders in memory, delivers nothing and moves no real money.
 """
 
 from __future__ import annotations
@@ -15,16 +15,22 @@ from typing import Annotated
 from yarl import URL
 
 from connectors.adapter import text_secret
-from connectors.provider_http import ProviderError, ProviderHttp, Request
+from connectors.partner_tls import OutboundTls
+from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request
 from connectors.serving import serving
+from connectors.simulator.airtime import Airtime
+from connectors.simulator.bank import BANK, Bank
+from connectors.simulator.bills import Bills
 from connectors.simulator.host import NOTICE, Provider, host_app
-from connectors.simulator.providers import Simulator
+from connectors.simulator.network import Network
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import Address, FilePath, Listen, host_and_port
 from kibubu_process.start import begin, refuse, until_stopped
 
 STEP_S = 2.0
+DISCOUNT_PERCENT = 2
+BANK_TIMEOUT_S = 30.0
 _log = logging.getLogger("kibubu.simulator")
 
 
@@ -32,10 +38,16 @@ class SimulatorListen(Listen, frozen=True):
     http: Annotated[Address, "The loopback address that serves the providers' APIs."]
 
 
+class BankTable(Table, frozen=True, forbid_unknown_fields=True):
+    connector: Annotated[Address, "The `inbound.listen` address of the connector's bank partner, on loopback."] = ""
+    tls: OutboundTls = OutboundTls()
+
+
 class SimulatorFile(Table, frozen=True):
     listen: SimulatorListen
     connector: Annotated[Address, "The connector's `listen.callbacks` address, on loopback."]
     secret_file: Annotated[FilePath, "The file with the API key and client secret that the simulator accepts."]
+    bank: BankTable = BankTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +58,13 @@ class SimulatorConfig:
 
 def load_config(path: Path) -> SimulatorConfig:
     with reading(path, SimulatorFile) as file:
-        for key, address in (("listen.http", file.listen.http), ("connector", file.connector)):
-            if not is_loopback(host_and_port(address)[0]):
+        addresses = {
+            "listen.http": file.listen.http,
+            "connector": file.connector,
+            "bank.connector": file.bank.connector,
+        }
+        for key, address in addresses.items():
+            if address and not is_loopback(host_and_port(address)[0]):
                 raise ConfigError(f"{key}: must be a loopback address, is {address!r}")
         return SimulatorConfig(host_and_port(file.listen.metrics), file)
 
@@ -56,13 +73,22 @@ async def serve(file: SimulatorFile, secret: str) -> None:
     url = URL(f"http://{file.connector}/callbacks")
     http = ProviderHttp(url, timeout_s=STEP_S)
 
+    bank_url = URL(f"https://{file.bank.connector or file.connector}/iso20022")
+    bank_http = ProviderHttp(bank_url, timeout_s=BANK_TIMEOUT_S, tls=file.bank.tls.load("bank.tls"))
+
+    async def post_as_bank(body: bytes) -> Answer:
+        if not file.bank.connector:
+            raise NotSentError("bank.connector is not set")
+        return await bank_http.call(Request("POST", bank_url, {"Content-Type": "application/xml"}, body))
+
     async def post_callback(provider: str, body: bytes) -> None:
         try:
-            await http.call(Request("POST", url / provider, {}, body))
+            await (post_as_bank(body) if provider == BANK else http.call(Request("POST", url / provider, {}, body)))
         except ProviderError as error:
             _log.info("a callback was lost: %s", error)
 
-    providers: list[Provider] = [Simulator(secret, post_callback)]
+    network = Network(post_callback, DISCOUNT_PERCENT)
+    providers: list[Provider] = [network, Airtime(network, secret), Bills(network, secret), Bank(network, post_as_bank)]
     try:
         async with serving(host_app(providers), host_and_port(file.listen.http)):
             _log.warning(NOTICE)
@@ -73,6 +99,7 @@ async def serve(file: SimulatorFile, secret: str) -> None:
         for provider in providers:
             await provider.close()
         await http.close()
+        await bank_http.close()
 
 
 def main() -> int:

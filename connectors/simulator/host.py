@@ -18,9 +18,9 @@ class Provider(ABC):
     def routes(self) -> Sequence[web.RouteDef]:
         """Return the provider's handlers, under paths that begin with its name. Malformed input may simply raise."""
 
-    @abstractmethod
     def overview(self) -> dict[str, Any]:
         """Return the provider's part of the JSON page at `/`."""
+        return {}
 
     async def advance(self) -> None:  # noqa: B027 (optional)
         """Move unfinished work one step on."""

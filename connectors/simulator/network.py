@@ -1,20 +1,27 @@
-"""The simulated mobile network: the top-ups that the providers have taken, and how each one ends."""
+"""The world behind the simulated providers: the orders that they have taken, and how each one ends."""
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable
+from dataclasses import asdict, dataclass
+from decimal import ROUND_DOWN, Decimal
 from enum import StrEnum, auto
+from typing import Any
 
-TOP_UPS_MAX = 100_000  # Older ones are forgotten.
+from aiohttp import web
+
+from connectors.simulator.host import LISTED_MAX, Provider
+
+ORDERS_MAX = 100_000  # Older ones are forgotten.
+UNKNOWN_ENDING = "000"  # of the account numbers that do not exist
 
 
 class Fate(StrEnum):
     DELIVER = auto()
     REFUSE = auto()  # in the answer to the request
     FAIL = auto()  # after the request was accepted
-    REVERSE = auto()  # after it was delivered; only Reloadly reports this
+    REVERSE = auto()  # after it was delivered; Africa's Talking never does this
     STALL = auto()  # accepted, and never finished
 
 
@@ -45,43 +52,80 @@ _STEPS = {
 }
 _DEMO_FATES = {"996": Fate.REVERSE, "997": Fate.REFUSE, "998": Fate.FAIL, "999": Fate.STALL}
 Script = Callable[[str], tuple[Fate, Reply]]  # decides by the recipient's number
+PostCallback = Callable[[str, bytes], Awaitable[None]]  # takes a provider's name and a body
 
 
-def demo_script(msisdn: str) -> tuple[Fate, Reply]:
-    return _DEMO_FATES.get(msisdn[-3:], Fate.DELIVER), Reply.NORMAL
+def demo_script(recipient: str) -> tuple[Fate, Reply]:
+    return _DEMO_FATES.get(recipient[-3:], Fate.DELIVER), Reply.NORMAL
 
 
 @dataclass(slots=True)
-class TopUp:
+class Order:
     number: int
     provider: str
     key: str  # the caller's idempotency key
-    msisdn: str
-    amount: str
+    recipient: str
+    amount: str  # a currency and a number, such as "KES 50.0000"
     fate: Fate
     status: Status
 
 
-class Network:
-    def __init__(self) -> None:
-        self.top_ups: dict[int, TopUp] = {}  # by number, oldest first
-        self.by_key: dict[str, TopUp] = {}
-        self._unfinished: list[TopUp] = []
-        self._number = secrets.randbelow(10**12)  # A restarted simulator must not reuse the numbers of pending top-ups.
+class Network(Provider):
+    def __init__(self, post_callback: PostCallback, discount_percent: int = 0) -> None:
+        self.script: Script = demo_script
+        self.remembers_keys, self.discount_percent = True, discount_percent
+        self.callback_bodies: dict[str, Callable[[Order], bytes]] = {}  # Each provider adds its own.
+        self.orders: dict[int, Order] = {}  # by number, oldest first
+        self.by_key: dict[str, Order] = {}
+        self._post_callback = post_callback
+        self._unfinished: list[Order] = []
+        self._number = secrets.randbelow(10**12)  # A restarted simulator must not reuse the numbers of pending orders.
 
-    def take(self, provider: str, key: str, msisdn: str, amount: str, fate: Fate) -> TopUp:
+    def routes(self) -> list[web.RouteDef]:
+        return []
+
+    def overview(self) -> dict[str, Any]:
+        return {"orders": [asdict(one) for one in [*self.orders.values()][-LISTED_MAX:]]}
+
+    async def advance(self) -> None:
+        """Move every unfinished order one step on, and send a callback for each change."""
+        self._unfinished = [one for one in self._unfinished if (one.fate, one.status) in _STEPS]
+        for order in self._unfinished:
+            order.status = _STEPS[order.fate, order.status]
+        for provider, body in [(one.provider, self.callback_bodies[one.provider](one)) for one in self._unfinished]:
+            await self._post_callback(provider, body)
+
+    def discount_of(self, order: Order) -> Decimal:
+        return (Decimal(order.amount.split()[1]) * self.discount_percent / 100).quantize(Decimal("0.01"), ROUND_DOWN)
+
+    async def take(
+        self, request: web.Request, provider: str, key: str, recipient: str, amount: str,
+        answer: Callable[[Order | None], web.Response], *, can_reverse: bool = True,
+    ) -> web.Response:  # fmt: skip
+        """Carry out a request as the script says. `answer` gets None for a duplicate."""
+        if self.remembers_keys and key in self.by_key:
+            return answer(None)
+        fate, reply = self.script(recipient)
+        if fate is Fate.REVERSE and not can_reverse:
+            fate = Fate.DELIVER
+        order = None if reply is Reply.LOSE_REQUEST else self._add(provider, key, recipient, amount, fate)
+        response = answer(None if reply is Reply.DUPLICATE else order)
+        if reply is Reply.AFTER_CALLBACK:
+            await self.advance()
+        elif reply is Reply.SERVER_ERROR:
+            response = web.Response(status=502, text="Bad Gateway")
+        elif reply is Reply.UNREADABLE:
+            response = web.Response(text="<html>Please wait</html>")
+        elif reply in (Reply.LOSE_REQUEST, Reply.LOSE_ANSWER) and request.transport is not None:
+            request.transport.abort()
+        return response
+
+    def _add(self, provider: str, key: str, recipient: str, amount: str, fate: Fate) -> Order:
         self._number += 1
         status = Status.FAILED if fate is Fate.REFUSE else Status.PENDING
-        top_up = TopUp(self._number, provider, key, msisdn, amount, fate, status)
-        self.top_ups[top_up.number] = self.by_key[key] = top_up
-        self._unfinished.append(top_up)
-        if len(self.top_ups) > TOP_UPS_MAX:
-            self.by_key.pop(self.top_ups.pop(next(iter(self.top_ups))).key, None)
-        return top_up
-
-    def advance(self) -> list[TopUp]:
-        """Move every unfinished top-up one step on, and return those that changed."""
-        self._unfinished = [one for one in self._unfinished if (one.fate, one.status) in _STEPS]
-        for top_up in self._unfinished:
-            top_up.status = _STEPS[top_up.fate, top_up.status]
-        return [*self._unfinished]
+        order = Order(self._number, provider, key, recipient, amount, fate, status)
+        self.orders[order.number] = self.by_key[key] = order
+        self._unfinished.append(order)
+        if len(self.orders) > ORDERS_MAX:
+            self.by_key.pop(self.orders.pop(next(iter(self.orders))).key, None)
+        return order

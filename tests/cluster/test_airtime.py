@@ -67,13 +67,13 @@ def test_airtime_is_delivered_once_or_refunded_despite_crashes(demo: Layout) -> 
         assert processes.kill(demo.pid_file(leader))
         start_service(demo, CONNECTORS)
         wait_for(lambda: not pending_states(), 150)
-        assert balance_minor(operator, "system:KES/partner-reloadly") == 2_000 - PREPAID_MINOR
+        assert balance_minor(operator, "system:KES/partner-reloadly") == 2_000 - 40 - PREPAID_MINOR
         assert balance_minor(operator, PAYER) == OPENING_MINOR - 7_000
     for parts in (("bought Ksh50.00",), ("bought Ksh20.00",), ("of Ksh30.00", "The money is back")):
         wait_for(lambda parts=parts: has_sms(demo, *parts), 60)
     assert not has_sms(demo, "bought Ksh30.00")
-    top_ups = httpx.get(f"http://{demo.simulator_address}/", trust_env=False).json()["top_ups"]
-    assert sorted((one["msisdn"], one["status"]) for one in top_ups) == [
+    top_ups = httpx.get(f"http://{demo.simulator_address}/", trust_env=False).json()["orders"]
+    assert sorted((one["recipient"], one["status"]) for one in top_ups) == [
         (DELIVERED, "delivered"), (LATER, "delivered"), (FAILING, "failed"),
     ]  # fmt: skip
     kibubu(demo, "start", leader)

@@ -14,9 +14,13 @@ from connectors.adapter import Result, amount_of
 from connectors.adapters import africastalking, reloadly
 from connectors.provider_http import Answer, NotSentError
 
-CLAIM = pb.Claim(payment_id=bytes(range(16)), provider_reference="7", airtime=pb.Airtime(msisdn="254712000001"))
+CLAIM = pb.Claim(
+    payment_id=bytes(range(16)), provider_reference="7", currency="KES", airtime=pb.Airtime(msisdn="254712000001")
+)
 OURS, URL = CLAIM.payment_id.hex(), "http://127.0.0.1:1"
-FIRST = africastalking.AfricasTalking(None, URL, "user", "key")
+FIRST = africastalking.AfricasTalking(
+    None, africastalking.AfricasTalkingTable(url=URL, username="user", api_key_file=None), "key"
+)
 SECOND = reloadly.Reloadly(
     None, reloadly.ReloadlyTable(url=URL, auth_url=URL, client_id="id", client_secret_file=None), "secret"
 )
@@ -105,6 +109,7 @@ def test_any_callback_names_a_payment_or_nothing(adapter: Any, sample: Any) -> N
         (at_once(FIRST.read_send), {"responses": [ENTRY | {"status": "Failed", "phoneNumber": "+254712000002"}]}),
         (at_once(FIRST.read_send), {"responses": [ENTRY | {"status": "Postponed"}]}),
         (africastalking.read_status, {"status": "Failed", "errorMessage": "Not found"}),
+        (africastalking.read_status, {"status": "Failed"}),
         (africastalking.read_status, {"status": "Success", "data": {}}),
         (africastalking.read_status, {"status": "Success", "requestId": "8"}),
         (at_once(SECOND.read_send), TRANSACTION | {"customIdentifier": "another"}),
@@ -114,6 +119,15 @@ def test_any_callback_names_a_payment_or_nothing(adapter: Any, sample: Any) -> N
 )
 def test_an_ambiguous_answer_is_unknown(read: Reader, body: Any) -> None:
     assert read(CLAIM, Answer(200, json.dumps(body).encode())).outcome == pb.OUTCOME_UNKNOWN
+
+
+@pytest.mark.parametrize(("currency", "discount_minor"), [("KES", 205), ("USD", 0)])
+def test_a_discount_is_reported_only_in_the_payments_currency(currency: str, discount_minor: int) -> None:
+    first = {"responses": [ENTRY | {"discount": f"{currency} 2.0590"}]}
+    second = TRANSACTION | {"discount": 2.059, "discountCurrencyCode": currency}
+    for adapter, body in ((FIRST, first), (SECOND, second)):
+        result = at_once(adapter.read_send)(CLAIM, Answer(200, json.dumps(body).encode()))
+        assert result.discount_minor == discount_minor
 
 
 def test_amounts_follow_the_currency() -> None:

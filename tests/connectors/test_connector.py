@@ -14,78 +14,82 @@ from connectors.connector import NAMED_MAX
 from connectors.partner import FAULTS_TO_OPEN, OPEN_S
 from connectors.provider_http import ANSWER_BYTES_MAX
 from connectors.serving import serving
+from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
+from connectors.simulator.bank import BANK
+from connectors.simulator.bills import VTPASS
 from connectors.simulator.network import Fate, Reply
-from connectors.simulator.providers import AFRICAS_TALKING, RELOADLY
-from tests.connectors.rig import LOOPBACK, Rig
+from tests.connectors.rig import LOOPBACK, PARTNER_OF, Rig
 from tests.service.products.rails.exchange import PRICE_MINOR
 
-BOTH = pytest.mark.parametrize("provider", [AFRICAS_TALKING, RELOADLY])
-
-
-async def run_to_the_end(rig: Rig) -> None:
-    for seconds in (1, 1, 1_000, 1_000):
-        await rig.work()
-        await rig.simulator.advance()
-        await rig.exchange.wait(seconds)
+EVERY_PROVIDER = pytest.mark.parametrize("provider", PARTNER_OF)
 
 
 @pytest.mark.parametrize(("provider", "amount"), [(AFRICAS_TALKING, "KES 50.0000"), (RELOADLY, "local 50.0000")])
 async def test_a_callback_leads_to_a_query_that_settles_the_payment(rig: Rig, provider: str, amount: str) -> None:
     await rig.buy(provider, 1)
     await rig.work()
-    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_ACCEPTED, (PRICE_MINOR, 0))
-    await rig.simulator.advance()
+    assert (await rig.state(1), rig.money()) == (pb.STATE_ACCEPTED, (PRICE_MINOR, 0))
+    await rig.network.advance()
     await rig.work()
-    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_SETTLED, (PRICE_MINOR, PRICE_MINOR))
-    assert [one.amount for one in rig.simulator.network.top_ups.values()] == [amount]
+    assert (await rig.state(1), rig.money()) == (pb.STATE_SETTLED, (PRICE_MINOR, PRICE_MINOR))
+    assert [one.amount for one in rig.network.orders.values()] == [amount]
 
 
-@BOTH
+@EVERY_PROVIDER
 @pytest.mark.parametrize("fate", [Fate.REFUSE, Fate.FAIL])
 async def test_a_failed_purchase_is_refunded(rig: Rig, provider: str, fate: Fate) -> None:
-    rig.simulator.script = lambda _: (fate, Reply.NORMAL)
+    rig.network.script = lambda _: (fate, Reply.NORMAL)
     await rig.buy(provider, 1)
-    await run_to_the_end(rig)
-    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_FAILED, (0, 0))
+    await rig.run_to_the_end()
+    assert (await rig.state(1), rig.money()) == (pb.STATE_FAILED, (0, 0))
 
 
-async def test_a_reversed_delivery_is_refunded(rig: Rig) -> None:
-    rig.simulator.script = lambda _: (Fate.REVERSE, Reply.NORMAL)
-    await rig.buy(RELOADLY, 1)
-    await run_to_the_end(rig)
-    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_REVERSED, (0, 0))
+@pytest.mark.parametrize("provider", [AFRICAS_TALKING, RELOADLY, VTPASS])
+async def test_a_providers_discount_is_booked(rig: Rig, provider: str) -> None:
+    rig.network.discount_percent = 4
+    await rig.buy(provider, 1)
+    await rig.run_to_the_end()
+    assert ((await rig.exchange.shown(1)).discount_minor, rig.money()[1]) == (200, PRICE_MINOR - 200)
+
+
+@pytest.mark.parametrize("provider", [RELOADLY, VTPASS, BANK])
+async def test_a_reversed_delivery_is_refunded(rig: Rig, provider: str) -> None:
+    rig.network.script = lambda _: (Fate.REVERSE, Reply.NORMAL)
+    await rig.buy(provider, 1)
+    await rig.run_to_the_end()
+    assert (await rig.state(1), rig.money()) == (pb.STATE_REVERSED, (0, 0))
 
 
 @pytest.mark.parametrize("reply", [Reply.LOSE_ANSWER, Reply.SERVER_ERROR, Reply.UNREADABLE, Reply.DUPLICATE])
 async def test_without_an_answer_only_reloadly_can_be_queried(rig: Rig, reply: Reply) -> None:
-    rig.simulator.script = lambda _: (Fate.DELIVER, reply)
+    rig.network.script = lambda _: (Fate.DELIVER, reply)
     await rig.buy(AFRICAS_TALKING, 1)
     await rig.buy(RELOADLY, 2)
-    await run_to_the_end(rig)
+    await rig.run_to_the_end()
     assert [await rig.state(1), await rig.state(2)] == [pb.STATE_NEEDS_REVIEW, pb.STATE_SETTLED]
-    assert len(rig.simulator.network.top_ups) == 2
+    assert len(rig.network.orders) == 2
 
 
 async def test_a_transaction_that_the_provider_cannot_find_is_not_refunded(rig: Rig) -> None:
     await rig.buy(AFRICAS_TALKING, 1)
     await rig.buy(RELOADLY, 2)
     await rig.work()
-    rig.simulator.network.top_ups.clear()
-    await run_to_the_end(rig)
+    rig.network.orders.clear()
+    await rig.run_to_the_end()
     assert await rig.exchange.in_review() == [1, 2]
 
 
-@BOTH
+@EVERY_PROVIDER
 async def test_a_send_is_not_started_after_its_lease(rig: Rig, provider: str) -> None:
     await rig.buy(provider, 1)
     await rig.connector.claim()
     rig.exchange.leader.now_ns += 61 * 10**9
     await asyncio.gather(*rig.connector.calls)
     await rig.connector.report()
-    assert (await rig.state(1), rig.simulator.network.top_ups) == (pb.STATE_FAILED, {})
+    assert (await rig.state(1), rig.network.orders) == (pb.STATE_FAILED, {})
 
 
-@BOTH
+@EVERY_PROVIDER
 async def test_a_refused_connection_is_refunded(rig: Rig, provider: str) -> None:
     with socket.socket() as closed:
         closed.bind(LOOPBACK)
@@ -93,10 +97,10 @@ async def test_a_refused_connection_is_refunded(rig: Rig, provider: str) -> None
         await rig.restart()
         await rig.buy(provider, 1)
         await rig.work()
-    assert (await rig.state(1), rig.exchange.money()) == (pb.STATE_FAILED, (0, 0))
+    assert (await rig.state(1), rig.money()) == (pb.STATE_FAILED, (0, 0))
 
 
-@BOTH
+@pytest.mark.parametrize("provider", [AFRICAS_TALKING, RELOADLY, VTPASS])
 async def test_a_wrong_secret_is_refunded_and_not_shown(
     rig: Rig, provider: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -114,7 +118,7 @@ async def test_an_expired_token_is_replaced_without_failing_a_purchase(rig: Rig)
     for number in (1, 2):
         await rig.buy(RELOADLY, number)
         await rig.work()
-        rig.simulator.token += "0"
+        rig.airtime.token += "0"
     assert [await rig.state(1), await rig.state(2)] == [pb.STATE_ACCEPTED] * 2
 
 
@@ -122,12 +126,12 @@ async def test_an_open_breaker_claims_no_sends_until_a_trial_succeeds(rig: Rig) 
     def is_open() -> float | None:
         return rig.registry.get_sample_value("kibubu_connector_breaker_open", {"partner": "alpha"})
 
-    rig.simulator.script = lambda _: (Fate.DELIVER, Reply.SERVER_ERROR)
+    rig.network.script = lambda _: (Fate.DELIVER, Reply.SERVER_ERROR)
     for number in range(1, FAULTS_TO_OPEN + 1):
         assert is_open() == 0
         await rig.buy(AFRICAS_TALKING, number)
         await rig.work()
-    rig.simulator.script = lambda _: (Fate.DELIVER, Reply.NORMAL)
+    rig.network.script = lambda _: (Fate.DELIVER, Reply.NORMAL)
     for provider, number in ((AFRICAS_TALKING, 11), (AFRICAS_TALKING, 12), (RELOADLY, 13)):
         await rig.buy(provider, number)
     await rig.work()
@@ -138,7 +142,7 @@ async def test_an_open_breaker_claims_no_sends_until_a_trial_succeeds(rig: Rig) 
 
 
 async def test_refused_numbers_do_not_open_the_breaker(rig: Rig) -> None:
-    rig.simulator.script = lambda _: (Fate.REFUSE, Reply.NORMAL)
+    rig.network.script = lambda _: (Fate.REFUSE, Reply.NORMAL)
     for number in range(1, 2 * FAULTS_TO_OPEN + 3):
         await rig.buy([AFRICAS_TALKING, RELOADLY][number % 2], number)
         await rig.work()
@@ -182,7 +186,7 @@ async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
         running.cancel()
         return Fate.DELIVER, Reply.NORMAL
 
-    rig.simulator.script = stop
+    rig.network.script = stop
     await rig.buy(AFRICAS_TALKING, 1)
     running = asyncio.create_task(rig.connector.run())
     with pytest.raises(asyncio.CancelledError):

@@ -1,4 +1,4 @@
-"""Whatever the provider, the connector and the leader do, nobody gets airtime twice, or both airtime and a refund."""
+"""Whatever the provider, the connector and the leader do, nobody gets two deliveries, or a delivery and a refund."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.partner import Partner
+from connectors.simulator.airtime import AFRICAS_TALKING
 from connectors.simulator.network import Fate, Reply, Status
-from connectors.simulator.providers import AFRICAS_TALKING, RELOADLY, callback_body
 from kibubu_client.errors import KibubuError
 from tests.connectors.rig import PARTNER_OF, Rig, number_of
 from tests.service.products.rails.exchange import PRICE_MINOR
@@ -36,28 +36,29 @@ async def misbehave(rig: Rig, provider: str, seed: int) -> None:
         )
         for number in range(1, PURCHASES + 1)
     }
-    rig.simulator.script, rig.simulator.remembers_keys = plans.__getitem__, False
-    rig.held_callbacks, top_ups = [], rig.simulator.network.top_ups
+    rig.network.script, rig.network.remembers_keys = plans.__getitem__, False
+    rig.held_callbacks, orders = [], rig.network.orders
+    statuses = [*Status][: 3 if provider == AFRICAS_TALKING else 4]
     for step in range(STEPS):
         if step % 4 == 0 and step // 4 < PURCHASES:
             await rig.buy(provider, step // 4 + 1)
         await one_round(rig, chance)
         if chance.random() < 0.3:
-            await rig.simulator.advance()
+            await rig.network.advance()
         if rig.held_callbacks and chance.random() < 0.5:  # late, out of order and repeated
-            await rig.post_callback(*chance.choice(rig.held_callbacks))
-        if top_ups and chance.random() < 0.3:
-            forged = dataclasses.replace(chance.choice([*top_ups.values()]), status=chance.choice([*Status][:3]))
-            await rig.post_callback(PARTNER_OF[provider], callback_body(forged))
+            await rig.deliver(*chance.choice(rig.held_callbacks))
+        if orders and chance.random() < 0.3:
+            forged = dataclasses.replace(chance.choice([*orders.values()]), status=chance.choice(statuses))
+            await rig.forge(provider, rig.network.callback_bodies[provider](forged))
         if chance.random() < 0.03:
             rig.exchange.new_leader()
         if chance.random() < 0.03:
-            rig.simulator.token += "0"
+            rig.airtime.token += "0"
         await rig.exchange.wait(chance.choice([0, 1, 3, 20]))
     rig.lose, rig.held_callbacks = "", None
     for _ in range(8):
         await rig.restart()  # closes the circuit breaker
-        await rig.simulator.advance()
+        await rig.network.advance()
         await rig.work()
         await rig.exchange.wait(1_000)
 
@@ -81,22 +82,22 @@ async def one_round(rig: Rig, chance: random.Random) -> None:
 
 
 async def violations(rig: Rig, provider: str) -> list[str]:
-    top_ups = rig.simulator.network.top_ups.values()
-    found = [f"{msisdn} was sent twice" for msisdn, n in Counter(one.msisdn for one in top_ups).items() if n > 1]
-    statuses = {one.msisdn: one.status for one in top_ups}
+    orders = rig.network.orders.values()
+    found = [f"{msisdn} was sent twice" for msisdn, n in Counter(one.recipient for one in orders).items() if n > 1]
+    statuses = {one.recipient: one.status for one in orders}
     states = {number: await rig.state(number) for number in range(1, PURCHASES + 1)}
     for number, state in states.items():
         if (status := statuses.get(number_of(provider, number))) not in STATUSES_ALLOWED[state]:
             found.append(f"{number} is {pb.State.Name(state)}, but the network has {status}")
     counts = Counter(states.values())
     settled, reserved = counts[pb.STATE_SETTLED], counts[pb.STATE_NEEDS_REVIEW]
-    assert rig.exchange.money() == ((settled + reserved) * PRICE_MINOR, settled * PRICE_MINOR)
+    assert rig.money() == ((settled + reserved) * (PRICE_MINOR + rig.fee_minor), settled * PRICE_MINOR)
     assert settled, "the run was too harsh to prove anything"
     return found
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("provider", [AFRICAS_TALKING, RELOADLY])
+@pytest.mark.parametrize("provider", PARTNER_OF)
 async def test_nobody_is_delivered_twice_or_both_delivered_and_refunded(rig: Rig, provider: str, seed: int) -> None:
     await misbehave(rig, provider, seed)
     assert await violations(rig, provider) == []

@@ -77,5 +77,7 @@ class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
         async with self._guard.call("GetReceivedPayment", context, leader_only=True):
             await self._barrier()
             return pb.GetReceivedPaymentResponse(
-                result=await self._incoming.result_of(request.partner, request.reference)
+                result=await self._incoming.result_of(
+                    request.partner, request.reference, is_trust_deposit=request.is_trust_deposit
+                )
             )

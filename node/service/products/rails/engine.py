@@ -170,7 +170,7 @@ class OutgoingEngine:
     async def report(self, reports: Sequence[pb.Report]) -> list[Standing | None]:
         """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""
         await self.catch_up()
-        found = [self._sent_payment(report.partner, report.payment_id) for report in reports]
+        found = [self._reported_payment(report) for report in reports]
         payments = {one.payment_id: one for one in found if one is not None}
 
         def record(transaction: Transaction) -> None:
@@ -194,6 +194,13 @@ class OutgoingEngine:
         for standing in standings.values():
             self.schedule.update(standing, self._view.time_ns())
         return [standings[one.payment_id] if one is not None else None for one in found]
+
+    def _reported_payment(self, report: pb.Report) -> Outgoing | None:
+        """Return the payment to which a report applies. A partial return must not refund the whole amount."""
+        payment, returned = self._sent_payment(report.partner, report.payment_id), report.returned_minor
+        if payment and returned and (returned, report.returned_currency) != (payment.amount_minor, payment.currency):
+            return None
+        return payment
 
     def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report) -> None:
         unwritten = states.Progress(payment_id=f"{payment.payment_id:032x}")

@@ -77,9 +77,11 @@ class IncomingPayments:
         received.is_repeat = earlier is not None
         return received
 
-    async def result_of(self, partner: str, reference: str) -> pb.Received:
+    async def result_of(self, partner: str, reference: str, *, is_trust_deposit: bool = False) -> pb.Received:
         """Return a payment's result, after finishing it if an earlier call could not. Raises a ServiceError."""
-        facts = INCOMING.read(self._store, incoming_states.incoming_id(partner, reference))
+        facts = INCOMING.read(
+            self._store, incoming_states.incoming_id(partner, reference, is_trust_deposit=is_trust_deposit)
+        )
         return await self._finish(facts) if facts is not None else pb.Received()
 
     def _partner(self, currency: str, name: str) -> Partner:

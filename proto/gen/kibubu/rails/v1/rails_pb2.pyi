@@ -493,6 +493,8 @@ class Report(_message.Message):
     UNITS_FIELD_NUMBER: _builtins.int
     DISCOUNT_MINOR_FIELD_NUMBER: _builtins.int
     MEMO_FIELD_NUMBER: _builtins.int
+    RETURNED_MINOR_FIELD_NUMBER: _builtins.int
+    RETURNED_CURRENCY_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     partner: _builtins.str
     """a report about another partner's payment is ignored"""
@@ -511,6 +513,11 @@ class Report(_message.Message):
     """What any connector needs in order to judge a later answer, such as an ILP condition. The first one is kept, with any
     outcome, and is cut to 100 printable characters. Staff do not see it.
     """
+    returned_minor: _builtins.int
+    """With OUTCOME_REVERSED: what the partner returned; 0 = the whole amount. The report is ignored unless this is the
+    payment's amount and currency. Report any other return with ReceivePayments, so that it goes to suspense.
+    """
+    returned_currency: _builtins.str
     @_builtins.property
     def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """With OUTCOME_SETTLED: the prepaid tokens, in the order in which the customer must enter them. At most 4 are kept,
@@ -529,10 +536,12 @@ class Report(_message.Message):
         units: _builtins.str = ...,
         discount_minor: _builtins.int = ...,
         memo: _builtins.str = ...,
+        returned_minor: _builtins.int = ...,
+        returned_currency: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "memo", b"memo", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "memo", b"memo", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "returned_currency", b"returned_currency", "returned_minor", b"returned_minor", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1354,17 +1363,20 @@ class GetReceivedPaymentRequest(_message.Message):
 
     PARTNER_FIELD_NUMBER: _builtins.int
     REFERENCE_FIELD_NUMBER: _builtins.int
+    IS_TRUST_DEPOSIT_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     reference: _builtins.str
+    is_trust_deposit: _builtins.bool
     def __init__(
         self,
         *,
         partner: _builtins.str = ...,
         reference: _builtins.str = ...,
+        is_trust_deposit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partner", b"partner", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_trust_deposit", b"is_trust_deposit", "partner", b"partner", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,11 +1,9 @@
-"""Serves the airtime APIs of Africa's Talking and Reloadly, each under its own name, and sends their callbacks."""
+"""Serves the airtime APIs of Africa's Talking and Reloadly, each under its own name."""
 
 from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Awaitable, Callable
-from dataclasses import asdict
 from decimal import Decimal
 from typing import Any
 from urllib.parse import urlencode
@@ -13,8 +11,9 @@ from urllib.parse import urlencode
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from connectors.simulator.host import LISTED_MAX, NOTICE, Provider
-from connectors.simulator.network import Fate, Network, Reply, Script, Status, TopUp, demo_script
+from connectors.simulator.host import NOTICE, Provider
+from connectors.simulator.network import Fate, Network, Order, Status
+from kibubu_client.phones import currency_of_phone
 
 AFRICAS_TALKING, RELOADLY = "africastalking", "reloadly"
 _AFRICAS_TALKING_STATUSES = {Status.PENDING: "Sent", Status.DELIVERED: "Success", Status.FAILED: "Failed"}
@@ -24,15 +23,12 @@ _RELOADLY_STATUSES = {
 _OPERATOR_ID = 1
 
 
-class Simulator(Provider):
-    def __init__(
-        self, secret: str, post_callback: Callable[[str, bytes], Awaitable[None]], script: Script = demo_script
-    ) -> None:
-        """`secret` is both the API key and the client secret. `post_callback` takes a provider's name and a body."""
-        self.network, self.script = Network(), script
-        self.remembers_keys = True
+class Airtime(Provider):
+    def __init__(self, network: Network, secret: str) -> None:
+        """`secret` is both the API key and the client secret."""
+        self._network, self._secret = network, secret
         self.token = secrets.token_hex(16)
-        self._secret, self._post_callback = secret, post_callback
+        network.callback_bodies |= dict.fromkeys((AFRICAS_TALKING, RELOADLY), self._callback_body)
 
     def routes(self) -> list[web.RouteDef]:
         routes = [
@@ -46,14 +42,6 @@ class Simulator(Provider):
         ]
         return [web.route(one.method, one.path, self._checked(one.handler)) for one in routes]
 
-    async def advance(self) -> None:
-        """Let the network take one step, and send a callback for each change."""
-        for top_up in self.network.advance():
-            await self._post_callback(top_up.provider, callback_body(top_up))
-
-    def overview(self) -> dict[str, Any]:
-        return {"top_ups": [asdict(one) for one in [*self.network.top_ups.values()][-LISTED_MAX:]]}
-
     def _checked(self, handler: Any) -> Handler:
         async def check(request: web.Request) -> web.StreamResponse:
             provider = request.path.split("/")[1]
@@ -66,28 +54,6 @@ class Simulator(Provider):
 
         return check
 
-    async def _take(
-        self, request: web.Request, provider: str, key: str, msisdn: str, amount: str,
-        answer: Callable[[TopUp | None], web.Response],
-    ) -> web.Response:  # fmt: skip
-        """Carry out a request as the script says. `answer` gets None for a duplicate."""
-        if self.remembers_keys and key in self.network.by_key:
-            return answer(None)
-        fate, reply = self.script(msisdn)
-        if provider == AFRICAS_TALKING and fate is Fate.REVERSE:
-            fate = Fate.DELIVER
-        top_up = None if reply is Reply.LOSE_REQUEST else self.network.take(provider, key, msisdn, amount, fate)
-        response = answer(None if reply is Reply.DUPLICATE else top_up)
-        if reply is Reply.AFTER_CALLBACK:
-            await self.advance()
-        elif reply is Reply.SERVER_ERROR:
-            response = web.Response(status=502, text="Bad Gateway")
-        elif reply is Reply.UNREADABLE:
-            response = web.Response(text="<html>Please wait</html>")
-        elif reply in (Reply.LOSE_REQUEST, Reply.LOSE_ANSWER) and request.transport is not None:
-            request.transport.abort()
-        return response
-
     # --- Africa's Talking ---------------------------------------------------------------------------------------------
 
     async def _send(self, request: web.Request) -> web.Response:
@@ -95,13 +61,14 @@ class Simulator(Provider):
         currency, number = recipient["amount"].split()
         msisdn, amount = recipient["phoneNumber"].removeprefix("+"), f"{currency} {Decimal(number):.4f}"
 
-        def answer(top_up: TopUp | None) -> web.Response:
+        def answer(top_up: Order | None) -> web.Response:
             if top_up is None:
                 message = "A duplicate request was received within the last 5 minutes"
                 return web.json_response({"errorMessage": message, "numSent": 0, "responses": []}, status=201)
             is_sent = top_up.status is Status.PENDING
             entry = {
-                "phoneNumber": f"+{msisdn}", "amount": amount, "discount": f"{currency} 0.0000",
+                "phoneNumber": f"+{msisdn}", "amount": amount,
+                "discount": f"{currency} {self._network.discount_of(top_up):.4f}",
                 "status": _AFRICAS_TALKING_STATUSES[top_up.status],
                 "requestId": f"ATQid_{top_up.number}" if is_sent else "None",
                 "errorMessage": "None" if is_sent else "The simulator refuses this number",
@@ -110,7 +77,7 @@ class Simulator(Provider):
             return web.json_response(body, status=201)
 
         key = request.headers.get("Idempotency-Key", f"{msisdn} {amount}")
-        return await self._take(request, AFRICAS_TALKING, key, msisdn, amount, answer)
+        return await self._network.take(request, AFRICAS_TALKING, key, msisdn, amount, answer, can_reverse=False)
 
     async def _find(self, request: web.Request) -> web.Response:
         top_up = self._numbered(AFRICAS_TALKING, request.query["transactionId"].removeprefix("ATQid_"))
@@ -133,42 +100,46 @@ class Simulator(Provider):
         order = json.loads(await request.read(), parse_float=Decimal)
         amount = f"{'local' if order.get('useLocalAmount') else 'USD'} {Decimal(order['amount']):.4f}"
 
-        def answer(top_up: TopUp | None) -> web.Response:
+        def answer(top_up: Order | None) -> web.Response:
             if top_up is None:
                 return _problem(400, "CUSTOM_IDENTIFIER_ALREADY_USED")
             if top_up.fate is Fate.REFUSE:
                 return _problem(400, "INVALID_AMOUNT_FOR_OPERATOR")
-            return web.json_response(_transaction(top_up))
+            return web.json_response(self._transaction(top_up))
 
         msisdn = str(order["recipientPhone"]["number"])
-        return await self._take(request, RELOADLY, str(order["customIdentifier"]), msisdn, amount, answer)
+        return await self._network.take(request, RELOADLY, str(order["customIdentifier"]), msisdn, amount, answer)
 
     async def _status(self, request: web.Request) -> web.Response:
         if (top_up := self._numbered(RELOADLY, request.match_info["number"])) is None:
             return _problem(404, "TRANSACTION_NOT_FOUND")
-        return web.json_response({"status": _RELOADLY_STATUSES[top_up.status], "transaction": _transaction(top_up)})
+        return web.json_response(
+            {"status": _RELOADLY_STATUSES[top_up.status], "transaction": self._transaction(top_up)}
+        )
 
     async def _search(self, request: web.Request) -> web.Response:
-        top_up = self.network.by_key.get(request.query["customIdentifier"])
-        return web.json_response({"content": [_transaction(top_up)] if top_up else []})
+        top_up = self._network.by_key.get(request.query["customIdentifier"])
+        return web.json_response({"content": [self._transaction(top_up)] if top_up else []})
 
-    def _numbered(self, provider: str, number: str) -> TopUp | None:
-        top_up = self.network.top_ups.get(int(number))
+    def _numbered(self, provider: str, number: str) -> Order | None:
+        top_up = self._network.orders.get(int(number))
         return top_up if top_up is not None and top_up.provider == provider else None
 
+    def _callback_body(self, top_up: Order) -> bytes:
+        if top_up.provider == RELOADLY:
+            return json.dumps({"data": self._transaction(top_up)}).encode()
+        fields = {
+            "requestId": f"ATQid_{top_up.number}", "status": _AFRICAS_TALKING_STATUSES[top_up.status],
+            "phoneNumber": f"+{top_up.recipient}", "value": top_up.amount,
+        }  # fmt: skip
+        return (json.dumps(fields) if top_up.number % 2 else urlencode(fields)).encode()  # Both forms are documented.
 
-def callback_body(top_up: TopUp) -> bytes:
-    if top_up.provider == RELOADLY:
-        return json.dumps({"data": _transaction(top_up)}).encode()
-    fields = {
-        "requestId": f"ATQid_{top_up.number}", "status": _AFRICAS_TALKING_STATUSES[top_up.status],
-        "phoneNumber": f"+{top_up.msisdn}", "value": top_up.amount,
-    }  # fmt: skip
-    return (json.dumps(fields) if top_up.number % 2 else urlencode(fields)).encode()  # Both forms are documented.
-
-
-def _transaction(top_up: TopUp) -> dict[str, Any]:
-    return {"transactionId": top_up.number, "customIdentifier": top_up.key, "status": _RELOADLY_STATUSES[top_up.status]}
+    def _transaction(self, top_up: Order) -> dict[str, Any]:
+        return {
+            "transactionId": top_up.number, "customIdentifier": top_up.key,
+            "status": _RELOADLY_STATUSES[top_up.status], "discount": float(self._network.discount_of(top_up)),
+            "discountCurrencyCode": currency_of_phone(top_up.recipient),
+        }  # fmt: skip
 
 
 def _problem(status: int, code: str) -> web.Response:

@@ -1,0 +1,195 @@
+"""Pays bills through VTpass, and reads the prepaid electricity tokens from its answers.
+
+A biller's `code` in the `rails` document is VTpass's service ID, optionally followed by a slash and a variation code.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable
+from datetime import datetime, timedelta, timezone
+from http import HTTPStatus
+from typing import Annotated, Any
+
+import msgspec
+from kibubu.rails.v1 import rails_pb2 as pb
+from yarl import URL
+
+from connectors.adapter import (
+    TOKENS_MAX,
+    Adapter,
+    MakeAdapter,
+    PartnerTable,
+    Result,
+    amount_of,
+    minor_of,
+    text_secret,
+    unknown,
+)
+from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request, read_json
+from kibubu_client.currencies import CURRENCIES
+from kibubu_process.settings import FilePath, Text, one_of
+
+_LAGOS = timezone(timedelta(hours=1))
+_OUTCOMES = {  # by the answer's code and the transaction's status
+    ("000", "initiated"): pb.OUTCOME_ACCEPTED,
+    ("000", "pending"): pb.OUTCOME_ACCEPTED,
+    ("000", "delivered"): pb.OUTCOME_SETTLED,
+    ("000", "reversed"): pb.OUTCOME_REVERSED,
+    ("040", "reversed"): pb.OUTCOME_REVERSED,
+    ("099", ""): pb.OUTCOME_ACCEPTED,
+    ("099", "initiated"): pb.OUTCOME_ACCEPTED,
+    ("099", "pending"): pb.OUTCOME_ACCEPTED,
+    ("016", ""): pb.OUTCOME_FAILED,
+    ("016", "failed"): pb.OUTCOME_FAILED,
+    ("091", ""): pb.OUTCOME_FAILED,
+}
+# The codes that refuse a purchase, and whether each would affect all other purchases too. They are final only in the
+# answer to the purchase itself.
+_REFUSALS = {"013": False, "017": False, "018": True, "030": False}
+_DUPLICATES = ("014", "019")  # They do not say how the first request ended.
+_REQUEST_ID = re.compile(r"[0-9]{12}([0-9a-f]{32})")
+_TOKEN_DIGITS = 20
+_DIGIT_GROUPS = re.compile(r"(?<![0-9])(?:[0-9]{4}(?:[ -]?[0-9]{4}){4,}|[0-9]{5}(?:[ -][0-9]{5}){3,})(?![0-9])")
+_TOKEN_FIELD = re.compile(r"purchased_code|token|kct", re.IGNORECASE)
+# A meter needs its key-change tokens first, then the purchased token, and then any bonus.
+_RANKS = ((re.compile(r"kct\W?2"), 1), (re.compile(r"kct|key.?change|reset|configure"), 0), (re.compile("bonus"), 3))
+_MAIN_RANK = 2
+_encode = msgspec.json.Encoder(decimal_format="number").encode
+
+Fields = dict[str, Any]  # VTpass's fields differ in name and type from one biller to the next.
+
+
+class VtpassTable(PartnerTable, frozen=True, kw_only=True, tag="vtpass"):
+    api_key_file: Annotated[FilePath, "The file with that account's API key."]
+    secret_key_file: Annotated[FilePath, "The file with that account's secret key."]
+    phone: Annotated[Text, "Your own phone number, which is sent with each purchase instead of the customer's."]
+    currency: Annotated[str, one_of(CURRENCIES), "The account's currency. Payments in any other are refunded."] = "NGN"
+
+    def load(self, key: str) -> MakeAdapter:
+        keys = {
+            "api-key": text_secret(self.api_key_file, f"{key}.api_key_file"),
+            "secret-key": text_secret(self.secret_key_file, f"{key}.secret_key_file"),
+        }
+        return lambda http, leader: Vtpass(http, self, keys)
+
+
+class Vtpass(Adapter):
+    deliveries = frozenset({"bill"})
+    callback_reply = b'{"response":"success"}'
+
+    def __init__(
+        self, http: ProviderHttp, table: VtpassTable, keys: dict[str, str], time_ns: Callable[[], int] = time.time_ns
+    ) -> None:
+        self._http, self._table, self._time_ns = http, table, time_ns
+        self._url, self._headers = URL(table.url) / "api", keys | {"Content-Type": "application/json"}
+
+    async def look_up(self, claim: pb.Claim) -> pb.LookupAnswer:
+        service, _, variation = claim.bill.code.partition("/")
+        fields = {"serviceID": service, "billersCode": claim.bill.account} | ({"type": variation} if variation else {})
+        return read_holder(claim, await self._http.call(self._request("merchant-verify", fields)))
+
+    async def prepare_send(self, claim: pb.Claim) -> Request:
+        if claim.currency != self._table.currency:
+            raise NotSentError(f"the VTpass account is in {self._table.currency}, not in {claim.currency}")
+        if _in_lagos(claim.create_time_ns).date() < _in_lagos(self._time_ns()).date():
+            raise NotSentError("VTpass takes only request IDs of the current day", is_fault=False)
+        service, _, variation = claim.bill.code.partition("/")
+        fields = {
+            "request_id": request_id_of(claim), "serviceID": service, "billersCode": claim.bill.account,
+            "amount": amount_of(claim), "phone": self._table.phone,
+        }  # fmt: skip
+        return self._request("pay", fields | ({"variation_code": variation} if variation else {}))
+
+    async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
+        if answer.status == HTTPStatus.UNAUTHORIZED:
+            return Result(pb.OUTCOME_FAILED, "HTTP 401: the provider refused the keys", is_fault=True)
+        return read_purchase(claim, answer, is_send=True)
+
+    async def query(self, claim: pb.Claim) -> Result:
+        request = self._request("requery", {"request_id": request_id_of(claim)})
+        return read_purchase(claim, await self._http.call(request))
+
+    def read_callback(self, body: bytes) -> pb.QueryRequest | None:
+        data = _part(read_json(body, Fields) or {}, "data")
+        found = _REQUEST_ID.fullmatch(_text(data, "requestId"))
+        return pb.QueryRequest(payment_id=bytes.fromhex(found[1])) if found else None
+
+    def _request(self, path: str, fields: Fields) -> Request:
+        return Request("POST", self._url / path, self._headers, _encode(fields))
+
+
+def request_id_of(claim: pb.Claim) -> str:
+    """The ID must begin with the time in Lagos. The payment's own time gives every connector the same ID."""
+    return f"{_in_lagos(claim.create_time_ns):%Y%m%d%H%M}{claim.payment_id.hex()}"
+
+
+def read_holder(claim: pb.Claim, answer: Answer) -> pb.LookupAnswer:
+    """A wrong meter also has the code 000. Raises ProviderError if the answer says nothing about the account."""
+    fields = (read_json(answer.body, Fields) if answer.is_success else None) or {}
+    content = _part(fields, "content")
+    if _text(fields, "code") == "000":
+        if content.get("error") or _text(content, "WrongBillersCode").lower() == "true":
+            return pb.LookupAnswer(result=pb.LOOKUP_RESULT_NOT_FOUND)
+        if _text(content, "Can_Vend").lower() in ("no", "false"):
+            return pb.LookupAnswer(result=pb.LOOKUP_RESULT_REFUSED)
+        if name := _text(content, "Customer_Name"):
+            least_minor = minor_of(_text(content, "Min_Purchase_Amount"), claim.currency, rounds_down=True)
+            return pb.LookupAnswer(result=pb.LOOKUP_RESULT_FOUND, name=name, amount_min_minor=least_minor or 0)
+    raise ProviderError(f"HTTP {answer.status} with the code {_text(fields, 'code')!r} and without a name")
+
+
+def read_purchase(claim: pb.Claim, answer: Answer, *, is_send: bool = False) -> Result:
+    fields = read_json(answer.body, Fields) if answer.is_success else None
+    if fields is None:
+        return unknown(f"HTTP {answer.status} without a readable result")
+    if _text(fields, "requestId") not in ("", request_id_of(claim)):
+        return unknown("the answer is about another payment")
+    transaction = _part(_part(fields, "content"), "transactions")
+    code, status = _text(fields, "code"), _text(transaction, "status")
+    detail, reference = f"{code} {status or _text(fields, 'response_description')}", _text(transaction, "transactionId")
+    if is_send and code in _REFUSALS and status in ("", "failed"):
+        return Result(pb.OUTCOME_FAILED, detail, reference, is_fault=_REFUSALS[code])
+    outcome = _OUTCOMES.get((code, status), pb.OUTCOME_UNKNOWN)
+    if outcome == pb.OUTCOME_UNKNOWN:
+        return Result(outcome, detail, is_fault=code not in _DUPLICATES)
+    if outcome != pb.OUTCOME_SETTLED:
+        return Result(outcome, detail, reference)
+    tokens = tokens_in(fields)
+    # The token is what the customer bought. Without all of them, the payment stays open and goes to review.
+    if len(tokens) > TOKENS_MAX or (not tokens and claim.bill.code.endswith("/prepaid")):
+        return Result(pb.OUTCOME_ACCEPTED, f"delivered, but with {len(tokens)} tokens", reference)
+    units = _text(fields, "units") or _text(fields, "Units") or _text(fields, "mainTokenUnits")
+    discount_minor = minor_of(_text(transaction, "commission"), claim.currency, rounds_down=True) or 0
+    return Result(outcome, detail, reference, tokens=tokens, units=units, discount_minor=discount_minor)
+
+
+def tokens_in(fields: Fields) -> tuple[str, ...]:
+    """Return each distinct token in groups of four digits, in the order in which the meter needs them."""
+    ranks: dict[str, int] = {}
+    for name in filter(_TOKEN_FIELD.search, fields):
+        text, start = _text(fields, name), 0
+        for found in _DIGIT_GROUPS.finditer(text):
+            label, start = f"{name} {text[start : found.start()]}".lower(), found.end()
+            rank = next((rank for pattern, rank in _RANKS if pattern.search(label)), _MAIN_RANK)
+            digits = re.sub(r"[ -]", "", found[0])
+            if len(digits) % _TOKEN_DIGITS == 0:
+                for token in re.findall(f".{{{_TOKEN_DIGITS}}}", digits):
+                    if ranks.get(token, _MAIN_RANK) == _MAIN_RANK:  # Another field may have labelled it already.
+                        ranks[token] = rank
+    return tuple(" ".join(re.findall("....", token)) for token in sorted(ranks, key=ranks.__getitem__))
+
+
+def _in_lagos(time_ns: int) -> datetime:
+    return datetime.fromtimestamp(time_ns // 10**9, _LAGOS)
+
+
+def _part(fields: Fields, name: str) -> Fields:
+    part = fields.get(name)
+    return part if isinstance(part, dict) else {}
+
+
+def _text(fields: Fields, name: str) -> str:
+    value = fields.get(name)
+    return str(value).strip() if isinstance(value, str | int | float) else ""

@@ -1,0 +1,167 @@
+"""The bank rail between the simulated bank and an in-process leader, in both directions."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+
+import pytest
+from aiohttp import web
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from connectors.iso20022 import reading
+from connectors.iso20022.documents import DOCUMENT_BYTES_MAX, parse
+from connectors.iso20022.writing import Holder, Status, Writer, original_of
+from connectors.serving import serving
+from connectors.simulator import bank
+from connectors.simulator.bank import BANK, BANK_ID, HOLDER, KIBUBU_ID, TRUST_ACCOUNT
+from connectors.simulator.network import Fate, Reply
+from tests.connectors.rig import LOOPBACK, Rig
+from tests.connectors.test_iso20022 import detail, entry, notification
+from tests.service.one_node import raw
+from tests.service.products.rails.exchange import FUNDS_MINOR, PRICE_MINOR
+
+WRITER, NOW, OTIENO = Writer(BANK_ID, KIBUBU_ID), datetime(2027, 1, 1, tzinfo=UTC), "0712000002"
+
+
+async def status_of(rig: Rig, message: bytes) -> str:
+    (status,) = reading.read_statuses(parse((await rig.post_as_bank(message)).body))
+    return f"{status.code} {status.reason}".strip()
+
+
+async def test_the_payer_sees_the_holder_of_the_account(rig: Rig) -> None:
+    assert (await rig.quote(BANK, "0100000001")).payee_name == HOLDER
+    assert (await rig.quote(BANK, "0100000000")).status_name == "payee_not_found"
+
+
+async def test_a_partner_may_post_its_replies_later(rig: Rig) -> None:
+    later: list[asyncio.Task] = []
+
+    async def accept(request: web.Request) -> web.Response:
+        if (document := parse(await request.read())).kind == "acmt.023":
+            holder = Holder(reading.read_enquiries(document)[0][0], is_verified=True, name="Later")
+            later.append(asyncio.create_task(rig.post_as_bank(WRITER.holders("", [holder], NOW))))
+        return web.Response(status=202)
+
+    app = web.Application()
+    app.router.add_post("/iso20022", accept)
+    async with serving(app, LOOPBACK) as port:
+        rig.urls[BANK] = f"http://127.0.0.1:{port}"
+        await rig.restart()
+        assert (await rig.quote(BANK, "0100000001")).payee_name == "Later"
+        await rig.buy(BANK, 1)
+        await rig.work()
+        await asyncio.gather(*later)
+    assert await rig.state(1) == pb.STATE_ACCEPTED
+    await rig.post_as_bank(WRITER.status_report([Status(original_of(raw(1)), "ACSC")], NOW))
+    assert await rig.state(1) == pb.STATE_SETTLED
+
+
+@pytest.mark.parametrize(("statuses", "state"), [(("ACCC",), pb.STATE_ACCEPTED), (("ACSP",), pb.STATE_SETTLED)])
+async def test_the_configuration_says_which_status_is_final(rig: Rig, statuses: tuple[str], state: int) -> None:
+    rig.bank_settings = {"settled_statuses": statuses}
+    await rig.restart()
+    await rig.buy(BANK, 1)
+    await rig.work()
+    assert await rig.state(1) == state
+
+
+@pytest.mark.parametrize("reply", [Reply.LOSE_REQUEST, Reply.DUPLICATE])
+async def test_a_rejection_as_unknown_or_duplicate_is_not_refunded(rig: Rig, reply: Reply) -> None:
+    rig.network.script = lambda _: (Fate.STALL, reply)
+    await rig.buy(BANK, 1)
+    await rig.run_to_the_end()
+    assert await rig.exchange.in_review() == [1]
+
+
+@pytest.mark.parametrize(("number", "amount", "minor"), [(1, "49.99", 4_999), (1, "50.01", 5_001), (2, "50", 5_000)])
+async def test_any_return_but_a_full_one_goes_to_suspense_once(rig: Rig, number: int, amount: str, minor: int) -> None:
+    await rig.buy(BANK, 1)
+    await rig.run_to_the_end()
+    for _ in range(2):
+        assert (await rig.post_as_bank(bank.returned(raw(number).hex(), f"KES {amount}"))).status == 204
+    assert (await rig.state(1), rig.balance_minor("suspense")) == (pb.STATE_SETTLED, minor)
+    assert rig.money() == (PRICE_MINOR + rig.fee_minor, PRICE_MINOR - minor)
+
+
+async def test_a_repeated_full_return_refunds_once(rig: Rig) -> None:
+    await rig.buy(BANK, 1)
+    await rig.run_to_the_end()
+    for _ in range(2):
+        await rig.post_as_bank(bank.returned(raw(1).hex(), "KES 050.000"))
+    assert (await rig.state(1), rig.money(), rig.balance_minor("suspense")) == (pb.STATE_REVERSED, (0, 0), 0)
+
+
+async def test_the_bank_can_ask_for_a_customers_name(rig: Rig) -> None:
+    async def holder(account: str) -> Holder:
+        enquiry = WRITER.enquiry("e1", pb.Destination(code=KIBUBU_ID, account=account), NOW)
+        return reading.read_holders(parse((await rig.post_as_bank(enquiry)).body))[0]
+
+    assert await holder(OTIENO) == Holder("e1", is_verified=True, name="Otieno")
+    assert await holder("0712999999") == Holder("e1", is_verified=False, reason="AC01")
+
+
+async def test_an_incoming_transfer_is_credited_once_whatever_is_lost(rig: Rig) -> None:
+    transfer, request = bank.transfer(raw(7), OTIENO, 12_345, "KES"), WRITER.status_request(original_of(raw(7)), NOW)
+    await rig.forge(BANK, transfer)
+    assert await status_of(rig, request) == "PDNG AG09"
+    for rig.lose in ("request", "response"):
+        assert (await rig.post_as_bank(transfer)).status == 503
+    await rig.restart()
+    assert await asyncio.gather(*(status_of(rig, one) for one in (transfer, transfer, request))) == ["ACCC"] * 3
+    assert await status_of(rig, bank.transfer(raw(7), OTIENO, 99_999, "KES")) == "RJCT AM05"
+    assert await status_of(rig, transfer.replace(BANK_ID.encode(), b"OTHER")) == "RJCT AM05"
+    assert (rig.balance_minor("otieno"), rig.balance_minor("bank")) == (FUNDS_MINOR + 12_345, -12_345)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "status"),
+    [
+        (OTIENO, "0712999999", "RJCT AC01"), (">123.45<", ">123.456<", "RJCT AM12"), (">123.45<", ">-1<", "RJCT AM12"),
+        ('"KES"', '"UGX"', "RJCT AM12"), (KIBUBU_ID, "OTHER", "RJCT AGNT"), ('"KES"', '"NGN"', "RJCT FF01"),
+    ],
+)  # fmt: skip
+async def test_a_transfer_that_cannot_be_credited_is_rejected(rig: Rig, old: str, new: str, status: str) -> None:
+    assert (
+        await status_of(rig, bank.transfer(raw(7), OTIENO, 12_345, "KES").replace(old.encode(), new.encode())) == status
+    )
+    assert rig.balance_minor("bank") == 0
+
+
+async def test_without_the_right_to_reject_the_money_goes_to_suspense(rig: Rig) -> None:
+    rig.bank_settings = {"may_reject": False}
+    await rig.restart()
+    assert await status_of(rig, bank.transfer(raw(7), "0712999999", 500, "KES")) == "ACWP"
+    assert rig.balance_minor("suspense") == 500
+
+
+async def test_deposits_issue_float_once_and_only_on_the_trust_account(rig: Rig) -> None:
+    batch = entry("B1", "30", detail("10", "TILL 123456"), detail("20", "my rent"))
+    entries = [entry("D1", "1", detail("1", "TILL 123456")), entry("D2", "1", detail("1", "TILL 123456")), batch]
+    await rig.forge(BANK, notification(*entries))
+    await rig.post_as_bank(notification(*entries, account="999"))
+    assert rig.balance_minor("till") == 0
+    for _ in range(2):
+        assert (await rig.post_as_bank(notification(*entries, account=TRUST_ACCOUNT))).status == 204
+    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (1_200, 2_000)
+
+
+async def test_money_that_has_arrived_in_another_message_issues_no_float(rig: Rig) -> None:
+    await rig.post_as_bank(notification(entry("B1", "30")))
+    await rig.post_as_bank(notification(entry("B1", "30", detail("10", "123456"), detail("20", "123456"))))
+    await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    await rig.post_as_bank(notification(entry("D1", "5", detail("5", "123456", f"<TxId>{raw(7).hex()}</TxId>"))))
+    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 3_000)
+
+
+@pytest.mark.filterwarnings("ignore:Sending a large body")
+async def test_bad_messages_are_refused(rig: Rig) -> None:
+    transfer = bank.transfer(raw(7), OTIENO, 500, "KES")
+    for message, status, text in (
+        (transfer.replace(b"pacs.008", b"pain.001"), 400, b"must be one of"),
+        (transfer.replace(b"<NbOfTxs>1", b"<NbOfTxs>2"), 400, b"NbOfTxs"),
+        (transfer.ljust(DOCUMENT_BYTES_MAX + 1), 413, b""),
+    ):
+        answer = await rig.post_as_bank(message)
+        assert (answer.status, text in answer.body) == (status, True)
+    assert rig.balance_minor("bank") == 0

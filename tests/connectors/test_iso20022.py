@@ -1,0 +1,261 @@
+"""The ISO 20022 messages that Kibubu writes match their schemas, and its readers survive any input."""
+
+from __future__ import annotations
+
+import os
+import random
+import re
+from datetime import UTC, datetime
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+import xmlschema
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from connectors.adapters.iso20022 import Iso20022, Iso20022Table
+from connectors.iso20022 import reading
+from connectors.iso20022.documents import DEPTH_MAX, DOCUMENT_BYTES_MAX, ELEMENTS_MAX, MessageError, parse
+from connectors.iso20022.notifications import read_deposits
+from connectors.iso20022.writing import Holder, Original, Status, Writer, original_of
+from connectors.provider_http import Answer, NotSentError
+from connectors.simulator import bank
+from connectors.simulator.bank import BANK_ID, KIBUBU_ID, TRUST_ACCOUNT
+from kibubu_process.config import ConfigError
+
+SCHEMAS_VARIABLE = "KIBUBU_SCHEMAS"
+NOW, OWN = datetime(2027, 1, 1, 22, tzinfo=UTC), original_of(bytes(range(16)))
+CLAIM = pb.Claim(payment_id=bytes(range(16)), amount_minor=5_000, currency="KES")
+WRITER = Writer(BANK_ID, KIBUBU_ID)
+TABLE = Iso20022Table(url="http://127.0.0.1", own_id=KIBUBU_ID, partner_id=BANK_ID, trust_accounts=(TRUST_ACCOUNT,))
+TEXTS = ["", " ", "Ngũgĩ & <Sons>", "\x00\x0b\ufffe]]>", "x" * 300, "NOTPROVIDED", "-1", "1e9", "0.001", "٣", "true"]
+
+
+def detail(amount: str, text: str, references: str = "") -> str:
+    remittance = f"<RmtInf><Ustrd>{text}</Ustrd></RmtInf>"
+    return f'<TxDtls><Refs>{references}</Refs><Amt Ccy="KES">{amount}</Amt>{remittance}</TxDtls>'
+
+
+def entry(reference: str, amount: str, *details: str) -> str:
+    return (
+        f'<Ntry><Amt Ccy="KES">{amount}</Amt><CdtDbtInd>CRDT</CdtDbtInd><Sts><Cd>BOOK</Cd></Sts>'
+        f"<AcctSvcrRef>{reference}</AcctSvcrRef><NtryDtls>{''.join(details)}</NtryDtls></Ntry>"
+    )
+
+
+def notification(*entries: str, account: str = TRUST_ACCOUNT) -> bytes:
+    return (
+        '<Document xmlns="urn:iso:std:iso:20022:tech:xsd:camt.054.001.08"><BkToCstmrDbtCdtNtfctn><Ntfctn>'
+        f"<Acct><Id><Othr><Id>{account}</Id></Othr></Id></Acct>{''.join(entries)}"
+        "</Ntfctn></BkToCstmrDbtCdtNtfctn></Document>"
+    ).encode()
+
+
+SAMPLES = {
+    "pacs.008": bank.transfer(bytes(16), "0712000002", 5_000, "KES"),
+    "pacs.002": WRITER.status_report([Status(OWN, "RJCT", "AC01")], NOW),
+    "pacs.028": WRITER.status_request(OWN, NOW),
+    "pacs.004": bank.returned(OWN.message_id, "KES 50.00"),
+    "acmt.023": WRITER.enquiry("e1", pb.Destination(code=KIBUBU_ID, account="0712000002"), NOW),
+    "acmt.024": WRITER.holders("m1", [Holder("e1", is_verified=True, name="Holder")], NOW),
+    "camt.054": notification(entry("B1", "30", detail("10", "123456"), detail("20", "rent"))),
+}
+
+
+class AgreeableLeader:
+    """Answers every call with success, and keeps the money that it is asked to move."""
+
+    def __init__(self) -> None:
+        self.moved: list[Any] = []
+
+    async def report(self, report: pb.Report) -> int:
+        self.moved.append(report)
+        return pb.STATE_SETTLED
+
+    async def receive(self, incoming: pb.Incoming) -> pb.Received:
+        assert incoming.amount_minor > 0
+        assert incoming.reference
+        self.moved.append(incoming)
+        return pb.Received(result=pb.INCOMING_RESULT_CREDITED, receipt="R1")
+
+    async def get_received(self, reference: str, *, is_trust_deposit: bool = False) -> pb.Received:
+        return pb.Received()
+
+    async def find_customer(self, msisdn: str) -> pb.FindCustomerResponse:
+        return pb.FindCustomerResponse(status_name="ok" if msisdn.isdigit() else "payee_not_found", name="A & B")
+
+
+@cache
+def _schema(version: str) -> xmlschema.XMLSchema:
+    if not (folder := os.environ.get(SCHEMAS_VARIABLE)):
+        pytest.skip(f"{SCHEMAS_VARIABLE} names no folder with ISO's schemas, such as iso20022/{version}.xsd")
+    return xmlschema.XMLSchema(Path(folder) / "iso20022" / f"{version}.xsd")
+
+
+def validate(message: bytes) -> str:
+    version = parse(message).version
+    _schema(version).validate(message.decode())
+    return version
+
+
+def mutations(sample: bytes, chance: random.Random, count: int) -> list[bytes]:
+    """Return copies with changed texts, with removed or repeated elements, and with damaged bytes."""
+    found = []
+    for _ in range(count):
+        text = sample.decode()
+        for _ in range(chance.randrange(3)):
+            start = chance.choice([*re.finditer(r"<(\w+)[^>]*>", text)])
+            end = text.find(closing := f"</{start[1]}>", start.end()) + len(closing)
+            element = text[start.start() : end]
+            changed = start[0] + chance.choice(TEXTS).replace("&", "&amp;").replace("<", "&lt;") + closing
+            text = text[: start.start()] + chance.choice(["<X/>", element * 2, changed, changed]) + text[end:]
+        body = bytearray(text.encode())
+        if chance.random() < 0.1:
+            body[chance.randrange(len(body))] = chance.randrange(256)
+        found.append(bytes(body))
+    return found
+
+
+async def test_every_message_that_is_sent_matches_its_schema() -> None:
+    chance, versions = random.Random(1), set()
+    for number in range(40):
+        uses_bic = bool(number % 2)
+        writer = Writer("KIBUKENA", "BANKKENAXXX", uses_bic, chance.choice(["CLRG", "INDA", "INGA"]))
+        account = chance.choice(["0100200300", "GB82WEST12345698765432", "<&>" * 11])
+        claim = pb.Claim(
+            payment_id=chance.randbytes(16), amount_minor=chance.choice([1, 100, 10**15]), receipt=chance.choice(TEXTS),
+            currency=chance.choice(["KES", "UGX"]),
+            sender={"name": chance.choice(TEXTS), "number": chance.choice(TEXTS)},
+            bank={"code": "FRSTNGLA", "account": account, "name": chance.choice(TEXTS), "note": chance.choice(TEXTS)},
+        )  # fmt: skip
+        request = writer.status_request(original_of(claim.payment_id), NOW)
+        versions |= {*map(validate, (writer.transfer(claim, NOW), writer.enquiry("e", claim.bank, NOW), request))}
+    adapter = Iso20022(None, AgreeableLeader(), TABLE)
+    for kind in ("pacs.008", "pacs.028", "acmt.023"):
+        for body in mutations(SAMPLES[kind], chance, 60):
+            try:
+                reply = await adapter.handle(body)
+            except MessageError:
+                continue
+            versions.add(validate(reply))
+    versions |= {validate(SAMPLES["pacs.004"]), validate(bank.deposit("D1", "TILL 1", 100, "KES"))}
+    assert {version[:8] for version in versions} == {*SAMPLES}
+
+
+def test_the_schema_check_finds_a_planted_fault() -> None:
+    with pytest.raises(xmlschema.XMLSchemaValidationError):
+        validate(SAMPLES["pacs.008"].replace(b"<ChrgBr>SLEV</ChrgBr>", b""))
+
+
+@pytest.mark.parametrize(("code", "account"), [("16", "1"), ("FRSTNGLA", "1" * 35), ("FRSTNGLA", "1\x002")])
+def test_an_unusable_destination_is_never_repaired(code: str, account: str) -> None:
+    claim = pb.Claim(payment_id=bytes(16), currency="KES", bank={"code": code, "account": account})
+    with pytest.raises(NotSentError):
+        Writer("KIBUKENA", "BANKKENA", uses_bic=True).transfer(claim, NOW)
+
+
+@pytest.mark.parametrize("kind", SAMPLES)
+async def test_any_message_is_carried_out_or_refused_before_it_moves_money(kind: str) -> None:
+    refusals = 0
+    for body in mutations(SAMPLES[kind], random.Random(kind), 400):
+        leader = AgreeableLeader()
+        try:
+            await Iso20022(None, leader, TABLE).handle(body)
+        except MessageError:
+            refusals += 1
+            assert leader.moved == []
+        for one in leader.moved:
+            if isinstance(one, pb.Report) and one.outcome != pb.OUTCOME_UNKNOWN:
+                assert b"RJCT" in body or one.returned_minor == 5_000
+            elif isinstance(one, pb.Incoming) and one.is_trust_deposit:
+                assert all(word in body for word in (b"BOOK", b"CRDT", TRUST_ACCOUNT.encode()))
+    assert 0 < refusals < 400
+
+
+@pytest.mark.parametrize(
+    ("status", "outcome"),
+    [
+        (Status(OWN, "ACCC"), "SETTLED"), (Status(OWN, "ACWP"), "ACCEPTED"), (Status(OWN, "RJCT", "AC01"), "FAILED"),
+        (Status(OWN, "RJCT", "AM05"), "UNKNOWN"), (Status(OWN, "RJCT", "AB05"), "UNKNOWN"),
+        (Status(OWN, ""), "UNKNOWN"),
+        (Status(OWN._replace(version="pacs.028.001.03"), "RJCT"), "UNKNOWN"), (Status(OWN, "CANC"), "UNKNOWN"),
+        (Status(OWN._replace(end_to_end_id="f" * 32), "RJCT"), "UNKNOWN"), (Status(Original(), "RJCT"), "UNKNOWN"),
+        (Status(OWN._replace(message_id="m", transaction_id="t"), "ACSC"), "SETTLED"),
+    ],
+)  # fmt: skip
+def test_only_a_clear_status_of_this_transfer_ends_it(status: Status, outcome: str) -> None:
+    body, adapter = WRITER.status_report([status], NOW), Iso20022(None, None, TABLE)
+    assert pb.Outcome.Name(adapter.read_status(CLAIM, Answer(200, body)).outcome) == f"OUTCOME_{outcome}"
+    assert adapter.read_status(CLAIM, Answer(500, body)).outcome == pb.OUTCOME_UNKNOWN
+
+
+@pytest.mark.parametrize(("message_id", "outcome"), [(OWN.message_id, pb.OUTCOME_FAILED), ("1", pb.OUTCOME_UNKNOWN)])
+def test_a_rejected_group_ends_only_its_own_transfer(message_id: str, outcome: int) -> None:
+    body = (
+        '<Envelope><AppHdr/><d:Document xmlns:d="urn:iso:std:iso:20022:tech:xsd:pacs.002.001.03"><d:FIToFIPmtStsRpt>'
+        f"<d:OrgnlGrpInfAndSts><d:OrgnlMsgId>{message_id}</d:OrgnlMsgId><d:GrpSts>RJCT</d:GrpSts>"
+        "</d:OrgnlGrpInfAndSts></d:FIToFIPmtStsRpt></d:Document></Envelope>"
+    )
+    assert Iso20022(None, None, TABLE).read_status(CLAIM, Answer(200, body.encode())).outcome == outcome
+
+
+_TWO = detail("10", "a", "<AcctSvcrRef>P1</AcctSvcrRef>"), detail("20", "b", "<AcctSvcrRef>P2</AcctSvcrRef>")
+_ONE = entry("E", "30", detail("30", "a"))
+
+
+@pytest.mark.parametrize(
+    ("text", "deposits", "problems"),
+    [
+        (entry("E", "30", *_TWO), [("P1", 1_000, "a"), ("P2", 2_000, "b")], 0),
+        (entry("E", "20", _TWO[0], _TWO[0]), [("E/part 1", 1_000, "a"), ("E/part 2", 1_000, "a")], 0),
+        (entry("E", "29", *_TWO), [("E", 2_900, "")], 0),
+        (entry("E", "30", _TWO[0]), [("E", 3_000, "")], 0),
+        (entry("E", "30", "<Btch><NbOfTxs>2</NbOfTxs></Btch>", detail("30", "a")), [("E", 3_000, "")], 0),
+        (_ONE.replace("<Cd>BOOK</Cd>", "BOOK"), [("E", 3_000, "a")], 0),
+        (_ONE.replace("BOOK", "PDNG"), [], 0),
+        (_ONE.replace("CRDT", "DBIT"), [], 0),
+        (_ONE.replace("<Sts>", "<RvslInd>true</RvslInd><Sts>"), [], 1),
+        (entry("NONREF", "30"), [], 1),
+        (entry("E", "30.001"), [], 1),
+    ],
+)
+def test_only_booked_credits_with_a_bank_reference_are_deposits(text: str, deposits: list, problems: int) -> None:
+    found, problems_found = read_deposits(parse(notification(text)), ["0100-200-300"])
+    assert [(one.reference, one.amount_minor, one.payee) for one, *_ in found] == deposits
+    assert len(problems_found) == problems
+
+
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [
+        (b'<!DOCTYPE a [<!ENTITY b "c"><!ENTITY d "&b;&b;">]><a>&d;</a>', "DOCTYPE"),
+        ('<!DOCTYPE a [<!ENTITY b SYSTEM "no-such-file">]><a>&b;</a>'.encode("utf-16"), "DOCTYPE"),
+        (b"<a>&b;</a>", "undefined entity"),
+        (b"<a>" * (DEPTH_MAX + 1), "levels"),
+        (b"<a>" + b"<b/>" * ELEMENTS_MAX, "elements"),
+        (SAMPLES["pacs.008"].ljust(DOCUMENT_BYTES_MAX + 1), "bytes"),
+        (b'<?xml version="1.0" encoding="shift_jis"?><a/>', "UTF-8"),
+        (b"<a>" + SAMPLES["camt.054"] * 2 + b"</a>", "one ISO 20022 Document"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_hostile_xml_is_refused(body: bytes, message: str) -> None:
+    with pytest.raises(MessageError, match=message):
+        parse(body)
+
+
+def test_too_many_entries_are_refused() -> None:
+    with pytest.raises(MessageError, match="TxInfAndSts: must occur 0 to"):
+        reading.read_statuses(parse(WRITER.status_report([Status(OWN, "ACCC")] * (reading.ENTRIES_MAX + 1), NOW)))
+    with pytest.raises(MessageError, match="at most"):
+        read_deposits(parse(notification(entry("E", "1") * (reading.ENTRIES_MAX + 1))), [TRUST_ACCOUNT])
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [({"url": "https://bank.invalid"}, "tls: needs cert"), ({"uses_bic": True}, "must be a BIC")],
+)
+def test_a_mistake_in_the_settings_is_refused(changes: dict[str, Any], message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        Iso20022Table(**{"url": TABLE.url, "own_id": KIBUBU_ID, "partner_id": BANK_ID} | changes).load("bank")
