@@ -73,6 +73,7 @@ WORDS = {
     "rule_pin_cool_down": "a large amount, and the PIN was reset within the cool-down",
     "rule_sim_cool_down": "the SIM was swapped within the cool-down, and the amount is not small",
     "rule_unproven": "an earlier question to the payer is open, or was answered wrongly",
+    "rule_known_destination": "the payer has paid this outside number as much before, so it passes",
     "rule_cap": "the amount is above the cap",
 }
 

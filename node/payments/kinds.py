@@ -83,8 +83,9 @@ class KindTerms:
 
     @property
     def may_be_asked(self) -> bool:
-        """Return whether the payer can be challenged, which needs a person at a phone and no other reason to wait."""
-        return bool(self.scored_as) and self.signer is Signer.PAYER and not self.waits and not self.payer_keys
+        """Return whether the payer can be challenged, which needs a person at a phone. Vouchers are excluded."""
+        is_at_phone = self.signer is Signer.PAYER and not self.payer_keys
+        return bool(self.scored_as) and is_at_phone and self.code is not TransferCode.VOUCHER
 
 
 def _by_agent(kind: PaymentKind, payee_key: str) -> KindTerms:

@@ -43,6 +43,7 @@ def _install(product: Product) -> Product:
     extensions.PRODUCT_RULES.extend(product.payment_rules)
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)
     REFERENCE_FINDERS.extend(product.reference_finders)
+    extensions.REVERSAL_FINDERS.extend(product.reversal_finders)
     DELEGATIONS.extend(product.delegations)
     return product
 

@@ -18,7 +18,7 @@ from node.service.config import NodeConfig
 from node.service.operations.account_lookup import Delegation
 from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
-from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder
+from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
 from node.service.payments.outside import PartyFinder
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.rules import PaymentRule
@@ -110,4 +110,5 @@ class Product:
     collectors: Callable[[NodeParts], Iterable[Collector]] = lambda parts: ()
     merchant_notes: Sequence[Callable[[LedgerStore], MerchantNotes]] = ()
     reference_finders: Sequence[Callable[[LedgerStore, StoredPayment], str]] = ()
+    reversal_finders: Sequence[ReversalFinder] = ()
     delegations: Sequence[Delegation] = ()

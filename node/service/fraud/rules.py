@@ -38,6 +38,7 @@ class Rule(IntEnum):
     CAP = 4
     SIM_COOL_DOWN = 5
     UNPROVEN = 6  # an earlier step-up challenge is unanswered or was answered wrongly
+    KNOWN_DESTINATION = 7  # the model was overruled, because it cannot see who is paid behind a partner
 
 
 _VERDICTS = {"allow": Rule.ALLOW_LIST, "hold": Rule.HOLD_LIST, "refuse": Rule.REFUSE_LIST}
@@ -88,6 +89,18 @@ class FraudRules:
     def has_own_pin_cool_down(self) -> bool:
         default = (NO_LISTS.pin_cool_down_h, NO_LISTS.pin_cool_down_from_minor)
         return (self.pin_cool_down_h, self.pin_cool_down_from_minor) != default
+
+    def restricted_numbers(self) -> dict[str, list[Listed]]:
+        """Return the entries of the hold-list and the refuse-list by phone number.
+
+        They also apply to a destination without an account here. The allow-list does not, because it vouches for an
+        account, and the same number at another provider may have another holder.
+        """
+        found: dict[str, list[Listed]] = {}
+        for entry in self.lists:
+            if entry.verdict is not Rule.ALLOW_LIST:
+                found.setdefault(entry.msisdn, []).append(entry)
+        return found
 
     def may_concern(self, amounts_minor: Any, created_ns: Any, pin_set_ns: Any, sim_ns: Any, now_ns: int) -> Any:
         """Return a mask of the payments that a cool-down or the cap may affect. The arguments are arrays."""

@@ -33,6 +33,7 @@ from node.service.accounts.pin_origin import last_reset_ns
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PROOF_NUMBERS_MAX, RECENT_WALK_MAX
+from node.service.payments.destinations import PARTNER_KINDS, is_own_phone
 from node.service.payments.history import reference_text
 from node.service.payments.order import Order
 from node.service.payments.recent_payees import HistoryCache, RecentPayees
@@ -165,6 +166,7 @@ def payee_endings(view: LedgerView, order: Order, now_ns: int) -> Endings:
     account, parties, old_ns = order.payer_account, view.parties, now_ns - OLD_NS
     least_minor = relations.usual_minor(view.store.columns[account], relations.OUT_WORD) // 2
     old, shown = [], [parties.handle_of(one, "msisdn") for one in (account, order.payee_account)]
+    shown += [_receiver(view, order)] if order.terms.reference_is_payee else []
     if view.store.columns[account, Column.CREATED_NS] > old_ns:
         return Endings([], set())
     for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
@@ -183,11 +185,11 @@ def payee_endings(view: LedgerView, order: Order, now_ns: int) -> Endings:
 
 
 def _number_paid(view: LedgerView, transfer: StoredTransfer) -> str:
-    if int(transfer.record["code"]) in (TransferCode.AIRTIME, TransferCode.VOUCHER):
+    code, payee = int(transfer.record["code"]), int(transfer.record["credit_account"])
+    if code == TransferCode.VOUCHER or view.parties.kind_of(payee) in PARTNER_KINDS:
         stored = view.past.payment_of(transfer)
         return reference_text(stored) if stored is not None else ""
-    is_principal = int(transfer.record["code"]) == TransferCode.PRINCIPAL
-    return view.parties.handle_of(int(transfer.record["credit_account"]), "msisdn") if is_principal else ""
+    return view.parties.handle_of(payee, "msisdn") if code == TransferCode.PRINCIPAL else ""
 
 
 def _is_shown_by_name(view: LedgerView, transfer: StoredTransfer) -> bool:
@@ -302,6 +304,4 @@ class ChallengePolicy:
 
     def _is_harmless(self) -> bool:
         """Return whether this is an agent's deposit, or airtime for the payer's own phone to call for help with."""
-        order = self._order
-        is_own = order.reference.decode() == self._view.parties.handle_of(order.payer_account, "msisdn")
-        return order.terms.is_only_watched or (order.terms.kind is PaymentKind.BUY_AIRTIME and is_own)
+        return self._order.terms.is_only_watched or is_own_phone(self._view, self._order)

@@ -15,6 +15,7 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 OrderMaker = Callable[[LedgerView, Request], Order | PaymentStatus]
 OriginalFinder = Callable[[LedgerView, StoredPayment], bytes]
+ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
 
 
 class MerchantNotes(Protocol):
@@ -31,6 +32,8 @@ ORDER_MAKERS: dict[int, OrderMaker] = {}
 """Builds the orders of each payment kind. A kind without an entry uses `plain_orders.pay`."""
 ORIGINAL_FINDERS: dict[int, OriginalFinder] = {}
 """For each kind, finds the ID of the request that a stored payment pays, if its record has no field for that ID."""
+REVERSAL_FINDERS: list[ReversalFinder] = []
+"""Each returns whether a partner has taken back a payment that it had reported as delivered."""
 PRODUCT_RULES: list[PaymentRule] = []
 """These run together with the rules in stages/validation.py."""
 MERCHANT_NOTES: list[Callable[[LedgerStore], MerchantNotes]] = []

@@ -93,7 +93,8 @@ class PaymentProcessor:
             scores = await self.risk.score(rows, answers, before, batches, now_ns, lambda: self._build_legs(decided))
             passed = fast
             if fast is not None:
-                passed, doubtful = fast.split(*self.risk.allow_fast(*_part(scores, rows, places, fast.places), now_ns))
+                allowed = self.risk.allow_fast(*_part(scores, rows, places, fast.places), fast.payee_names, now_ns)
+                passed, doubtful = fast.split(*allowed)
                 decided, scored = _merged(decided, doubtful), _merged(scored, doubtful)
             if scored:
                 self._assess(scored, *_part(scores, rows, places, [one.place for one in scored]), context)

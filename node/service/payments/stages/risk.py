@@ -20,14 +20,14 @@ from node.ledger import fraud_stops, scoring_context
 from node.ledger.columns import Column
 from node.ledger.history import Int64s
 from node.ledger.overlay import AMOUNT, FIELDS, PAYER, Payments
-from node.ledger.statuses import FraudDecision, PaymentStatus, Question
+from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.policy import decision_without_score
 from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments import challenges
+from node.service.payments import challenges, destinations
 from node.service.payments.challenges import ChallengePolicy
 from node.service.payments.order import Order
 from node.service.payments.rules import NO_ROWS, NOT_SCORED, Risk, StagedPayment
@@ -124,8 +124,13 @@ class RiskCheck:
                 blocked.add(account)
         return blocked
 
-    def allow_fast(self, scored: Scored | None, rows: Payments, now_ns: int) -> tuple[FastRisks, Mask]:
-        """Return the risks and the mask of the fast-path payments that neither the model nor a risk rule concerns."""
+    def allow_fast(
+        self, scored: Scored | None, rows: Payments, payee_names: Sequence[str], now_ns: int
+    ) -> tuple[FastRisks, Mask]:
+        """Return the risks and the mask of the fast-path payments that neither the model nor a risk rule concerns.
+
+        The payee's name of an airtime purchase is the phone number that gets the airtime.
+        """
         if scored is None or scored.scores is None:
             return FastRisks.unscored(len(rows) if scored is None else 0), np.full(len(rows), scored is None)
         scores, rules, payers = scored.scores, self.rules(), rows[:, PAYER].copy()
@@ -134,6 +139,8 @@ class RiskCheck:
         passes = (scores.decisions == int(_ALLOW)) & ((standings | scores.challenges | scores.reasons[:, 0]) == 0)
         if listed := self.view.parties.listed(rules.lists):
             passes &= [payer not in listed and payee not in listed for payer, payee in rows[:, :AMOUNT].tolist()]
+        if rules.lists and (restricted := rules.restricted_numbers()):
+            passes &= [name not in restricted for name in payee_names]
         if rows[:, AMOUNT].max() >= rules.least_minor:
             created_ns, pin_set_ns, tiers = self.view.store.columns[payers][:, _OF_RULES].T
             passes &= ~rules.may_concern(rows[:, AMOUNT], created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
@@ -201,6 +208,7 @@ class BatchRiskRules:
     def __init__(self, check: RiskCheck, payments: Sequence[StagedPayment], payers: Int64s, now_ns: int) -> None:
         self._check, self._view, self._now_ns, self._rules = check, check.view, now_ns, check.rules()
         self._listed, self._least_minor = check.view.parties.listed(self._rules.lists), self._rules.least_minor
+        self._restricted = self._rules.restricted_numbers()
         standings = np.empty(len(payments), np.uint8)
         fraud_stops.standings(check.view.store.columns, payers, now_ns, standings)
         for one, standing in zip(payments, standings.tobytes(), strict=True):
@@ -213,7 +221,10 @@ class BatchRiskRules:
             return
         thresholds = self._check.thresholds()
         policy = ChallengePolicy(self._view, order, thresholds, self._now_ns)
-        decision = policy.instead_of(risk.decision) if payment.model_asks else risk.decision
+        if self._is_to_known_destination(payment):
+            decision, risk = _ALLOW, _for_rule(risk, Rule.KNOWN_DESTINATION)
+        else:
+            decision = policy.instead_of(risk.decision) if payment.model_asks else risk.decision
         if thresholds.is_watching and not order.terms.is_only_watched and decision in _WOULD:
             self._check.metrics.fraud_watched.labels(decision.name.lower()).inc()
             risk = replace(risk, sight=risk.sight | _WOULD[decision] << scoring_context.WATCHED_SHIFT)
@@ -224,16 +235,28 @@ class BatchRiskRules:
             risk = _for_rule(risk, Rule.UNPROVEN)
         payment.risk = self._check.answered(order, _decided(risk, doubted, policy))
 
+    def _is_to_known_destination(self, payment: StagedPayment) -> bool:
+        """Return whether the model would stop the payment only because it takes every destination for a new one.
+
+        Airtime is spared only a challenge, because the models of earlier releases have learned to hold it without
+        that assumption.
+        """
+        order = payment.order
+        is_stopped = payment.risk.decision in _WOULD and order.terms.kind is not PaymentKind.BUY_AIRTIME
+        return (payment.model_asks or is_stopped) and destinations.is_known(self._view, order, self._now_ns)
+
     def apply_operator_rules(self, payment: StagedPayment) -> None:
         order, listed = payment.order, self._listed
-        if not listed and order.amount_minor < self._least_minor:
+        is_to_number = self._restricted and order.terms.reference_is_payee
+        of_destination = self._restricted.get(order.reference.decode(), ()) if is_to_number else ()
+        if not listed and not of_destination and order.amount_minor < self._least_minor:
             return
         risk, rules, row = payment.risk, self._rules, self._view.store.columns[order.payer_account]
         decision, rule = rules.decide(
             risk.decision, amount_minor=order.amount_minor, created_ns=int(row[Column.CREATED_NS]),
             pin_set_ns=int(row[Column.PIN_SET_NS]), now_ns=self._now_ns,
             sim_swapped_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * NS,
-            listed=(*listed.get(order.payer_account, ()), *listed.get(order.payee_account, ())),
+            listed=(*listed.get(order.payer_account, ()), *listed.get(order.payee_account, ()), *of_destination),
         )  # fmt: skip
         if rule is None:
             return

@@ -11,17 +11,17 @@ from node.payments.kinds import BUSINESS_KEYS, NOT_AGENTS, KindTerms, Signer
 BUSINESS_KINDS = frozenset(map(int, (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)))
 
 
-def _outgoing(kind: PaymentKind, scored_as: PaymentKind) -> KindTerms:
+def _outgoing(kind: PaymentKind) -> KindTerms:
     """These cannot be held for an analyst, because releasing a hold would charge the payer without sending anything."""
     return KindTerms(
-        kind, "", reference_is_payee=True, has_outside_party=True, scored_as=int(scored_as), hands_over_at_once=True
+        kind, "", reference_is_payee=True, has_outside_party=True, scored_as=int(kind), hands_over_at_once=True
     )
 
 
-PAY_UTILITY = _outgoing(PaymentKind.PAY_UTILITY, PaymentKind.PAY_BILL)
-SEND_TO_WALLET = _outgoing(PaymentKind.SEND_TO_WALLET, PaymentKind.SEND_MONEY)
+PAY_UTILITY = _outgoing(PaymentKind.PAY_UTILITY)
+SEND_TO_WALLET = _outgoing(PaymentKind.SEND_TO_WALLET)
 SEND_ABROAD = replace(SEND_TO_WALLET, priced_as=PaymentKind.REMITTANCE)
-SEND_TO_BANK = _outgoing(PaymentKind.SEND_TO_BANK, PaymentKind.SEND_MONEY)
+SEND_TO_BANK = _outgoing(PaymentKind.SEND_TO_BANK)
 # It is not scored, because two members of staff have approved its only destination.
 SETTLE_TO_BANK = replace(
     SEND_TO_BANK, kind=PaymentKind.SETTLE_TO_BANK, scored_as=0, payer_keys=BUSINESS_KEYS, payer_kinds=BUSINESS_KINDS,

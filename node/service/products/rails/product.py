@@ -26,7 +26,7 @@ from node.service.products.rails.destinations_servicer import DestinationsServic
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.metrics import RailsMetrics
 from node.service.products.rails.staff_servicer import RailsServicer
-from node.service.products.rails.states import FOLLOW_UP
+from node.service.products.rails.states import FOLLOW_UP, is_taken_back
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, BUSINESS, CARE, CONNECTOR
 
 
@@ -50,6 +50,7 @@ PRODUCT = Product(
     ],
     order_makers=_order_makers,
     reference_finders=[destinations.whole_account],
+    reversal_finders=[is_taken_back],
     settings=[Setting(routes.RAILS.name, routes.check_document, routes.describe_change)],
     notifications=[
         Notification(FOLLOW_UP.name, booking.refund_event),

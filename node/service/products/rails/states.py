@@ -132,6 +132,12 @@ def find(view: LedgerView, payment_id: int) -> Outgoing | None:
     )
 
 
+def is_taken_back(view: LedgerView, stored: StoredPayment) -> bool:
+    """Return whether the partner has reversed or contradicted the payment, even if no refund is booked yet."""
+    payment = find(view, id_of(stored))
+    return payment is not None and FOLLOW_UP.read(view.store, payment.key) is not None
+
+
 def _is_outgoing(stored: StoredPayment) -> bool:
     """The simulated provider's purchases have the same status, but their reservations have a time-out."""
     record = stored.record

@@ -345,3 +345,9 @@ async def test_legs_that_the_ledger_has_already(ways: Ways, monkeypatch: pytest.
     monkeypatch.setattr(ways.node.store, "payment_references", lambda ids: [0] * len(ids))  # as a former leader sees it
     assert await ways.pay(payment_id=raw(1)) == OK
     assert (ways.outcome.duplicate, ways.town.balance(ways.friend.account)) == (True, 1_015_000)
+
+
+async def test_airtime_for_a_listed_number_without_an_account(ways: Ways) -> None:
+    ways.rules = FraudRules(lists=(Listed("254799999999", Rule.REFUSE_LIST, ways.leader.now_ns + DAY_S * NS),))
+    assert await ways.pay(kind=p.PAYMENT_KIND_BUY_AIRTIME, payee="0799999998") == OK
+    assert await ways.pay(kind=p.PAYMENT_KIND_BUY_AIRTIME, payee="0799999999") == (STOPPED, "refused_by_fraud_check")
