@@ -18,7 +18,7 @@ from starlette.middleware.sessions import SessionMiddleware
 from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from console.approvals import outgoing, proposals, reversals
+from console.approvals import proposals, reversals
 from console.business import callbacks, payouts, today
 from console.care import accounts, payment_pages, search
 from console.errors import not_found
@@ -29,6 +29,7 @@ from console.limits import LOGIN_S
 from console.login import login_pages, profile_pages, sso
 from console.navigation import BY_TOKEN, EVERYBODY, MENUS
 from console.operations import batches, keys, nodes, outlets, uploads
+from console.rails import bank_accounts, outgoing, partners, suspense
 from console.state import AppState
 from console.web import guards
 from console.web.context import RequestContext
@@ -39,6 +40,7 @@ from kibubu_client.leader import LeaderCaller
 _MODULES = (
     login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
+    suspense, partners, bank_accounts,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()

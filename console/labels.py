@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2
 
 from console.languages import N_
 from kibubu_admin.vocabulary import AccountKind
@@ -65,6 +66,15 @@ DELIVERIES = {
     1: (N_("Pending"), "wait"), 2: (N_("Delivered"), "good"), 3: (N_("Failed"), "bad"), 4: (N_("Disabled"), "bad"),
     5: (N_("Not needed"), ""),
 }  # fmt: skip
+PARTNER_STATES = {
+    rails_pb2.STATE_RESERVED: (N_("On hold"), "wait"),
+    rails_pb2.STATE_SENDING: (N_("Sent to the partner"), "wait"),
+    rails_pb2.STATE_ACCEPTED: (N_("Accepted by the partner"), "wait"),
+    rails_pb2.STATE_NEEDS_REVIEW: (N_("Pending review"), "bad"),
+    rails_pb2.STATE_SETTLED: (N_("Delivered"), "good"),
+    rails_pb2.STATE_FAILED: (N_("Failed"), ""),
+    rails_pb2.STATE_REVERSED: (N_("Reversed by the partner"), ""),
+}
 ACTIONS = {
     "logged_in": N_("logged in"),
     "wrong_password": N_("entered a wrong password"),

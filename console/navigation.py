@@ -10,7 +10,7 @@ EVERYBODY = (*STAFF, BUSINESS)
 BY_TOKEN = "analyst by token"  # has no second factor, so it may see only held payments
 _SEARCH, _HELD = ("/search", N_("Search")), ("/payments", N_("Held payments"))
 _APPROVALS, _BULK = ("/approvals", N_("Approvals")), ("/bulk", N_("Bulk payments"))
-_OUTGOING = "/outgoing", N_("Outgoing payments")
+_OUTGOING = "/outgoing", N_("Partners")
 MENUS = {
     CARE: (_SEARCH, _APPROVALS, _OUTGOING),
     ANALYST: (_HELD, _SEARCH),

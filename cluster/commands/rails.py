@@ -1,21 +1,22 @@
-"""Defines `kibubu rails`, which shows, resolves and reconciles payments to outside partners."""
+"""Defines `kibubu rails`, which shows, resolves and reconciles payments through outside partners."""
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 
 import click
 
 from cluster import output
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from kibubu_admin.layout import OPERATOR
+from kibubu_client.country_clock import clock_of
 
 _PAYMENT = click.argument("payment")
 
 
 @click.group()
 def rails() -> None:
-    """Review payments to outside partners, such as airtime.
+    """Review payments through outside partners: airtime, bills, banks and other wallets.
 
     The document `rails` names the partners and their routes. PAYMENT is a receipt or a payment ID."""
 
@@ -25,20 +26,20 @@ def rails() -> None:
 @click.option("--review", is_flag=True, help="List only the payments that need review.")
 def pending(partner: str, *, review: bool) -> None:
     """List the payments that have not ended or need review."""
-    from cluster.operations import outgoing
+    from cluster.operations import rails as operations
 
     with caller_as(OPERATOR) as caller:
-        output.wide_result(outgoing.pending(caller, partner, only_review=review), pipe_width=200)
+        output.wide_result(operations.pending(caller, partner, only_review=review), pipe_width=200)
 
 
 @rails.command()
 @_PAYMENT
 def show(payment: str) -> None:
     """Show an outgoing payment and its history."""
-    from cluster.operations import outgoing
+    from cluster.operations import rails as operations
 
     with caller_as(OPERATOR) as caller:
-        output.result(outgoing.shown(caller, payment))
+        output.result(operations.shown(caller, payment))
 
 
 @rails.command()
@@ -51,20 +52,73 @@ def resolve(payment: str, resolution: str, evidence: str, person: str) -> None:
 
     `delivered` charges the payer, and `refund` releases the reserved money. `close` ends the review of a payment that
     was corrected by hand. Nothing changes until another person approves the proposal."""
-    from cluster.operations import outgoing
+    from cluster.operations import rails as operations
 
     with caller_as(person) as caller:
-        output.result(outgoing.propose(caller, payment, resolution, evidence))
+        output.result(operations.propose(caller, payment, resolution, evidence))
 
 
 @rails.command()
 @click.argument("partner")
-@click.option("--day", type=click.DateTime(["%Y-%m-%d"]), help="The day in UTC. The default is yesterday.")
+@click.option(
+    "--day", type=click.DateTime(["%Y-%m-%d"]), help="The day in the currency's country. The default is yesterday."
+)
 @IN_CURRENCY
 def report(partner: str, day: datetime | None, currency: str) -> None:
-    """List a partner's payments of one day, for reconciliation."""
-    from cluster.operations import outgoing
+    """List a partner's outgoing and incoming payments of one day, for reconciliation."""
+    from cluster.operations import rails as operations
 
-    day = day or datetime.now(UTC) - timedelta(days=1)
+    day = day or datetime.now(clock_of(currency).zone) - timedelta(days=1)
     with caller_as(OPERATOR) as caller:
-        output.wide_result(outgoing.report(caller, partner, currency, day.date()), pipe_width=200)
+        output.wide_result(operations.report(caller, partner, currency, day.date()), pipe_width=200)
+
+
+@rails.command()
+@IN_CURRENCY
+def suspense(currency: str) -> None:
+    """List the incoming payments that could not be credited."""
+    from cluster.operations import rails as operations
+
+    with caller_as(OPERATOR) as caller:
+        output.wide_result(operations.in_suspense(caller, currency), pipe_width=200)
+
+
+@rails.command()
+@click.argument("incoming_id", metavar="ID")
+@click.argument("account")
+@click.option("--evidence", required=True, help="What the decision is based on, such as the sender's confirmation.")
+@AS
+def allocate(incoming_id: str, account: str, evidence: str, person: str) -> None:
+    """Propose to move a payment out of the suspense account.
+
+    ID comes from `rails suspense`. ACCOUNT is a phone number, a name such as agent:20001, or `sender` after you have
+    returned the money through the partner. Nothing changes until another person approves the proposal."""
+    from cluster.operations import rails as operations
+    from cluster.operations.accounts import AccountNameError
+
+    with caller_as(person, AccountNameError) as caller:
+        output.result(operations.allocate(caller, incoming_id, account, evidence))
+
+
+@rails.command("bank-account")
+@click.argument("account")
+@click.option("--bank", default="", help="The bank's ID in the document `rails`.")
+@click.option("--number", default="", help="The number of the bank account.")
+@click.option("--holder", default="", help="The name of its holder.")
+@click.option("--remove", is_flag=True, help="Propose to remove the registered bank account.")
+@AS
+def bank_account(account: str, bank: str, number: str, holder: str, person: str, *, remove: bool) -> None:
+    """Show or change the bank account to which a business or an agent settles.
+
+    ACCOUNT is a name such as till:123456. A change takes effect when another person approves it."""
+    from cluster.operations import rails as operations
+    from cluster.operations.accounts import AccountNameError
+
+    given = bank, number, holder
+    if any(given) and (remove or not all(given)):
+        raise click.UsageError("give either --remove, or all of --bank, --number and --holder")
+    with caller_as(person, AccountNameError) as caller:
+        if remove or any(given):
+            output.result(operations.change_bank_account(caller, account, *given))
+        else:
+            output.result(operations.bank_account(caller, account))

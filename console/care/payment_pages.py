@@ -8,10 +8,12 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from kibubu.business.v1 import callbacks_pb2, keys_pb2
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2
 from kibubu.review.v1 import review_pb2
 from kibubu.staff.v1 import staff_pb2
 from starlette.responses import Response
@@ -30,6 +32,7 @@ from console.web.routes import Pages
 from kibubu_admin.access.console_users import CARE
 from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
+from kibubu_client.errors import InvalidRequestError
 from node.ledger.statuses import FraudDecision, PaymentStatus
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.refusals import refused
@@ -45,6 +48,10 @@ def _story(ctx: RequestContext) -> Response:
     payment, outcome, state = facts.found.payment, facts.found.outcome, state_of(facts.found)
     last = facts.events[-1] if facts.events else None
     has_outboxes = _add_texts(ctx, facts)
+    if outcome.status == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED:
+        with suppress(InvalidRequestError):  # The simulated airtime provider is no partner.
+            facts.outgoing = ctx.ask(rails_pb2.GetOutgoingPaymentRequest(payment_id=payment.payment_id))
+    is_through_partner = facts.outgoing is not None or bool(outcome.institution_name)
     if last is not None and outcome.receipt:
         facts.deliveries += _deliveries(ctx, facts, {last["payer"], last["payee"]})
     ctx.record(
@@ -53,7 +60,7 @@ def _story(ctx: RequestContext) -> Response:
     return ctx.page(
         "care/story.html", facts=facts, payment=payment, outcome=outcome, state=state, row=last,
         steps=steps_of(facts, told(ctx, outcome, payment.currency)), has_outboxes=has_outboxes,
-        may_reverse=ctx.role == CARE and state in PAID and payment.kind not in RETURNS,
+        may_reverse=ctx.role == CARE and state in PAID and payment.kind not in RETURNS and not is_through_partner,
         to_text=_parties_to_text(facts) if ctx.role == CARE else [],
         is_held=outcome.status == PaymentStatus.HELD_FOR_REVIEW,
         waits_as_reversal=outcome.status == PaymentStatus.REVERSAL_IS_RESERVED and state == feed_pb2.PAYMENT_STATE_HELD,

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from kibubu.business.v1 import callbacks_pb2
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2 as pb
+from kibubu.rails.v1 import rails_pb2
 
 from console import labels
 from console.index.writer import PAID, RETURNS
@@ -93,6 +94,7 @@ class Facts:
     copies: Sequence[Any] = ()
     texts: Sequence[SmsRecord] = ()
     deliveries: list[callbacks_pb2.Delivery] = field(default_factory=list)
+    outgoing: rails_pb2.GetOutgoingPaymentResponse | None = None  # set if the payment goes through a partner
 
 
 def state_of(found: pb.LookupPaymentResponse) -> int:
@@ -107,7 +109,7 @@ def state_of(found: pb.LookupPaymentResponse) -> int:
 
 def steps_of(facts: Facts, told: str) -> list[TimelineEvent]:
     """Return the timeline in order of time. `told` is the refusal that the phone showed."""
-    steps = [*_of_the_ledger(facts, told), *_of_later_payments(facts), *_of_messages(facts)]
+    steps = [*_of_the_ledger(facts, told), *_of_the_partner(facts), *_of_later_payments(facts), *_of_messages(facts)]
     return sorted(steps, key=lambda step: step.time_ns or float("inf"))
 
 
@@ -145,6 +147,17 @@ def _of_the_ledger(facts: Facts, told: str) -> Iterator[TimelineEvent]:
         template, tone, state = _ENDED[facts.found.end]
         end_ns = next((row["end_ns"] for row in facts.events if row["end_ns"]), 0)
         yield TimelineEvent(end_ns, labels.STATES[state][0], Sentence(template, paid), tone)
+
+
+def _of_the_partner(facts: Facts) -> Iterator[TimelineEvent]:
+    if facts.outgoing is None:
+        return
+    payment, before = facts.outgoing.payment, rails_pb2.STATE_RESERVED
+    for change in facts.outgoing.changes:
+        if change.state != before:
+            title, tone = labels.PARTNER_STATES[before := change.state]
+            fields = {"partner": payment.partner, "detail": change.detail or payment.provider_reference or "–"}
+            yield TimelineEvent(change.time_ns, title, Sentence(N_("Partner {partner}: {detail}"), fields), tone)
 
 
 def _of_later_payments(facts: Facts) -> Iterator[TimelineEvent]:

@@ -128,7 +128,7 @@ WITHOUT_A_QUESTION = {
     "host authority": "begin hosts staff",
     "host ca": "begin hosts staff",
     "proposal": "list show",
-    "rails": "pending report resolve show",
+    "rails": "allocate bank-account pending report resolve show suspense",
     "reversal": "list propose",
     "tariff": "quote show",
 }

@@ -1,58 +1,76 @@
-"""`kibubu rails`, against a scripted leader."""
+"""`kibubu rails`, against a leader in this process."""
 
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import pytest
 from click.testing import CliRunner
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from cluster.cli import main
-from tests.cluster.scripted import ScriptedCaller, answer_commands
+from kibubu_client.country_clock import HOME
+from node.service.products.rails import staff_servicer
+from tests.cluster.scripted import answer_commands
+from tests.service.products.rails.exchange import FUNDS_MINOR
+from tests.service.products.rails.hub import AMOUNT_MINOR, BANK, BILL
+from tests.service.products.rails.hub_caller import hub_caller
 
-PAYMENT = pb.OutgoingPayment(
-    payment_id=b"\x07" * 16, receipt="UK55F7AQHX", partner="alpha", state=pb.STATE_NEEDS_REVIEW, payer_account=5,
-    recipient="254712000007", amount_minor=5_000, currency="KES", create_time_ns=1_795_500_000 * 10**9,
-    review_reason="The partner has not confirmed the outcome.",
-    resolutions=[pb.RESOLUTION_DELIVERED, pb.RESOLUTION_REFUND],
-)  # fmt: skip
-
-
-def scripted(**more: Any) -> ScriptedCaller:
-    change = pb.Change(time_ns=PAYMENT.create_time_ns, state=pb.STATE_SENDING, author="connector", detail="<b>502")
-    return ScriptedCaller(
-        ListOutgoingPayments=pb.ListOutgoingPaymentsResponse(payments=[PAYMENT], total=300),
-        GetOutgoingPayment=pb.GetOutgoingPaymentResponse(payment=PAYMENT, changes=[change]),
-        ProposeResolution=pb.ProposeResolutionResponse(proposal_id="20261124-0123456789"),
-        **more,
-    )
+pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
 
 
-def rails(*words: str) -> str:
+@pytest.fixture
+def caller(tmp_path, monkeypatch):
+    monkeypatch.setattr(staff_servicer, "BATCH_MAX", 1)  # Every list has several pages.
+    with hub_caller(tmp_path) as caller:
+        answer_commands(monkeypatch, caller)
+        yield caller
+
+
+def rails(*words: str, exit_code: int = 0) -> str:
     result = CliRunner().invoke(main, ["rails", *words], catch_exceptions=False)
-    assert result.exit_code == 0, result.output
-    return result.stdout
+    assert result.exit_code == exit_code, result.output
+    return result.output
 
 
-def test_pending_payment_is_listed_shown_and_resolved(monkeypatch: pytest.MonkeyPatch) -> None:
-    answer_commands(monkeypatch, caller := scripted())
-    assert "1 of 300" in rails("pending", "--review")
-    assert caller.asked["ListOutgoingPayments"].only_review
-    assert "sending by connector: <b>502" in rails("show", PAYMENT.payment_id.hex())
-    assert caller.asked["GetOutgoingPayment"].payment_id == PAYMENT.payment_id
-    shown = json.loads(rails("show", PAYMENT.receipt, "-o", "json"))["payment"]
+def approve(caller, *words: str) -> None:
+    proposal_id = json.loads(rails(*words, "-o", "json"))["proposal_id"]
+    assert caller.run(caller.hub.approve(proposal_id)).outcome == "ok"
+
+
+def test_pending_payments_are_listed_shown_resolved_and_reported(caller):
+    hub, day = caller.hub, str(HOME.date_of(caller.hub.leader.now_ns))
+    bank, bill = (caller.run(hub.leader.pay(number, **one)) for number, one in ((1, BANK), (2, BILL)))
+    caller.run(hub.claims())
+    caller.run(hub.report(1, pb.OUTCOME_UNKNOWN, partner="hub", detail="[b]502"))
+    caller.run(hub.report(2, pb.OUTCOME_ACCEPTED, partner="hub", discount_minor=700))
+    caller.run(hub.receive(amount_minor=100))
+    caller.run(hub.wait(1_000))
+    assert "Pending payments: 2" in rails("pending", "--review")
+    assert "KES 500.00 to 0000014579 at First Bank" in (shown := rails("show", bank.receipt))
+    assert "sending by connector: [b]502" in shown
+    shown = json.loads(rails("show", f"{1:032x}", "-o", "json"))["payment"]
     assert (shown["state"], shown["resolutions"]) == ("needs_review", ["delivered", "refund"])
-    assert "proposal approve 20261124-0123456789" in rails("resolve", PAYMENT.receipt, "refund", "--evidence", "Line 7")
-    assert caller.asked["ProposeResolution"].resolution == pb.RESOLUTION_REFUND
+    approve(caller, "resolve", bank.receipt, "refund", "--evidence", "Line 7")
+    approve(caller, "resolve", bill.receipt, "delivered", "--evidence", "Line 8")
+    assert rails("report", "hub", "--day", day, "--currency", "KES").splitlines()[-5:] == [
+        "failed: 1 for KES 500.00", "settled: 1 for KES 500.00", "incoming_credited: 1 for KES 1.00",
+        "Discounts: KES 7.00", "Owed to the partner now: KES 492.00",
+    ]  # fmt: skip
 
 
-def test_report_adds_up_all_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    first = pb.GetPartnerReportResponse(payments=[PAYMENT], next_page_token="1")
-    last = pb.GetPartnerReportResponse(payments=[PAYMENT], prepaid_minor=70_000)
-    answer_commands(monkeypatch, scripted(GetPartnerReport=iter([first, last] * 2)))
-    words = "report", "alpha", "--day", "2026-11-24", "--currency", "KES"
-    assert "needs_review: 2 for KES 100.00\nPrepaid balance now: KES 700.00" in rails(*words)
-    totals = json.loads(rails(*words, "-o", "json"))["totals"]
-    assert totals == [{"state": "needs_review", "count": 2, "amount_minor": 10_000}]
+def test_payment_in_suspense_is_listed_and_allocated(caller):
+    caller.run(caller.hub.receive(payee="0712000009"))
+    assert "Ada Obi" in rails("suspense", "--currency", "KES")
+    (payment,) = json.loads(rails("suspense", "--currency", "KES", "-o", "json"))["payments"]
+    approve(caller, "allocate", payment["incoming_id"], "0712000002", "--evidence", "The sender called")
+    assert caller.hub.available("otieno") == FUNDS_MINOR + AMOUNT_MINOR
+    assert "is empty" in rails("suspense", "--currency", "KES")
+
+
+def test_bank_account_is_registered_shown_and_removed(caller):
+    assert "all of --bank" in rails("bank-account", "till:123456", "--bank", "first", exit_code=2)
+    approve(caller, "bank-account", "till:123456", "--bank", "first", "--number", "0000014579", "--holder", "Shop Ltd")
+    assert "0000014579 of Shop Ltd at First Bank" in rails("bank-account", "till:123456")
+    approve(caller, "bank-account", "till:123456", "--remove")
+    assert "no registered bank account" in rails("bank-account", "till:123456")

@@ -18,14 +18,14 @@ from tests.service.street import AbortedError, Context
 PROTOS = Path(__file__).parents[3] / "proto"
 OF_ALL_STAFF = (
     "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries "
-    "ListApprovals GetApproval"
+    "ListApprovals GetApproval GetOutgoingPayment"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
-OF_OUTGOING = "ListOutgoingPayments GetOutgoingPayment"
+OF_OUTGOING = "ListOutgoingPayments ListIncomingPayments GetBankAccount"
 OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
-    f"{OF_OUTGOING} ProposeResolution GetPartnerReport"
+    f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions ProposeAllocation ProposeBankAccount"
 )
 # Written out a second time, by role, so that a new right cannot come in unseen.
 RIGHTS = {
@@ -39,7 +39,7 @@ RIGHTS = {
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest",
     "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys",
     "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
-    "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn",
+    "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn GetBankAccount",
 }
 
 

@@ -27,7 +27,7 @@ from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.metrics import RailsMetrics
 from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.products.rails.states import FOLLOW_UP, is_taken_back
-from node.service.rpc.roles import ALL_METHODS, APPROVERS, BUSINESS, CARE, CONNECTOR
+from node.service.rpc.roles import ALL_METHODS, APPROVERS, BUSINESS, CARE, CONNECTOR, STAFF
 
 
 def _order_makers(parts: NodeParts, config: NodeConfig) -> dict[int, OrderMaker]:
@@ -71,8 +71,9 @@ PRODUCT = Product(
         },
         "kibubu.rails.v1.RailsService": {
             ALL_METHODS: {"operator"},
-            "ListOutgoingPayments GetOutgoingPayment ListIncomingPayments": APPROVERS | {CARE},
-            "ProposeResolution GetPartnerReport ProposeAllocation ProposeBankAccount": APPROVERS,
+            "GetOutgoingPayment": STAFF,
+            "ListOutgoingPayments ListIncomingPayments": APPROVERS | {CARE},
+            "ListPartners GetPartnerReport ProposeResolution ProposeAllocation ProposeBankAccount": APPROVERS,
         },
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.

@@ -96,6 +96,18 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             proposal = await self._proposals.propose(review.RESOLUTION, maker, [command])
             return pb.ProposeResolutionResponse(proposal_id=proposal.request_id)
 
+    async def ListPartners(self, request: pb.ListPartnersRequest, context: Any) -> pb.ListPartnersResponse:
+        async with self._guard.call("ListPartners", context):
+            await self._barrier()
+            plan = self._engine.routes.in_force(request.currency, self._view.time_ns())
+            response = pb.ListPartnersResponse()
+            for name, partner in plan.partners.items() if plan is not None else ():
+                account = routes.partner_account(self._store, request.currency, name)
+                prepaid_minor = routes.prepaid_minor(self._store, account)
+                is_low = partner.balance_low_minor > 0 and prepaid_minor < partner.balance_low_minor
+                response.partners.add(partner=name, account_number=account, prepaid_minor=prepaid_minor, is_low=is_low)
+            return response
+
     async def GetPartnerReport(self, request: pb.GetPartnerReportRequest, context: Any) -> pb.GetPartnerReportResponse:
         async with self._guard.call("GetPartnerReport", context, leader_only=True):
             start_ns, end_ns = _day_ns(request.day, request.currency)

@@ -25,7 +25,7 @@ from tests.service.operations.instruments import asking
 from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
-from tests.service.products.rails.exchange import purchase_in_review
+from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
 from tests.service.products.treasury.test_interest import KEY, body_of, packed
 
 READ_PREFIXES = ("Get", "List", "Lookup", "Quote")
@@ -197,6 +197,9 @@ async def outgoing_payments(bank: Watched) -> None:
     await bank.write(
         "ProposeResolution", "finance/juma", payment_id=payment_id, resolution="RESOLUTION_REFUND", reason="x"
     )
+    incoming_id = await payment_in_suspense(bank, bank.business.parts)
+    await bank.write("ProposeAllocation", "finance/juma", incoming_id=incoming_id, reason="x")
+    await bank.write("ProposeBankAccount", "finance/juma", account_number=bank.shop.account)
 
 
 async def test_every_writing_method_records_person_method_and_reason(tmp_path: Path) -> None:

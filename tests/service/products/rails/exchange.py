@@ -18,6 +18,8 @@ from node.service.products.rails import orders, routes
 from node.service.products.rails.connector_servicer import ConnectorServicer
 from node.service.products.rails.destinations_servicer import DestinationsServicer
 from node.service.products.rails.engine import OutgoingEngine
+from node.service.products.rails.incoming import IncomingPayments
+from node.service.products.rails.incoming_states import incoming_id
 from node.service.products.rails.product import PRODUCT
 from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.rpc.guard import Guard
@@ -52,6 +54,16 @@ async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
     street.wait(1_000)
     await engine.look()
     return payment_id
+
+
+async def payment_in_suspense(street: Street, parts: NodeParts) -> str:
+    """Receives money for nobody, and returns its ID."""
+    for name, kind in (("partner-hub", AccountKind.LIQUIDITY), ("suspense", AccountKind.SUSPENSE)):
+        street.town.node.account("system", f"KES/{name}", kind=kind, flags=0)
+    plan = b'currency = "KES"\neffective = 2021-01-01T00:00:00Z\npartners.hub.receives = true'
+    street.town.document("rails", routes.check_document("", plan), plan)
+    await IncomingPayments(parts).receive(pb.Incoming(partner="hub", reference="1", amount_minor=1, currency="KES"))
+    return f"{incoming_id('hub', '1'):032x}"
 
 
 class Exchange:

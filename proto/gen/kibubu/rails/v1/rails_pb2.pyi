@@ -916,6 +916,81 @@ class ProposeResolutionResponse(_message.Message):
 Global___ProposeResolutionResponse: _TypeAlias = ProposeResolutionResponse  # noqa: Y015
 
 @_typing.final
+class ListPartnersRequest(_message.Message):
+    """Selects a currency's partners."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    currency: _builtins.str
+    def __init__(
+        self,
+        *,
+        currency: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListPartnersRequest: _TypeAlias = ListPartnersRequest  # noqa: Y015
+
+@_typing.final
+class ListPartnersResponse(_message.Message):
+    """The partners in the `rails` document in force."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTNERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def partners(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartnerBalance]: ...
+    def __init__(
+        self,
+        *,
+        partners: _abc.Iterable[Global___PartnerBalance] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partners", b"partners"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListPartnersResponse: _TypeAlias = ListPartnersResponse  # noqa: Y015
+
+@_typing.final
+class PartnerBalance(_message.Message):
+    """A partner's prepaid or settlement account."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTNER_FIELD_NUMBER: _builtins.int
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    PREPAID_MINOR_FIELD_NUMBER: _builtins.int
+    IS_LOW_FIELD_NUMBER: _builtins.int
+    partner: _builtins.str
+    account_number: _builtins.int
+    prepaid_minor: _builtins.int
+    """as in GetPartnerReportResponse"""
+    is_low: _builtins.bool
+    """below the partner's `balance_low_minor`"""
+    def __init__(
+        self,
+        *,
+        partner: _builtins.str = ...,
+        account_number: _builtins.int = ...,
+        prepaid_minor: _builtins.int = ...,
+        is_low: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "is_low", b"is_low", "partner", b"partner", "prepaid_minor", b"prepaid_minor"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PartnerBalance: _TypeAlias = PartnerBalance  # noqa: Y015
+
+@_typing.final
 class GetPartnerReportRequest(_message.Message):
     """Selects the payments that were made on one day."""
 

@@ -647,6 +647,11 @@ class RailsServiceStub:
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionRequest.SerializeToString,
                 response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionResponse.FromString,
                 _registered_method=True)
+        self.ListPartners = channel.unary_unary(
+                '/kibubu.rails.v1.RailsService/ListPartners',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListPartnersRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListPartnersResponse.FromString,
+                _registered_method=True)
         self.GetPartnerReport = channel.unary_unary(
                 '/kibubu.rails.v1.RailsService/GetPartnerReport',
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetPartnerReportRequest.SerializeToString,
@@ -690,6 +695,13 @@ class RailsServiceServicer:
     def ProposeResolution(self, request, context):
         """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
         no effect if the partner has answered in the meantime.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListPartners(self, request, context):
+        """Lists the partners of a currency with their balances.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -740,6 +752,11 @@ def add_RailsServiceServicer_to_server(servicer, server):
                     servicer.ProposeResolution,
                     request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionRequest.FromString,
                     response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionResponse.SerializeToString,
+            ),
+            'ListPartners': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListPartners,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListPartnersRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListPartnersResponse.SerializeToString,
             ),
             'GetPartnerReport': grpc.unary_unary_rpc_method_handler(
                     servicer.GetPartnerReport,
@@ -844,6 +861,33 @@ class RailsService:
             '/kibubu.rails.v1.RailsService/ProposeResolution',
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionRequest.SerializeToString,
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListPartners(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.RailsService/ListPartners',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListPartnersRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ListPartnersResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -241,6 +241,8 @@ class RailsServiceStub:
     """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
     no effect if the partner has answered in the meantime.
     """
+    ListPartners: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ListPartnersRequest, _rails_pb2.ListPartnersResponse]
+    """Lists the partners of a currency with their balances."""
     GetPartnerReport: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetPartnerReportRequest, _rails_pb2.GetPartnerReportResponse]
     """Returns one page of a partner's payments of one day, for reconciliation with the partner's statement."""
     ListIncomingPayments: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ListIncomingPaymentsRequest, _rails_pb2.ListIncomingPaymentsResponse]
@@ -263,6 +265,8 @@ class RailsServiceAsyncStub(RailsServiceStub):
     """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
     no effect if the partner has answered in the meantime.
     """
+    ListPartners: _aio.UnaryUnaryMultiCallable[_rails_pb2.ListPartnersRequest, _rails_pb2.ListPartnersResponse]  # type: ignore[assignment]
+    """Lists the partners of a currency with their balances."""
     GetPartnerReport: _aio.UnaryUnaryMultiCallable[_rails_pb2.GetPartnerReportRequest, _rails_pb2.GetPartnerReportResponse]  # type: ignore[assignment]
     """Returns one page of a partner's payments of one day, for reconciliation with the partner's statement."""
     ListIncomingPayments: _aio.UnaryUnaryMultiCallable[_rails_pb2.ListIncomingPaymentsRequest, _rails_pb2.ListIncomingPaymentsResponse]  # type: ignore[assignment]
@@ -300,6 +304,14 @@ class RailsServiceServicer(metaclass=_abc_1.ABCMeta):
         """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
         no effect if the partner has answered in the meantime.
         """
+
+    @_abc_1.abstractmethod
+    def ListPartners(
+        self,
+        request: _rails_pb2.ListPartnersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ListPartnersResponse, _abc.Awaitable[_rails_pb2.ListPartnersResponse]]:
+        """Lists the partners of a currency with their balances."""
 
     @_abc_1.abstractmethod
     def GetPartnerReport(

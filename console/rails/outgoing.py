@@ -6,7 +6,9 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from starlette.responses import Response
 
 from console.errors import RefusedError
+from console.labels import PARTNER_STATES
 from console.languages import N_
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import CARE, FINANCE, OPERATIONS
@@ -14,15 +16,6 @@ from kibubu_admin.access.console_users import CARE, FINANCE, OPERATIONS
 pages = Pages()
 _RESOLVING = (FINANCE, OPERATIONS)
 _EVIDENCE_BYTES_MAX = 200
-STATES = {
-    pb.STATE_RESERVED: (N_("On hold"), "wait"),
-    pb.STATE_SENDING: (N_("Sent to the partner"), "wait"),
-    pb.STATE_ACCEPTED: (N_("Accepted by the partner"), "wait"),
-    pb.STATE_NEEDS_REVIEW: (N_("Pending review"), "bad"),
-    pb.STATE_SETTLED: (N_("Delivered"), "good"),
-    pb.STATE_FAILED: (N_("Failed"), ""),
-    pb.STATE_REVERSED: (N_("Reversed by the partner"), ""),
-}
 RESOLUTIONS = {
     pb.RESOLUTION_DELIVERED: N_("It was delivered: charge the payer"),
     pb.RESOLUTION_REFUND: N_("It was not delivered: refund the payer"),
@@ -32,8 +25,9 @@ RESOLUTIONS = {
 
 @pages.get("/outgoing", (CARE, *_RESOLVING))
 def _queue(ctx: RequestContext) -> Response:
-    found = ctx.ask(pb.ListOutgoingPaymentsRequest(only_review=True))
-    return ctx.page("approvals/outgoing_queue.html", payments=found.payments, total=found.total, STATES=STATES)
+    found = ctx.ask(pb.ListOutgoingPaymentsRequest(only_review=True, page_token=ctx.text("after")))
+    page = paging.Paged(found.payments, found.next_page_token)
+    return ctx.page("rails/outgoing_queue.html", page=page, total=found.total, STATES=PARTNER_STATES)
 
 
 @pages.get("/outgoing/{id}", (CARE, *_RESOLVING))
@@ -43,7 +37,7 @@ def _payment(ctx: RequestContext) -> Response:
     offered = found.payment.resolutions if ctx.role in _RESOLVING else ()
     ctx.record("looked", f"/outgoing/{payment_id.hex()}")
     return ctx.page(
-        "approvals/outgoing.html", payment=found.payment, changes=found.changes, STATES=STATES,
+        "rails/outgoing.html", payment=found.payment, changes=found.changes, STATES=PARTNER_STATES,
         choices={one: ctx.say(RESOLUTIONS[one]) for one in offered},
     )  # fmt: skip
 

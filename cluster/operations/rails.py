@@ -1,0 +1,170 @@
+"""Reads and resolves payments through partners for `kibubu rails`."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from datetime import UTC, date, datetime
+
+from kibubu.rails.v1 import rails_pb2 as pb
+from rich.console import Group
+from rich.table import Table
+from rich.text import Text
+
+from cluster.operations.accounts import find_account
+from cluster.output import Report
+from kibubu_admin.calls import Caller, ask_leader
+from kibubu_admin.command_name import command_name
+from kibubu_admin.partner_days import all_pages, incoming_on, incoming_state, outgoing_on, outgoing_state
+from kibubu_client.currencies import currency_of
+
+_ID = re.compile(r"[0-9a-fA-F]{32}")
+
+
+def pending(caller: Caller, partner: str, *, only_review: bool) -> Report:
+    payments = [*all_pages(caller, pb.ListOutgoingPaymentsRequest(partner=partner, only_review=only_review))]
+    table = _table(payments)
+    table.caption = f"Pending payments: {len(payments)}"
+    return Report(table, payments=payments, total=len(payments))
+
+
+def shown(caller: Caller, name: str) -> Report:
+    found = _get(caller, name)
+    one = found.payment
+    what = f"airtime of {_amount(one)} for {one.recipient}"
+    if one.institution_name:
+        what = f"{_amount(one)} to {one.recipient} at {one.institution_name}"
+    lines = [
+        f"{one.receipt}: {what}, through {one.partner}: {outgoing_state(one.state)}",
+        f"  payment ID: {one.payment_id.hex()}",
+        f"  payer: account #{one.payer_account}",
+        f"  partner's reference: {one.provider_reference or 'none'}",
+    ]
+    for change in found.changes:
+        author, detail = change.author and f" by {change.author}", change.detail and f": {change.detail}"
+        lines.append(f"  {_time(change.time_ns)} UTC  {outgoing_state(change.state)}{author}{detail}")
+    if one.review_reason:
+        lines.append(one.review_reason)
+    return Report("\n".join(lines), payment=one, changes=found.changes)
+
+
+def propose(caller: Caller, name: str, resolution: str, evidence: str) -> Report:
+    request = pb.ProposeResolutionRequest(
+        payment_id=_get(caller, name).payment.payment_id,
+        resolution=pb.Resolution.Value(f"RESOLUTION_{resolution.upper()}"),
+        reason=evidence,
+    )
+    return _proposed(caller, request)
+
+
+def _proposed(caller: Caller, request: object) -> Report:
+    proposal_id = ask_leader(caller, request).proposal_id
+    approve = f"{command_name()} proposal approve {proposal_id} --as NAME"
+    return Report(f"Proposed. Another person must approve it with: {approve}", proposal_id=proposal_id)
+
+
+def report(caller: Caller, partner: str, currency: str, day: date) -> Report:
+    payments, incoming = [*outgoing_on(caller, partner, currency, day)], [*incoming_on(caller, partner, currency, day)]
+    balances = ask_leader(caller, pb.ListPartnersRequest(currency=currency)).partners
+    prepaid_minor = next((one.prepaid_minor for one in balances if one.partner == partner), None)
+    amounts = defaultdict[str, list[int]](list)
+    for one in payments:
+        amounts[outgoing_state(one.state)].append(one.amount_minor)
+    for received in incoming:
+        direction = "trust" if received.incoming.is_trust_deposit else "incoming"
+        amounts[f"{direction}_{incoming_state(received)}"].append(received.incoming.amount_minor)
+    money = currency_of(currency).text
+    lines = [f"{state}: {len(each)} for {money(sum(each))}" for state, each in amounts.items()]
+    if discount_minor := sum(one.discount_minor for one in payments if one.state == pb.STATE_SETTLED):
+        lines.append(f"Discounts: {money(discount_minor)}")
+    if prepaid_minor is not None:
+        lines.append(
+            f"{'Owed to the partner' if prepaid_minor < 0 else 'Prepaid balance'} now: {money(abs(prepaid_minor))}"
+        )
+    return Report(
+        Group(_table(payments), *[_incoming_table(incoming)] * bool(incoming), Text("\n".join(lines))),
+        partner=partner,
+        currency=currency,
+        day=day.isoformat(),
+        payments=payments,
+        incoming=incoming,
+        totals=[{"state": state, "count": len(each), "amount_minor": sum(each)} for state, each in amounts.items()],
+        discount_minor=discount_minor,
+        prepaid_minor=prepaid_minor,
+    )
+
+
+def in_suspense(caller: Caller, currency: str) -> Report:
+    payments = [*all_pages(caller, pb.ListIncomingPaymentsRequest(currency=currency))]
+    return Report(_incoming_table(payments) if payments else "The suspense account is empty.", payments=payments)
+
+
+def allocate(caller: Caller, incoming_id: str, name: str, evidence: str) -> Report:
+    account = 0 if name == "sender" else find_account(caller, name).account_number
+    return _proposed(
+        caller, pb.ProposeAllocationRequest(incoming_id=incoming_id, account_number=account, reason=evidence)
+    )
+
+
+def bank_account(caller: Caller, name: str) -> Report:
+    own = ask_leader(
+        caller, pb.GetBankAccountRequest(account_number=find_account(caller, name).account_number)
+    ).bank_account
+    if not own.account:
+        return Report(f"{name} has no registered bank account.", bank_account=None)
+    bank = own.institution_name or f"{own.institution}, which is no longer in the document `rails`"
+    return Report(f"{name} settles to account {own.account} of {own.name} at {bank}.", bank_account=own)
+
+
+def change_bank_account(caller: Caller, name: str, bank: str, number: str, holder: str) -> Report:
+    """Propose a bank account, or its removal if `number` is empty."""
+    own = pb.BankAccount(institution=bank, account=number, name=holder) if number else None
+    account = find_account(caller, name).account_number
+    return _proposed(caller, pb.ProposeBankAccountRequest(account_number=account, bank_account=own))
+
+
+def _incoming_table(payments: Iterable[pb.IncomingPayment]) -> Table:
+    table = Table("ID", "received (UTC)", "partner", "from", "for", "amount", "state", "sender's reference", "note")
+    table.columns[0].no_wrap = True
+    for one in payments:
+        sent, received = one.incoming, one.received
+        cells = (
+            one.incoming_id, _time(received.receive_time_ns), sent.partner, f"{sent.payer_name} {sent.payer_account}",
+            sent.payee, currency_of(sent.currency).text(sent.amount_minor), incoming_state(one), sent.reference,
+            received.detail or received.status_name,
+        )  # fmt: skip
+        table.add_row(*map(Text, cells))
+    return table
+
+
+def _get(caller: Caller, name: str) -> pb.GetOutgoingPaymentResponse:
+    request = pb.GetOutgoingPaymentRequest(receipt=name)
+    if _ID.fullmatch(name):
+        request = pb.GetOutgoingPaymentRequest(payment_id=bytes.fromhex(name))
+    found: pb.GetOutgoingPaymentResponse = ask_leader(caller, request)
+    return found
+
+
+def _table(payments: Iterable[pb.OutgoingPayment]) -> Table:
+    table = Table("receipt", "made (UTC)", "partner", "recipient", "amount", "state", "partner's reference", "note")
+    table.columns[0].no_wrap = True
+    for one in payments:
+        cells = (
+            one.receipt,
+            _time(one.create_time_ns),
+            one.partner,
+            one.recipient,
+            _amount(one),
+            outgoing_state(one.state),
+        )
+        table.add_row(*map(Text, (*cells, one.provider_reference, one.review_reason or one.detail)))
+    return table
+
+
+def _amount(payment: pb.OutgoingPayment) -> str:
+    return currency_of(payment.currency).text(payment.amount_minor)
+
+
+def _time(time_ns: int) -> str:
+    return f"{datetime.fromtimestamp(time_ns // 10**9, UTC):%Y-%m-%d %H:%M:%S}"

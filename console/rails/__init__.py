@@ -1,0 +1,1 @@
+"""Serves the pages about payments through outside partners."""

@@ -1,0 +1,58 @@
+"""Lets the command and the console call a `Hub`, which runs in a thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from kibubu.ledger.v1 import ledger_pb2
+
+from kibubu_client.errors import InvalidRequestError
+from node.service.payments.stored import StoredPayments
+from tests.cluster.scripted import ScriptedCaller
+from tests.service.one_node import OneNode
+from tests.service.products.rails.hub import Hub
+from tests.service.street import AbortedError
+
+
+class HubCaller(ScriptedCaller):
+    def __init__(self, loop: asyncio.AbstractEventLoop, node: OneNode) -> None:
+        async def start() -> Hub:
+            return Hub(node)
+
+        self._loop = loop
+        self.hub = self.run(start())
+
+    def run(self, work: Any) -> Any:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result(60)
+
+    def leader(self, method: object, request: Any) -> Any:
+        name, view = type(request).__name__.removesuffix("Request"), self.hub.leader.view
+        if name == "LookupAccounts":
+            numbers = [view.parties.account(one.ledger, one.key, one.value) for one in request.handles]
+            accounts = [{"account_number": one, "name": view.parties.name_of(one)} for one in numbers]
+            return ledger_pb2.LookupAccountsResponse(accounts=accounts)
+        if name == "LookupPayment":
+            return StoredPayments(view).lookup(int.from_bytes(request.payment_id, "big"))
+        try:
+            return self.run(self.hub.call(name, **{field.name: value for field, value in request.ListFields()}))
+        except AbortedError as error:
+            raise InvalidRequestError(str(error)) from error
+
+
+@contextmanager
+def hub_caller(folder: Path) -> Iterator[HubCaller]:
+    loop, node = asyncio.new_event_loop(), OneNode(folder)
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    try:
+        yield HubCaller(loop, node)
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()
+        node.store.close()
