@@ -18,6 +18,7 @@ from node.service.approvals.summaries import Summary
 from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
+from node.service.products.rails.bank_accounts import BANK_ACCOUNT
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.records.codecs import TEXT, TEXT_KEY
@@ -32,7 +33,7 @@ from tests.service.api_keys.made import put_key
 from tests.service.leader import holding
 from tests.service.one_node import PIN
 from tests.service.operations.shop import pay
-from tests.service.products.rails.exchange import purchase_in_review
+from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
 from tests.service.staff.desk import DAY_S, Desk
 from tests.service.street import AbortedError
 
@@ -54,6 +55,8 @@ SUMMARIES = {
     "fraud": "Release KES 70,000.00 from ",
     "payout": "duka: pay KES 500.00 from ",
     "outgoing": "Refund ",
+    "allocation": "Move KES 0.01 from the suspense account to Customer",
+    "bank-account": "Till ",
 }
 each_policy = pytest.mark.parametrize("policy", SUMMARIES)
 
@@ -79,8 +82,10 @@ class Bank(Desk):
             self.receipt = (await self.pay()).receipt
         if policy == "outgoing":
             self.payment_id = await purchase_in_review(self, self.business.parts)
+        if policy == "allocation":
+            self.incoming_id = await payment_in_suspense(self, self.business.parts)
         self.before = self.effects()
-        await getattr(self, f"_request_{policy}")()
+        await getattr(self, f"_request_{policy.replace('-', '_')}")()
         (approval,) = await self.pending()
         self.policy, self.request_id = approval.policy, approval.request_id
 
@@ -129,6 +134,13 @@ class Bank(Desk):
         refund = rails_pb2.RESOLUTION_REFUND
         await self.call("ProposeResolution", MAKER, payment_id=self.payment_id, resolution=refund, reason="Not sent")
 
+    async def _request_allocation(self) -> None:
+        fields = {"incoming_id": self.incoming_id, "account_number": self.me.account, "reason": "The sender called"}
+        await self.call("ProposeAllocation", MAKER, **fields)
+
+    async def _request_bank_account(self) -> None:
+        await self.call("ProposeBankAccount", MAKER, account_number=self.shop.account)
+
     async def answer(self, who: str, *, approve: bool = True, reason: str = "") -> None:
         """The policies refuse in different ways, so the tests look at the result instead of the response."""
         if self.policy == "fraud" and not approve:
@@ -165,7 +177,8 @@ class Bank(Desk):
 
     def effects(self) -> tuple[Any, ...]:
         available = [self.town.available(account) for account in range(1, self.store.accounts_total + 1)]
-        return available, self.store.document("rates", "KES/UGX"), MOTTO.read(self.store, "all")
+        bank_account = BANK_ACCOUNT.version(self.store, self.shop.account)
+        return available, bank_account, self.store.document("rates", "KES/UGX"), MOTTO.read(self.store, "all")
 
 
 @pytest.fixture
