@@ -13,6 +13,7 @@ from google.protobuf.message_factory import GetMessageClass
 from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2
 from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2
 from kibubu.screens.v1 import screens_pb2
 
 from kibubu_client import Client, NotAppliedError, id_bytes, new_id
@@ -168,10 +169,11 @@ async def test_many_pins_at_once_wait_for_right_ones() -> None:
 def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
     files = (payments_pb2, customers_pb2, consents_pb2, screens_pb2)
     services = [one for file in files for one in file.DESCRIPTOR.services_by_name.values()]
+    services.append(rails_pb2.DESCRIPTOR.services_by_name["DestinationsService"])
     asked = {GetMessageClass(method.input_type) for service in services for method in service.methods}
     harmless = {
         payments_pb2.GetLanguageRequest, payments_pb2.GetLanguagesRequest, payments_pb2.GetPayRequestRequest,
-        payments_pb2.LookupPaymentRequest,
+        payments_pb2.LookupPaymentRequest, rails_pb2.ListInstitutionsRequest,
         customers_pb2.SetPinRequest,  # it needs a permit, whose proof was counted
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest,  # no edge may call them
     }  # fmt: skip

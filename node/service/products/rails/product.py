@@ -66,7 +66,7 @@ PRODUCT = Product(
         "kibubu.rails.v1.ConnectorService": {ALL_METHODS: {CONNECTOR}},
         "kibubu.rails.v1.DestinationsService": {
             ALL_METHODS: {"operator", "edge"},
-            "ListInstitutions": APPROVERS | {"api"},
+            "ListInstitutions": APPROVERS,
             "GetBankAccount": APPROVERS | {CARE, BUSINESS},
         },
         "kibubu.rails.v1.RailsService": {
