@@ -27,6 +27,9 @@ STATES = {
 SENTENCES = {
     bulk_pb2.BULK_STATUS_BATCH_ID_USED_FOR_ANOTHER_BATCH: "another batch has this id",
     bulk_pb2.BULK_STATUS_BATCH_NOT_FOUND: "there is no such batch",
+    bulk_pb2.BULK_STATUS_BUSINESS_MUST_APPROVE: (
+        "the total is above the payer's own approval limit, so the business must submit and approve this batch itself"
+    ),
     bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER: "the person who submitted a batch may not approve or reject it",
     bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED: "this batch was decided already",
     bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED: "this batch is not approved",

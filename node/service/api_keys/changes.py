@@ -95,7 +95,7 @@ def account_after(
     is_limited = request.account.HasField("approval_above_minor")
     has_validation = before.has_validation if before is not None and before.business == business else False
     return BusinessAccount(
-        account, business, request.account.approval_above_minor if is_limited else None, has_validation
+        account, business, request.account.approval_above_minor if is_limited else None, has_validation, is_limited
     )
 
 

@@ -58,6 +58,9 @@ class BusinessAccount(JsonRecord, frozen=True):
     # Whether a registered validation URL is called. None is an account that release 0.2.0 stored: the URL is called,
     # and it may equal the confirmation URL.
     has_validation: bool | None = None
+    # Whether the approval limit also applies to batches that the operator's staff submit. It is false for a limit that
+    # release 0.2.0 stored, so that an upgrade stops no payroll.
+    limits_staff_batches: bool = False
 
 
 API_KEY = RecordType("api_key", TEXT_KEY, versioned_json(StoredKey, indented=True, sorts_maps=True))

@@ -12,7 +12,7 @@ from itertools import groupby, takewhile
 from typing import NamedTuple
 
 from kibubu.business.v1 import accounts_pb2 as pb
-from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Party
+from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_NOT_FOUND, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_RESERVED, StatementLine
 from kibubu.payments.v1.payments_pb2 import PaymentKind
@@ -21,6 +21,7 @@ from kibubu_client.phones import normalised
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag, reference_of
+from node.service.limits import WINDOW_DEFAULT, WINDOW_MAX, WINDOW_WALK_MAX
 from node.service.operations import account_lookup, paging, parties, stored
 from node.service.operations.refusals import RefusedError
 from node.service.operations.transactions import Transactions
@@ -30,7 +31,7 @@ from node.service.statements.moves import Move, Moves
 from node.service.statements.names import Names
 from node.service.statements.periods import page_start
 from node.service.statements.style import style_in_force
-from node.storage.books.ledger_store import StoredPayment
+from node.storage.books.ledger_store import StoredPayment, UnknownReferenceError
 
 _OF_TRANSFER = re.compile(r"T([0-9a-f]{32})")
 
@@ -53,16 +54,18 @@ class Statement:
 
         An ended reservation appears at its end.
         """
+        return (Line(line, first) if line is not None else None for line, first in self.walk_from(window, 0))
+
+    def walk_from(self, window: pb.Window, before: int) -> Iterator[tuple[StatementLine | None, Move]]:
+        """Like `walk`, but start behind the transfer with the reference `before`, and yield each line's oldest move."""
         store, account = self._store, self._account
-        history = store.history(account, page_start(store, account, 0, max(window.to_time_ns, 0)))
+        history = store.history(account, page_start(store, account, before, max(window.to_time_ns, 0)))
         transfers = takewhile(lambda one: one.timestamp_ns >= window.from_time_ns, history)
         for _, of_payment in groupby(map(Moves(store).of, transfers), Move.line_key):
             moves = list(of_payment)
             line = self._lines.of(moves) if paging.is_within(window, moves[0].transfer.timestamp_ns) else None
-            if line is None or (line.state == LINE_STATE_RESERVED and store.pending_end(line.reservation)):
-                yield None
-            else:
-                yield Line(line, moves[-1])
+            has_ended = line is not None and line.state == LINE_STATE_RESERVED and store.pending_end(line.reservation)
+            yield None if has_ended else line, moves[-1]
 
     def of_moves(self, moves: list[Move]) -> Line | None:
         """Return the account's line for one payment, given all its legs oldest first, or None if it has no line."""
@@ -141,6 +144,29 @@ async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesReques
 
     lines, count = await paging.page_of(map(matching, statement.walk(request.window)), request.window)
     return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in paging.paced(lines)], **count)
+
+
+async def list_lines(
+    view: LedgerView, key: Key, request: pb.ListStatementLinesRequest
+) -> pb.ListStatementLinesResponse:
+    parties.require(key, RIGHT_READ)
+    account = account_lookup.own(view, key, request.account, request.currency, "account").account_number
+    if request.window.offset or request.window.limit > WINDOW_MAX:
+        raise RefusedError(REASON_INVALID, "window", f"must have no offset, and a limit of at most {WINDOW_MAX}")
+    page, walked = pb.ListStatementLinesResponse(), 0
+    try:
+        async for line, first in paging.paced(
+            Statement(view, key, account).walk_from(request.window, request.page_token)
+        ):
+            walked += 1
+            if line is not None:
+                page.lines.append(line)
+            if len(page.lines) == (request.window.limit or WINDOW_DEFAULT) or walked == WINDOW_WALK_MAX:
+                page.next_page_token = reference_of(first.transfer.position, first.transfer.offset)
+                break
+    except UnknownReferenceError:
+        raise RefusedError(REASON_INVALID, "page_token", "must come from an earlier page of this account") from None
+    return page
 
 
 async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> pb.GetEntryResponse:

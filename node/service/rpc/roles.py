@@ -66,7 +66,9 @@ grant({
         ALL_METHODS: {"operator"}, "PutKey ListKeys": {OPERATIONS, BUSINESS}, "GetBusinessAccount": STAFF,
     },
     "kibubu.business.v1.CredentialsService": {ALL_METHODS: {"operator", "api"}, "CheckCredential": {BUSINESS}},
-    "kibubu.business.v1.AccountsService": {ALL_METHODS: {"operator", "api"}, "GetAccount": {BUSINESS}},
+    "kibubu.business.v1.AccountsService": {
+        ALL_METHODS: {"operator", "api"}, "GetAccount GetEntry ListStatementLines GetPayoutBatch": {BUSINESS},
+    },
     "kibubu.business.v1.OperationsService": {
         ALL_METHODS: {"operator", "api"}, "SubmitOperations GetOperations ListOperations DecideOperation": {BUSINESS},
     },

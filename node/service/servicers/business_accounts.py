@@ -18,7 +18,7 @@ from node.service.api_keys.keys import Keys
 from node.service.limits import WINDOW_BYTES_MAX
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
-from node.service.operations.statement_entries import get_entry, list_entries
+from node.service.operations.statement_entries import get_entry, list_entries, list_lines
 from node.service.products.bills.reading import Bills
 from node.service.products.bulk.api_reading import get_batch
 from node.service.products.customers.api_holders import Holders
@@ -48,6 +48,12 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
     async def ListEntries(self, request: pb.ListEntriesRequest, context: Any) -> pb.ListEntriesResponse:
         async with self._guard.call("ListEntries", context):
             return await self._read(partial(list_entries, self._view), request, pb.ListEntriesResponse)
+
+    async def ListStatementLines(
+        self, request: pb.ListStatementLinesRequest, context: Any
+    ) -> pb.ListStatementLinesResponse:
+        async with self._guard.call("ListStatementLines", context):
+            return await self._read(partial(list_lines, self._view), request, pb.ListStatementLinesResponse)
 
     async def GetEntry(self, request: pb.GetEntryRequest, context: Any) -> pb.GetEntryResponse:
         async with self._guard.call("GetEntry", context):

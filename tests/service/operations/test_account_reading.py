@@ -9,6 +9,7 @@ from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 from kibubu.ledger.v1 import ledger_pb2
 
+from kibubu_admin.reports.customer_statement.reading import Totals
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, PaymentKind
@@ -79,3 +80,27 @@ async def test_a_held_payment_is_one_entry(shop: Shop, end: TransferFlag, state:
         single = (await read(shop, "GetEntry", entry_id=held.transaction.receipt)).entry
         assert (listed.state, listed.amount_minor) == (single.state, single.amount_minor) == (expected, 15_000)
         await shop.town.end(shop.leader, stored.number_of(held.operation_id), end)
+
+
+async def test_a_statement_of_any_length_adds_up_and_is_only_the_owners(shop: Shop) -> None:
+    await shop.collect(pay(shop.customer, shop.till, 40_000))
+    await shop.run(pay(shop.till, shop.customer))
+    shop.town.check.decision = FraudDecision.HOLD
+    held = await shop.run(pay(shop.till, shop.friend))
+    await shop.town.end(shop.leader, stored.number_of(held.operation_id), TransferFlag.POST)
+    totals, token = Totals(), 0
+    while not totals.lines or token:
+        page = await read(shop, "ListStatementLines", window={"limit": 1}, page_token=token)
+        for line in page.lines:
+            totals.add_older(line)
+        token = page.next_page_token
+    balance_minor = (await read(shop, "GetAccount")).account.balance.current_minor
+    assert (totals.lines, totals.opening_minor, totals.closing_minor) == (4, 0, balance_minor)
+    assert (totals.in_minor, totals.out_minor) == (1_040_000, 30_000)
+    for wrong, reason in (
+        ({"account": named(shop.rival)}, "forbidden"),
+        ({"credential": shop.key(rights=[RIGHT_COLLECT])}, "forbidden"),
+        ({"page_token": 12_345}, "invalid"),
+        ({"window": {"limit": 1_001}}, "invalid"),
+    ):
+        assert ending(await read(shop, "ListStatementLines", **wrong)) == reason

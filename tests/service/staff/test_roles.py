@@ -25,7 +25,8 @@ OF_OUTGOING = "ListOutgoingPayments ListIncomingPayments GetBankAccount"
 OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
-    f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions ProposeAllocation ProposeBankAccount"
+    f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions "
+    "ProposeAllocation ProposeBankAccount"
 )
 # Written out a second time, by role, so that a new right cannot come in unseen.
 RIGHTS = {
@@ -39,7 +40,8 @@ RIGHTS = {
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest",
     "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys",
     "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
-    "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn GetBankAccount",
+    "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn GetBankAccount "
+    "GetEntry ListStatementLines GetPayoutBatch",
 }
 
 

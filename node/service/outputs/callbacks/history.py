@@ -51,10 +51,14 @@ class DeliveryHistory:
                     break
         return found, number if number < last else 0
 
-    def newest(self, size: int) -> list[pb.Delivery]:
+    def newest(self, size: int, before: int) -> tuple[list[pb.Delivery], int]:
+        """Return the latest deliveries below a number, or of all if it is 0, and the number for the next page."""
         last = OUTBOX.read_or_empty(self._store, self._business).deliveries
-        walked = map(self._read, range(last, max(last - LIST_WALK_MAX, 0), -1))
-        return list(islice(filter(self._is_visible, walked), size))
+        last = min(last, before - 1) if before else last
+        numbers = range(last, max(last - LIST_WALK_MAX, 0), -1)
+        found = list(islice(filter(self._is_visible, map(self._read, numbers)), size))
+        oldest = found[-1].number if len(found) == size else min(numbers, default=0)
+        return found, oldest if oldest > 1 else 0
 
     def _read(self, number: int) -> pb.Delivery:
         return DELIVERY.read_or_empty(self._store, delivery_key(self._business, number))

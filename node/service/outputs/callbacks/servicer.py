@@ -51,9 +51,10 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             history = self._history(self._caller(request, context))
             _check_at_most("page_size", request.page_size, limits.LIST_MAX)
             size = request.page_size or limits.LIST_DEFAULT
-            deliveries, response.next_after_number = (
-                (history.newest(size), 0) if request.newest_first else history.page(request, size)
-            )
+            if request.newest_first:
+                deliveries, response.next_before_number = history.newest(size, request.before_number)
+            else:
+                deliveries, response.next_after_number = history.page(request, size)
             response.deliveries.extend(deliveries)
         return response
 

@@ -6,12 +6,13 @@ import re
 from collections.abc import Iterator, Sequence
 from functools import cache
 
-from kibubu.bulk.v1.bulk_pb2 import Problem, Row, SubmitBatchRequest
+from kibubu.bulk.v1.bulk_pb2 import Batch, Problem, Row, SubmitBatchRequest
 
-from kibubu_client.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from kibubu_client.phones import MsisdnError, read_phone
 from node.ledger.statuses import PaymentStatus
 from node.payments.tariffs import Tariff
+from node.service.api_keys.records import BUSINESS_ACCOUNT
 from node.service.limits import BULK_BATCH_ROWS_MAX, BULK_CHECKED_ROWS_MAX, BULK_REFERENCE_CHARACTERS_MAX, BULK_ROWS_MAX
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import ID_FORM, Batches
@@ -50,6 +51,8 @@ async def of_page(
     found = found or [*_of_payer(view, bulk, request)]
     if found or is_stored:
         return found
+    if found := of_approval_limit(bulk, request, sum(row.amount_minor for row in rows)):
+        return found
     ledger = view.tariffs.ledger_of(request.currency)
     tariff = view.tariffs.in_force(ledger, view.time_ns())
     if tariff is None or TERMS.kind not in tariff.tables:
@@ -57,6 +60,20 @@ async def of_page(
     async for some in turns.slices(rows, BULK_CHECKED_ROWS_MAX):
         found += [*_unpriced(tariff, ledger, some), *_of_corrections(bulk, request, some)]
     return found
+
+
+def of_approval_limit(bulk: Batches, batch: SubmitBatchRequest | Batch, total_minor: int) -> list[Problem]:
+    """Refuse a total that needs the approval of the payer's own business, which cannot decide a batch of the staff."""
+    owned = BUSINESS_ACCOUNT.read(bulk.store, bulk.payer_account(batch))
+    limit_minor = owned.approval_above_minor if owned is not None and owned.limits_staff_batches else None
+    if limit_minor is None or total_minor <= limit_minor:
+        return []
+    rule = (
+        f"needs its business's own approval for more than {batch.currency} "
+        f"{CURRENCIES[batch.currency].plain(limit_minor)}, so the business must submit this batch in its console or "
+        "through the API"
+    )
+    return [Problem(field="payer", rule=rule)]
 
 
 def of_all_rows(rows: Sequence[StoredRow]) -> Iterator[Problem]:

@@ -30,6 +30,7 @@ from node.service.products.bulk.batches import Batches, BatchHeader, find_batch,
 from node.service.products.bulk.documents import decision_command
 from node.service.products.bulk.engine import Engine
 from node.service.products.bulk.paying import BatchPayer
+from node.service.products.bulk.problems import of_approval_limit
 from node.service.products.bulk.repeats import repeats_of
 from node.service.products.bulk.row_reports import RowReports
 from node.service.products.bulk.submitting import Submissions
@@ -116,6 +117,10 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
                 stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
                 if stored is None:
                     return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
+                batch = stored.batch  # The business may have set its limit after the batch was submitted.
+                is_open = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED
+                if request.approve and is_open and of_approval_limit(self._bulk, batch, batch.total_minor):
+                    return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_BUSINESS_MUST_APPROVE, batch=batch)
                 repeats = await self._repeats(stored) if request.approve and request.refuse_repeats else []
                 found = await self._rules.check(BULK, _request_of(stored), decision, dry_run=bool(repeats))
                 if Objection.CHANGED in found:

@@ -75,7 +75,10 @@ class Submissions:
         if len(earlier) != parts_before or len(rows) != page.rows[-1].row:
             raise InvalidRequestError(_NOT_OURS)
         header = await asyncio.to_thread(header_of, page, parts, rows)
-        return put(page.batch_id, header, maker), await asyncio.to_thread(list, problems.of_all_rows(rows))
+        found = await asyncio.to_thread(list, problems.of_all_rows(rows))
+        if self._bulk.find(page.batch_id) is None:
+            found += problems.of_approval_limit(self._bulk, page, sum(row.amount_minor for row in rows))
+        return put(page.batch_id, header, maker), found
 
     async def _store_all(self, commands: list[raft_pb2.Command]) -> bulk_pb2.BulkStatus.ValueType:
         for command in commands:

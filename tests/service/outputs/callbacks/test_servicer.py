@@ -115,6 +115,9 @@ async def test_the_newest_that_a_key_may_see_within_one_walk(office: Office, mon
     office.end_operations(account_number=office.paybill.account)
     office.end_operations(3)
     assert await numbers(office, newest_first=True, page_size=3) == ([4, 3, 2], 0)
+    first = await office.call("ListDeliveries", newest_first=True, page_size=3)
+    last = await office.call("ListDeliveries", newest_first=True, before_number=first.next_before_number)
+    assert ([one.number for one in last.deliveries], last.next_before_number) == ([1], 0)
     for walk_max, expected in ((4, [1]), (3, [])):
         monkeypatch.setattr(history, "LIST_WALK_MAX", walk_max)
         assert await numbers(office, newest_first=True, credential=reader) == (expected, 0)

@@ -12,16 +12,20 @@ from typing import Any
 import grpc
 import pytest
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
+from kibubu.business.v1.keys_pb2 import PutBusinessAccountRequest
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
+from node.service.api_keys.changes import account_after
+from node.service.api_keys.records import BUSINESS_ACCOUNT, BoundAccount, BusinessAccount
 from node.service.limits import BULK_ROWS_MAX, BULK_SAME_AMOUNT_S, BULK_SAME_ROW_S
 from node.service.payments.order import Order, Posting
 from node.service.payments.stages.intake import order_of
 from node.service.payments.stored import StoredPayments
 from node.service.products.bulk.batches import Batches, row_id
+from tests.service.api_keys.made import _put
 from tests.service.books import Books, open_books
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, raw
@@ -407,3 +411,29 @@ async def test_a_tills_batch_is_not_paid_by_the_paybill_of_the_same_number(books
     async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
         await stub.PayRows(pay())
     assert (balance(books, "till"), balance(books, "paybill")) == (0, 10_000_000)
+
+
+async def test_staff_cannot_pay_more_than_the_business_allows_without_its_approval(books: Books) -> None:
+    def set_limit(minor: int, *, is_new: bool = True) -> None:
+        bound = BoundAccount("paybill", "888880", "KES", books.people["paybill"])
+        request = PutBusinessAccountRequest(account={"approval_above_minor": minor}, business="duka")
+        owned = account_after(bound, request, None) if is_new else BusinessAccount(bound, "duka", minor)
+        _put(books.node, BUSINESS_ACCOUNT, bound.account_number, owned)
+
+    set_limit(100, is_new=False)  # as release 0.2.0 stored it
+    await approved(books, batch("before-upgrade"))
+    async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as maker:
+        pending = (await maker.SubmitBatch(batch("pending"))).batch
+        set_limit(599_999)
+        assert "own approval for more than KES 5,999.99" in (await maker.SubmitBatch(batch())).problems[0].rule
+        first = await maker.SubmitBatchPage(bulk_pb2.SubmitBatchPageRequest(page=batch(rows=rows(6)[:3])))
+        last = bulk_pb2.SubmitBatchPageRequest(
+            page=batch(rows=rows(6)[3:]), page_token=first.next_page_token, is_last=True
+        )
+        assert (await maker.SubmitBatchPage(last)).status == STATUS.BULK_STATUS_ROWS_BREAK_RULES
+    async with books.stub(bulk_pb2_grpc.BulkServiceStub, "baraka") as checker:
+        for approve, status in ((True, STATUS.BULK_STATUS_BUSINESS_MUST_APPROVE), (False, STATUS.BULK_STATUS_OK)):
+            decision = bulk_pb2.DecideBatchRequest(batch_id="pending", approve=approve, digest=pending.digest)
+            assert (await checker.DecideBatch(decision)).status == status
+    set_limit(600_000)
+    await approved(books, batch("within-the-limit"))

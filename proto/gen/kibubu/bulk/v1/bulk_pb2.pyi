@@ -42,6 +42,8 @@ class _BulkStatusEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BulkStatus
     """the digest in the request is not this batch's digest"""
     BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: _BulkStatus.ValueType  # 10
     """see repeats; nothing was decided"""
+    BULK_STATUS_BUSINESS_MUST_APPROVE: _BulkStatus.ValueType  # 11
+    """the total is above the payer's own approval limit; nothing was decided"""
 
 class BulkStatus(_BulkStatus, metaclass=_BulkStatusEnumTypeWrapper):
     """The result of a BulkService call."""
@@ -62,6 +64,8 @@ BULK_STATUS_DIGEST_DIFFERS: BulkStatus.ValueType  # 9
 """the digest in the request is not this batch's digest"""
 BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: BulkStatus.ValueType  # 10
 """see repeats; nothing was decided"""
+BULK_STATUS_BUSINESS_MUST_APPROVE: BulkStatus.ValueType  # 11
+"""the total is above the payer's own approval limit; nothing was decided"""
 Global___BulkStatus: _TypeAlias = BulkStatus  # noqa: Y015
 
 class _BatchState:

@@ -529,6 +529,77 @@ class ListEntriesResponse(_message.Message):
 Global___ListEntriesResponse: _TypeAlias = ListEntriesResponse  # noqa: Y015
 
 @_typing.final
+class ListStatementLinesRequest(_message.Message):
+    """Selects a page of a statement. Pages are linked by tokens, so a statement may have any length."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CREDENTIAL_FIELD_NUMBER: _builtins.int
+    ACCOUNT_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    WINDOW_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    currency: _builtins.str
+    page_token: _builtins.int
+    """0 = the first page"""
+    @_builtins.property
+    def credential(self) -> _common_pb2.Credential: ...
+    @_builtins.property
+    def account(self) -> _common_pb2.Party: ...
+    @_builtins.property
+    def window(self) -> Global___Window:
+        """its offset must be 0"""
+
+    def __init__(
+        self,
+        *,
+        credential: _common_pb2.Credential | None = ...,
+        account: _common_pb2.Party | None = ...,
+        currency: _builtins.str = ...,
+        window: Global___Window | None = ...,
+        page_token: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "credential", b"credential", "window", b"window"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "credential", b"credential", "currency", b"currency", "page_token", b"page_token", "window", b"window"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListStatementLinesRequest: _TypeAlias = ListStatementLinesRequest  # noqa: Y015
+
+@_typing.final
+class ListStatementLinesResponse(_message.Message):
+    """One page of a statement. A reservation that has ended appears only at its end."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    LINES_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.int
+    """0 on the last page"""
+    @_builtins.property
+    def refusal(self) -> _common_pb2.Refusal: ...
+    @_builtins.property
+    def lines(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.StatementLine]:
+        """newest first; a page before the last may be short or empty"""
+
+    def __init__(
+        self,
+        *,
+        refusal: _common_pb2.Refusal | None = ...,
+        lines: _abc.Iterable[_ledger_pb2.StatementLine] | None = ...,
+        next_page_token: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lines", b"lines", "next_page_token", b"next_page_token", "refusal", b"refusal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListStatementLinesResponse: _TypeAlias = ListStatementLinesResponse  # noqa: Y015
+
+@_typing.final
 class GetEntryRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

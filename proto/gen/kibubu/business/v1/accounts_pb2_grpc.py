@@ -48,6 +48,11 @@ class AccountsServiceStub:
                 request_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListEntriesRequest.SerializeToString,
                 response_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListEntriesResponse.FromString,
                 _registered_method=True)
+        self.ListStatementLines = channel.unary_unary(
+                '/kibubu.business.v1.AccountsService/ListStatementLines',
+                request_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListStatementLinesRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListStatementLinesResponse.FromString,
+                _registered_method=True)
         self.GetEntry = channel.unary_unary(
                 '/kibubu.business.v1.AccountsService/GetEntry',
                 request_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.GetEntryRequest.SerializeToString,
@@ -111,6 +116,13 @@ class AccountsServiceServicer:
 
     def ListEntries(self, request, context):
         """Lists the entries of an account's statement, newest first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListStatementLines(self, request, context):
+        """Returns one page of the statement of one of the key's own accounts, with each line's fee and running balance.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -192,6 +204,11 @@ def add_AccountsServiceServicer_to_server(servicer, server):
                     servicer.ListEntries,
                     request_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListEntriesRequest.FromString,
                     response_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListEntriesResponse.SerializeToString,
+            ),
+            'ListStatementLines': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListStatementLines,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListStatementLinesRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListStatementLinesResponse.SerializeToString,
             ),
             'GetEntry': grpc.unary_unary_rpc_method_handler(
                     servicer.GetEntry,
@@ -297,6 +314,33 @@ class AccountsService:
             '/kibubu.business.v1.AccountsService/ListEntries',
             kibubu_dot_business_dot_v1_dot_accounts__pb2.ListEntriesRequest.SerializeToString,
             kibubu_dot_business_dot_v1_dot_accounts__pb2.ListEntriesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListStatementLines(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.business.v1.AccountsService/ListStatementLines',
+            kibubu_dot_business_dot_v1_dot_accounts__pb2.ListStatementLinesRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_accounts__pb2.ListStatementLinesResponse.FromString,
             options,
             channel_credentials,
             insecure,

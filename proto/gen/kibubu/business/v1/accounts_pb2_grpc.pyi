@@ -41,6 +41,8 @@ class AccountsServiceStub:
     """Returns the name and status of any account, and its other details if the key may read them."""
     ListEntries: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListEntriesRequest, _accounts_pb2.ListEntriesResponse]
     """Lists the entries of an account's statement, newest first."""
+    ListStatementLines: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListStatementLinesRequest, _accounts_pb2.ListStatementLinesResponse]
+    """Returns one page of the statement of one of the key's own accounts, with each line's fee and running balance."""
     GetEntry: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetEntryRequest, _accounts_pb2.GetEntryResponse]
     """Returns one statement entry by its ID."""
     GetConsent: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetConsentRequest, _accounts_pb2.GetConsentResponse]
@@ -75,6 +77,8 @@ class AccountsServiceAsyncStub(AccountsServiceStub):
     """Returns the name and status of any account, and its other details if the key may read them."""
     ListEntries: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListEntriesRequest, _accounts_pb2.ListEntriesResponse]  # type: ignore[assignment]
     """Lists the entries of an account's statement, newest first."""
+    ListStatementLines: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListStatementLinesRequest, _accounts_pb2.ListStatementLinesResponse]  # type: ignore[assignment]
+    """Returns one page of the statement of one of the key's own accounts, with each line's fee and running balance."""
     GetEntry: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetEntryRequest, _accounts_pb2.GetEntryResponse]  # type: ignore[assignment]
     """Returns one statement entry by its ID."""
     GetConsent: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetConsentRequest, _accounts_pb2.GetConsentResponse]  # type: ignore[assignment]
@@ -118,6 +122,14 @@ class AccountsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_accounts_pb2.ListEntriesResponse, _abc.Awaitable[_accounts_pb2.ListEntriesResponse]]:
         """Lists the entries of an account's statement, newest first."""
+
+    @_abc_1.abstractmethod
+    def ListStatementLines(
+        self,
+        request: _accounts_pb2.ListStatementLinesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_accounts_pb2.ListStatementLinesResponse, _abc.Awaitable[_accounts_pb2.ListStatementLinesResponse]]:
+        """Returns one page of the statement of one of the key's own accounts, with each line's fee and running balance."""
 
     @_abc_1.abstractmethod
     def GetEntry(

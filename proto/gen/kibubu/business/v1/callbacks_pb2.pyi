@@ -385,6 +385,7 @@ class ListDeliveriesRequest(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     NEWEST_FIRST_FIELD_NUMBER: _builtins.int
+    BEFORE_NUMBER_FIELD_NUMBER: _builtins.int
     business: _builtins.str
     since_time_ns: _builtins.int
     after_number: _builtins.int
@@ -393,6 +394,8 @@ class ListDeliveriesRequest(_message.Message):
     page_size: _builtins.int
     newest_first: _builtins.bool
     """return only the latest deliveries, ignoring the time and state filters"""
+    before_number: _builtins.int
+    """with newest_first: the previous page's next_before_number"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     def __init__(
@@ -405,10 +408,11 @@ class ListDeliveriesRequest(_message.Message):
         state: Global___DeliveryState.ValueType = ...,
         page_size: _builtins.int = ...,
         newest_first: _builtins.bool = ...,
+        before_number: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_number", b"after_number", "business", b"business", "credential", b"credential", "newest_first", b"newest_first", "page_size", b"page_size", "since_time_ns", b"since_time_ns", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_number", b"after_number", "before_number", b"before_number", "business", b"business", "credential", b"credential", "newest_first", b"newest_first", "page_size", b"page_size", "since_time_ns", b"since_time_ns", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -421,8 +425,11 @@ class ListDeliveriesResponse(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     DELIVERIES_FIELD_NUMBER: _builtins.int
     NEXT_AFTER_NUMBER_FIELD_NUMBER: _builtins.int
+    NEXT_BEFORE_NUMBER_FIELD_NUMBER: _builtins.int
     next_after_number: _builtins.int
     """0 on the last page; an earlier page may be empty"""
+    next_before_number: _builtins.int
+    """the same, with newest_first"""
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -435,10 +442,11 @@ class ListDeliveriesResponse(_message.Message):
         refusal: _common_pb2.Refusal | None = ...,
         deliveries: _abc.Iterable[Global___Delivery] | None = ...,
         next_after_number: _builtins.int = ...,
+        next_before_number: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deliveries", b"deliveries", "next_after_number", b"next_after_number", "refusal", b"refusal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deliveries", b"deliveries", "next_after_number", b"next_after_number", "next_before_number", b"next_before_number", "refusal", b"refusal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
