@@ -85,6 +85,10 @@ class Adapter(ABC):
         """Ask who holds the destination, without moving money. It is cancelled when late. Raises a ProviderError."""
         raise NotSentError("this adapter has no look-up")
 
+    async def register(self, msisdns: Sequence[str], currency: str) -> str:
+        """Tell a switch that these numbers are ours, and return the request's ID. Raises a ProviderError."""
+        raise NotSentError("this partner keeps no directory of numbers")
+
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
         """Return the payment that an unauthenticated callback names. The status in such a callback is never used."""
         return None

@@ -12,6 +12,7 @@ from msgspec import Meta
 
 from connectors.adapter import PartnerConfig
 from connectors.adapters.africastalking import AfricasTalkingTable
+from connectors.adapters.fspiop import FspiopTable
 from connectors.adapters.iso20022 import Iso20022Table
 from connectors.adapters.reloadly import ReloadlyTable
 from connectors.adapters.vtpass import VtpassTable
@@ -34,7 +35,7 @@ class ConnectorFile(Table, frozen=True):
     listen: ConnectorListen
     tls: TlsPaths
     partners: Annotated[
-        dict[str, AfricasTalkingTable | ReloadlyTable | VtpassTable | Iso20022Table],
+        dict[str, AfricasTalkingTable | ReloadlyTable | VtpassTable | FspiopTable | Iso20022Table],
         Meta(min_length=1, max_length=PARTNERS_MAX, title=f"1 to {PARTNERS_MAX} tables"),
         "The partners that this connector serves, by their names in the `rails` document.",
     ]

@@ -23,6 +23,7 @@ from connectors.simulator.bank import BANK, Bank
 from connectors.simulator.bills import Bills
 from connectors.simulator.host import NOTICE, Provider, host_app
 from connectors.simulator.network import Network
+from connectors.simulator.wallets import Wallets, WalletsTable
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import Address, FilePath, Listen, host_and_port
@@ -48,6 +49,7 @@ class SimulatorFile(Table, frozen=True):
     connector: Annotated[Address, "The connector's `listen.callbacks` address, on loopback."]
     secret_file: Annotated[FilePath, "The file with the API key and client secret that the simulator accepts."]
     bank: BankTable = BankTable()
+    wallets: WalletsTable = WalletsTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,8 @@ async def serve(file: SimulatorFile, secret: str) -> None:
 
     network = Network(post_callback, DISCOUNT_PERCENT)
     providers: list[Provider] = [network, Airtime(network, secret), Bills(network, secret), Bank(network, post_as_bank)]
+    if file.wallets.connector:
+        providers.append(Wallets(file.wallets.load()))
     try:
         async with serving(host_app(providers), host_and_port(file.listen.http)):
             _log.warning(NOTICE)

@@ -25,6 +25,7 @@ from node.service.fraud.rules import FraudRules
 from node.service.rpc.edge_limits import EdgeLimits
 from tests.architecture.pages import DOCS
 from tests.architecture.settings_tables import DECLARED, Row, rows_of, with_fresh_tables
+from tests.connectors.fspiop.keys import key_files
 
 PAGE = (DOCS / "reference" / "configuration.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"```toml\n# ([\w.]+)\n(.*?)```", PAGE, re.DOTALL))
@@ -45,6 +46,8 @@ def folder(tmp_path: Path) -> Path:
     for name in re.findall(r'= "([\w.]+\.(?:key|secret))"', PAGE):
         (tmp_path / name).write_bytes(bytes(range(65, 97)))
         (tmp_path / name).chmod(0o400)
+    (tmp_path / "signing.key").unlink()
+    key_files(tmp_path, "signing")[1].rename(tmp_path / "switch.pem")
     return tmp_path
 
 

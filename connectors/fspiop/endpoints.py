@@ -1,0 +1,61 @@
+"""Serves the FSPIOP resources. Each handler authenticates the message, starts the work and answers without a body."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from http import HTTPStatus
+
+from aiohttp import web
+
+from connectors.fspiop.link import RELAYED, Inbound, Link
+from connectors.fspiop.messages import UUID_PATTERN, QuoteRequest, RegistrationResult, Transfer, TransferResult
+from connectors.fspiop.payee import Payee
+
+_NUMBER, _ID = r"MSISDN/{number:(?:\+|%2B)?[0-9]{1,20}}", f"{{id:{UUID_PATTERN}}}"
+_log = logging.getLogger("kibubu.connectors")
+
+
+def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
+    def route(method: str, path: str, handle: Callable[[Inbound, web.Request], None]) -> web.RouteDef:
+        async def handler(request: web.Request) -> web.Response:
+            handle(await link.authenticate(request), request)
+            return web.Response(status=HTTPStatus.ACCEPTED if method in ("GET", "POST") else HTTPStatus.OK)
+
+        return web.route(method, link.settings.path_prefix + path, handler)
+
+    def note_transfer(callback: Inbound, request: web.Request) -> None:
+        """A switch also tells the payee's provider when it aborts a transfer."""
+        link.deliver(callback, request)
+        result = callback.result(TransferResult)
+        is_aborted = callback.error is not None or (result is not None and result.transfer_state == "ABORTED")
+        if is_aborted and callback.source == link.settings.partner_fsp_id and RELAYED not in request.headers:
+            link.start(payee.check_abort(request.match_info["id"]))
+
+    def note_registration(callback: Inbound, request: web.Request) -> None:
+        results = [] if callback.error else callback.required(RegistrationResult).party_list
+        errors = [callback.error] if callback.error else [one.error_information for one in results]
+        refusals = [str(error) for error in errors if error]
+        _log.log(
+            logging.WARNING if refusals else logging.INFO, "%s: the request %s registered %d numbers; errors: %r",
+            callback.source, request.match_info["id"], len(errors) - len(refusals), sorted(set(refusals))[:5],
+        )  # fmt: skip
+
+    callbacks = {
+        f"/parties/{_NUMBER}": link.deliver,
+        f"/quotes/{_ID}": link.deliver,
+        f"/transfers/{_ID}": note_transfer,
+        f"/participants/{_ID}": note_registration,
+    }
+    return [
+        route("GET", f"/parties/{_NUMBER}", lambda one, _: link.start(payee.answer_party(one))),
+        route("GET", f"/participants/{_NUMBER}", lambda one, _: link.start(payee.answer_party(one))),
+        route("POST", "/quotes", lambda one, _: link.start(payee.answer_quote(one.source, one.required(QuoteRequest)))),
+        route("GET", f"/quotes/{_ID}", lambda one, _: link.start(payee.answer_quote_query(one))),
+        route(
+            "POST", "/transfers", lambda one, _: link.start(payee.answer_transfer(one.source, one.required(Transfer)))
+        ),
+        route("GET", f"/transfers/{_ID}", lambda one, _: link.start(payee.answer_transfer_query(one))),
+        route("PATCH", f"/transfers/{_ID}", note_transfer),
+        *(route("PUT", path + end, handle) for path, handle in callbacks.items() for end in ("", "/error")),
+    ]

@@ -1,0 +1,236 @@
+"""Exchanges FSPIOP messages with one partner: signs, authenticates, and pairs each request with its callback.
+
+FSPIOP answers a request with an empty 202, and later with a PUT to the resource or to its `/error`. Every message goes
+to the configured URL, and never to an address from a message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Collection, Coroutine, Mapping
+from dataclasses import dataclass
+from email.utils import formatdate, parsedate_to_datetime
+from typing import Any, TypeVar
+
+import msgspec
+from aiohttp import web
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
+from yarl import URL
+
+from connectors.fspiop import jws
+from connectors.fspiop.messages import Code, Error, ErrorInformation, Message, encode
+from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request, read_json
+from kibubu_client.errors import KibubuError
+
+TASKS_MAX = 2_000  # requests that have got their 202 and not yet their callback
+CALLBACK_PAUSES_S = (0.5, 1.0, 2.0, 4.0)  # before each further attempt to deliver a callback
+STOP_S_MAX = 10.0
+RELAYED = "Kibubu-Relayed"
+_RELAYED_HEADERS = ("Content-Type", "Date", "FSPIOP-Source", "FSPIOP-Destination", "FSPIOP-Signature")
+_log = logging.getLogger("kibubu.connectors")
+Shape = TypeVar("Shape", bound=Message)
+
+
+@dataclass(frozen=True, slots=True)
+class LinkSettings:
+    url: URL
+    fsp_id: str  # ours
+    signing_key: RSAPrivateKey
+    partner_fsp_id: str  # of the switch or the provider at `url`
+    public_keys: Mapping[str, RSAPublicKey]  # of everybody whose messages are accepted
+    other_connectors: tuple[URL, ...] = ()
+    verifies_signatures: bool = True
+    path_prefix: str = ""  # of our own routes; a signature does not cover it
+
+
+@dataclass(frozen=True, slots=True)
+class Inbound:
+    """An authenticated request or callback."""
+
+    source: str
+    path: str
+    body: bytes
+    date_ns: int  # when the source says that it signed the message; 0 if it has not signed a date
+
+    @property
+    def error(self) -> ErrorInformation | None:
+        found = read_json(self.body, Error) if self.path.endswith("/error") else None
+        return found.error_information if found else None
+
+    def result(self, shape: type[Shape]) -> Shape | None:
+        return None if self.path.endswith("/error") else read_json(self.body, shape)
+
+    def required(self, shape: type[Shape]) -> Shape:
+        """Return the body, or raise the HTTP answer that names the malformed field."""
+        try:
+            return msgspec.json.decode(self.body, type=shape)
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
+            raise refusal(Code.MALFORMED, str(error)) from None
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Waiter:
+    path: str
+    sources: Collection[str]
+    ignored_code: str
+    callback: asyncio.Future[Inbound]
+
+
+def refusal(code: Code, description: str, status: type[web.HTTPError] = web.HTTPBadRequest) -> web.HTTPError:
+    return status(text=encode(Error.of(code, description)).decode(), content_type="application/json")
+
+
+def error_in(answer: Answer) -> ErrorInformation | None:
+    found = read_json(answer.body, Error)
+    return found.error_information if found else None
+
+
+def described(answer: Answer) -> str:
+    return f"HTTP {answer.status}: {error_in(answer) or 'no error code'}"
+
+
+class Link:
+    def __init__(self, http: ProviderHttp, settings: LinkSettings, clock_ns: Callable[[], int] = time.time_ns) -> None:
+        self.http, self.settings, self.clock_ns = http, settings, clock_ns
+        self.tasks: set[asyncio.Task[None]] = set()
+        self._waiters: dict[str, list[Waiter]] = {}
+
+    def request(
+        self, method: str, path: str, destination: str, message: Message | None = None, *, date_ns: int = 0
+    ) -> Request:
+        """Return a request to the partner, which is signed if it has a body. `destination` may be empty."""
+        date = formatdate((date_ns or self.clock_ns()) // 10**9, usegmt=True)
+        media_type = f"application/vnd.interoperability.{path.split('/')[1]}+json"
+        headers = {"Content-Type": f"{media_type};version=1.1", "Date": date, "FSPIOP-Source": self.settings.fsp_id}
+        if method != "PUT":
+            headers["Accept"] = f"{media_type};version=1.1"
+        if destination:
+            headers["FSPIOP-Destination"] = destination
+        body = None if message is None else encode(message)
+        if body is not None:
+            protected = jws.Protected(jws.ALGORITHM, method, path, self.settings.fsp_id, destination, date)
+            signature = jws.sign(self.settings.signing_key, protected, body)
+            headers |= {"FSPIOP-HTTP-Method": method, "FSPIOP-URI": path, "FSPIOP-Signature": signature}
+        return Request(method, self.settings.url / path[1:], headers, body)
+
+    async def authenticate(self, request: web.Request) -> Inbound:
+        """Return the message, or raise its HTTP refusal. A GET has no signature, and relies on the listener's TLS."""
+        headers, body = request.headers, await request.read()
+        source, path = headers.get("FSPIOP-Source", ""), request.path.removeprefix(self.settings.path_prefix)
+        if source not in self.settings.public_keys:
+            raise refusal(Code.INVALID_SIGNATURE, "FSPIOP-Source must be a provider whose key is configured")
+        if headers.get("FSPIOP-Destination", "") not in ("", self.settings.fsp_id):
+            raise refusal(Code.INVALID, f"FSPIOP-Destination must be {self.settings.fsp_id}")
+        accepted = headers.get("Accept", "").replace(" ", "")
+        if request.method != "PUT" and "version=" in accepted and "version=1" not in accepted:
+            raise refusal(Code.UNACCEPTABLE_VERSION, "Accept must allow version 1", web.HTTPNotAcceptable)
+        if request.method == "GET" or not self.settings.verifies_signatures:
+            return Inbound(source, path, body, 0)
+        signed = jws.verify(self.settings.public_keys[source], headers.get("FSPIOP-Signature", ""), body)
+        if signed is None:
+            raise refusal(Code.INVALID_SIGNATURE, "FSPIOP-Signature must be the source's RS256 signature of the body")
+        is_for_us = signed.destination in ("", self.settings.fsp_id)
+        if (signed.method, signed.uri, signed.source) != (request.method, path, source) or not is_for_us:
+            raise refusal(
+                Code.INVALID_SIGNATURE, "The signed method, URI, source and destination must be the request's"
+            )
+        return Inbound(source, path, body, _date_ns_of(signed.date))
+
+    # --- our requests -------------------------------------------------------------------------------------------------
+
+    def expect(self, path: str, sources: Collection[str], ignored_code: str = "") -> Waiter:
+        """Start to wait for a callback from one of the sources. It may arrive before the request's own answer."""
+        waiter = Waiter(path, sources, ignored_code, asyncio.get_running_loop().create_future())
+        self._waiters.setdefault(path, []).append(waiter)
+        return waiter
+
+    def forget(self, waiter: Waiter) -> None:
+        self._waiters[waiter.path].remove(waiter)
+        if not self._waiters[waiter.path]:
+            del self._waiters[waiter.path]
+
+    async def send(self, request: Request) -> None:
+        """Make a request that moves no money. Raises a ProviderError unless it is accepted."""
+        answer = await self.http.call(request)
+        if not answer.is_success:
+            raise ProviderError(f"{request.url.origin()} answered {described(answer)}")
+
+    async def ask(self, request: Request, path: str, sources: Collection[str]) -> Inbound:
+        """Make a request that moves no money, and return its callback. The caller limits the time."""
+        waiter = self.expect(path, sources)
+        try:
+            await self.send(request)
+            return await waiter.callback
+        finally:
+            self.forget(waiter)
+
+    def deliver(self, callback: Inbound, request: web.Request) -> None:
+        """Pass a callback to the requests that wait for it, or else to the other connectors."""
+        code = error.error_code if (error := callback.error) else None
+        waiters = [
+            one
+            for one in self._waiters.get(callback.path.removesuffix("/error"), ())
+            if callback.source in one.sources and code != one.ignored_code and not one.callback.done()
+        ]
+        for waiter in waiters:
+            waiter.callback.set_result(callback)
+        if not waiters and RELAYED not in request.headers:
+            headers = {name: request.headers[name] for name in _RELAYED_HEADERS if name in request.headers}
+            for url in self.settings.other_connectors:
+                self.start(self.send(Request("PUT", url / callback.path[1:], headers | {RELAYED: "1"}, callback.body)))
+
+    # --- the partner's requests ---------------------------------------------------------------------------------------
+
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run the work in the background, or raise HTTP 503 if there is too much of it."""
+        if len(self.tasks) >= TASKS_MAX:
+            work.close()
+            raise refusal(Code.UNAVAILABLE, "Too many requests are in progress", web.HTTPServiceUnavailable)
+        task = asyncio.create_task(work)
+        self.tasks.add(task)
+        task.add_done_callback(self._finish)
+
+    def _finish(self, task: asyncio.Task[None]) -> None:
+        self.tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()):
+            unexpected = None if isinstance(error, ProviderError | KibubuError) else error
+            _log.warning(
+                "%s: a callback was not sent: %r", self.settings.partner_fsp_id, str(error), exc_info=unexpected
+            )
+
+    async def call_back(self, path: str, destination: str, message: Message, *, date_ns: int = 0) -> None:
+        """Deliver a result or an error, in several attempts if necessary. Raises a ProviderError."""
+        path += "/error" if isinstance(message, Error) else ""
+        request = self.request("PUT", path, destination, message, date_ns=date_ns)
+        for pause_s in (0.0, *CALLBACK_PAUSES_S):
+            await asyncio.sleep(pause_s)
+            try:
+                answer = await self.http.call(request)
+            except ProviderError as error:
+                problem = str(error)
+                continue
+            if answer.is_success:
+                return
+            problem = described(answer)
+            if answer.status < 500:
+                break
+        shown = "a party" if "/MSISDN/" in path else path  # Logs contain no phone numbers.
+        raise ProviderError(f"the result for {shown} was not delivered: {problem}")
+
+    async def close(self) -> None:
+        """Give the callbacks in progress time to leave, because a switch aborts a transfer that gets no result."""
+        if self.tasks:
+            await asyncio.wait(self.tasks, timeout=STOP_S_MAX)
+        for task in self.tasks:
+            task.cancel()
+        await asyncio.gather(*self.tasks, return_exceptions=True)
+
+
+def _date_ns_of(text: str) -> int:
+    try:
+        date = parsedate_to_datetime(text)
+        return int(date.timestamp()) * 10**9 if date.tzinfo else 0
+    except (ValueError, OverflowError):
+        return 0

@@ -1,0 +1,225 @@
+"""Defines the FSPIOP messages and their amounts, times and error codes. Fields that Kibubu does not use are skipped."""
+
+from __future__ import annotations
+
+import base64
+import re
+from datetime import UTC, datetime, timedelta
+from enum import StrEnum
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta, Struct
+
+from kibubu_client.currencies import CURRENCIES
+
+UUID_PATTERN = "[0-9a-f]{8}-[0-9a-f]{4}-[1-5][0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}"
+FSP_ID_PATTERN = "[A-Za-z0-9][A-Za-z0-9._-]{0,31}"
+TEXT_LENGTH_MAX = 128  # of a name, a note or an error's description
+AMOUNT_MINOR_MAX = 10**15
+_AMOUNT = re.compile(r"(0|[1-9][0-9]{0,17})(?:\.([0-9]{0,3}[1-9]))?")
+_TIME = re.compile(r"[1-9]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-][01]\d:[0-5]\d)", re.ASCII)
+_BASE64URL = re.compile(r"[A-Za-z0-9_-]*={0,2}")
+_EPOCH, _MILLISECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
+
+Uuid = Annotated[str, Meta(pattern=rf"\A{UUID_PATTERN}\Z")]
+FspId = Annotated[str, Meta(min_length=1, max_length=32)]
+Text = Annotated[str, Meta(max_length=TEXT_LENGTH_MAX)]
+Hash = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9_-]{43}\Z")]  # a condition or a fulfilment
+Packet = Annotated[str, Meta(min_length=1, max_length=32_768)]
+
+# Mojaloop's programs check a signature after serialising the body again, so it must be compact and have sorted keys.
+encode = msgspec.json.Encoder(order="sorted").encode
+
+
+class Code(StrEnum):
+    UNAVAILABLE = "2003"
+    UNACCEPTABLE_VERSION = "3001"
+    INVALID = "3100"
+    MALFORMED = "3101"
+    MISSING_ELEMENT = "3102"
+    INVALID_SIGNATURE = "3105"
+    MODIFIED_REQUEST = "3106"
+    ID_NOT_FOUND = "3200"
+    PARTY_NOT_FOUND = "3204"
+    QUOTE_NOT_FOUND = "3205"
+    TRANSFER_NOT_FOUND = "3208"
+    QUOTE_EXPIRED = "3302"
+    TRANSFER_EXPIRED = "3303"
+    PAYER_FSP_LACKS_LIQUIDITY = "4001"
+    UNSUPPORTED_TYPE = "5102"
+    REJECTED = "5105"
+    UNSUPPORTED_CURRENCY = "5106"
+    PAYEE_LIMIT = "5200"
+    PAYEE_BLOCKED = "5400"
+
+
+class Message(Struct, frozen=True, rename="camel", omit_defaults=True):
+    pass
+
+
+class Money(Message, frozen=True):
+    amount: Text
+    currency: Text
+
+    @classmethod
+    def of(cls, amount_minor: int, currency: str) -> Money:
+        """Return the amount as FSPIOP writes it, which is without trailing zeros."""
+        text = CURRENCIES[currency].plain(amount_minor).replace(",", "")
+        return cls(text.rstrip("0").rstrip(".") if "." in text else text, currency)
+
+    def minor_in(self, currency: str) -> int | None:
+        """Return the minor units, or None if the amount is malformed, too precise, too large or in another currency."""
+        found = _AMOUNT.fullmatch(self.amount)
+        if found is None or currency != self.currency or currency not in CURRENCIES:
+            return None
+        decimals, exponent = found[2] or "", CURRENCIES[currency].exponent
+        amount_minor = int(found[1] + decimals.ljust(exponent, "0"))
+        return amount_minor if len(decimals) <= exponent and amount_minor <= AMOUNT_MINOR_MAX else None
+
+
+class PartyId(Message, frozen=True):
+    party_id_type: Text
+    party_identifier: Text
+    party_sub_id_or_type: Text | None = None
+    fsp_id: FspId | None = None
+
+
+class ComplexName(Message, frozen=True):
+    first_name: Text | None = None
+    middle_name: Text | None = None
+    last_name: Text | None = None
+
+
+class PersonalInfo(Message, frozen=True):
+    complex_name: ComplexName | None = None
+
+
+class Party(Message, frozen=True):
+    party_id_info: PartyId
+    name: Text | None = None
+    personal_info: PersonalInfo | None = None
+
+    @property
+    def full_name(self) -> str:
+        parts = (self.personal_info and self.personal_info.complex_name) or ComplexName()
+        return " ".join(filter(None, (parts.first_name, parts.middle_name, parts.last_name))) or self.name or ""
+
+
+class PartyResult(Message, frozen=True):
+    party: Party
+
+
+class TransactionType(Message, frozen=True):
+    scenario: Text
+    initiator: Text
+    initiator_type: Text
+
+
+class QuoteRequest(Message, frozen=True):
+    quote_id: Uuid
+    transaction_id: Uuid
+    payee: Party
+    payer: Party
+    amount_type: Literal["SEND", "RECEIVE"]
+    amount: Money
+    transaction_type: TransactionType
+    fees: Money | None = None
+    note: Text | None = None
+    expiration: Text | None = None
+
+
+class Quote(Message, frozen=True):
+    transfer_amount: Money
+    expiration: Text
+    ilp_packet: Packet
+    condition: Hash
+    payee_receive_amount: Money | None = None
+    payee_fsp_fee: Money | None = None
+    payee_fsp_commission: Money | None = None
+
+
+class Transaction(Message, frozen=True):
+    """The terms of a quote, as the payee's provider writes them into the ILP packet."""
+
+    transaction_id: Uuid
+    quote_id: Uuid
+    payee: Party
+    payer: Party
+    amount: Money
+    transaction_type: TransactionType
+    expiration: Text
+    note: Text | None = None
+
+
+class Transfer(Message, frozen=True):
+    transfer_id: Uuid
+    payee_fsp: FspId
+    payer_fsp: FspId
+    amount: Money
+    ilp_packet: Packet
+    condition: Hash
+    expiration: Text
+
+
+class TransferResult(Message, frozen=True):
+    transfer_state: Literal["RECEIVED", "RESERVED", "COMMITTED", "ABORTED"]
+    fulfilment: Hash | None = None
+    completed_timestamp: Text | None = None
+
+
+class ErrorInformation(Message, frozen=True):
+    error_code: Annotated[str, Meta(pattern=r"\A[1-9][0-9]{3}\Z")]
+    error_description: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.error_code} {self.error_description[:TEXT_LENGTH_MAX]}"
+
+
+class Error(Message, frozen=True):
+    error_information: ErrorInformation
+
+    @classmethod
+    def of(cls, code: Code, description: str) -> Error:
+        return cls(ErrorInformation(code.value, description[:TEXT_LENGTH_MAX]))
+
+
+class Participant(Message, frozen=True):
+    fsp_id: FspId
+
+
+class Registration(Message, frozen=True):
+    request_id: Uuid
+    party_list: tuple[PartyId, ...]
+    currency: Text
+
+
+class Registered(Message, frozen=True):
+    party_id: PartyId
+    error_information: ErrorInformation | None = None
+
+
+class RegistrationResult(Message, frozen=True):
+    party_list: tuple[Registered, ...]
+
+
+def time_text(time_ns: int) -> str:
+    return (_EPOCH + time_ns // 10**6 * _MILLISECOND).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def time_ns_of(text: str) -> int | None:
+    """Return an FSPIOP time, which has exactly three decimals, or None if it is malformed."""
+    try:
+        return (datetime.fromisoformat(text) - _EPOCH) // _MILLISECOND * 10**6 if _TIME.fullmatch(text) else None
+    except ValueError:
+        return None
+
+
+def base64url(content: bytes) -> str:
+    return base64.urlsafe_b64encode(content).decode().rstrip("=")
+
+
+def from_base64url(text: str) -> bytes | None:
+    """Return the bytes of base64url text with or without padding, or None if it is malformed."""
+    digits = text.rstrip("=")
+    return base64.urlsafe_b64decode(digits + "==") if _BASE64URL.fullmatch(text) and len(digits) % 4 != 1 else None

@@ -1,0 +1,227 @@
+"""Answers another provider's requests: party look-ups, quotes, transfers and status queries.
+
+Every result of a transfer comes from the ledger, which records a credit or a refusal once for each transfer ID. While
+the ledger's result is unknown, no callback is sent, so an error is never given for a transfer that may be credited.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import hmac
+import logging
+import uuid
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec.structs import replace
+
+from connectors.fspiop import ilp
+from connectors.fspiop.link import Inbound, Link
+from connectors.fspiop.messages import (
+    TEXT_LENGTH_MAX,
+    Code,
+    Error,
+    Message,
+    Money,
+    Participant,
+    Party,
+    PartyId,
+    PartyResult,
+    Quote,
+    QuoteRequest,
+    Registration,
+    Transaction,
+    Transfer,
+    TransferResult,
+    base64url,
+    encode,
+    from_base64url,
+    time_ns_of,
+    time_text,
+)
+from connectors.provider_http import ProviderError
+from kibubu_client.errors import KibubuError
+
+QUOTE_NS = 300 * 10**9  # how long a quote is valid
+CALLBACK_NS = 5 * 10**9  # A transfer is credited only if its result has this long to reach the partner.
+LEDGER_PAUSES_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0)  # before each further attempt to get the ledger's result
+_DIGEST_BYTES = 32
+_NO_SEAL = bytes(ilp.SEAL_BYTES)
+_SCENARIOS = ("TRANSFER", "PAYMENT", "REFUND")
+_ERRORS = {  # by the ledger's status
+    "payee_not_found": Error.of(Code.PARTY_NOT_FOUND, "There is no such customer"),
+    "payee_closed": Error.of(Code.PARTY_NOT_FOUND, "There is no such customer"),
+    "payee_frozen": Error.of(Code.PAYEE_BLOCKED, "The payee cannot receive money"),
+    "currency_differs": Error.of(Code.UNSUPPORTED_CURRENCY, "The payee cannot receive this currency"),
+    "payee_balance_limit_exceeded": Error.of(Code.PAYEE_LIMIT, "The amount exceeds a limit of the payee"),
+    "insufficient_funds": Error.of(Code.PAYER_FSP_LACKS_LIQUIDITY, "The payer's provider has not prefunded the amount"),
+}
+_REJECTED = Error.of(Code.REJECTED, "The payee's provider has rejected the transaction")
+_NOT_QUOTED = Error.of(Code.QUOTE_NOT_FOUND, "The packet, condition, amount and providers must be those of a quote")
+_EXPIRED = Error.of(Code.TRANSFER_EXPIRED, "The transfer or its quote has expired, or expires within 5 seconds")
+_MODIFIED = Error.of(Code.MODIFIED_REQUEST, "This transfer ID was used with other content")
+_log = logging.getLogger("kibubu.connectors")
+
+
+class Books(Protocol):
+    """The calls of `LeaderLink` that receive money."""
+
+    async def find_customer(self, msisdn: str, currency: str = "") -> pb.FindCustomerResponse: ...
+
+    async def receive(self, incoming: pb.Incoming) -> pb.Received: ...
+
+    async def get_received(self, reference: str) -> pb.Received: ...
+
+
+class Payee:
+    def __init__(self, link: Link, books: Books, convert: Callable[[int, str], Money] = Money.of) -> None:
+        """`convert` returns what the payee gets for an amount and its currency."""
+        self._link, self._fsp_id, self._books, self._convert = link, link.settings.fsp_id, books, convert
+        key = link.settings.signing_key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+        # One key may serve several partners, and a quote is valid only through the partner that got it.
+        self._secret = hmac.digest(key, f"ILP {self._fsp_id} {link.settings.partner_fsp_id}".encode(), "sha256")
+
+    async def register(self, msisdns: Sequence[str], currency: str) -> str:
+        """Ask the switch to route these numbers to us, and return the request's ID. Raises a ProviderError."""
+        parties = tuple(PartyId("MSISDN", msisdn, fsp_id=self._fsp_id) for msisdn in msisdns)
+        message = Registration(str(uuid.uuid4()), parties, currency)
+        await self._link.send(self._link.request("POST", "/participants", self._link.settings.partner_fsp_id, message))
+        return message.request_id
+
+    async def answer_party(self, request: Inbound) -> None:
+        """Answer GET /parties with the customer's name, and GET /participants with our FSP ID."""
+        msisdn = request.path.rpartition("/")[2]
+        customer = await self._books.find_customer(msisdn)
+        answer: Message
+        if customer.status_name != "ok":
+            answer = _ERRORS.get(customer.status_name, _REJECTED)
+        elif request.path.startswith("/participants"):
+            answer = Participant(self._fsp_id)
+        else:
+            name = customer.name[:TEXT_LENGTH_MAX] or None
+            answer = PartyResult(Party(PartyId("MSISDN", msisdn, fsp_id=self._fsp_id), name))
+        await self._link.call_back(request.path, request.source, answer)
+
+    async def answer_quote(self, source: str, request: QuoteRequest) -> None:
+        await self._link.call_back(f"/quotes/{request.quote_id}", source, await self._quote(source, request))
+
+    async def answer_quote_query(self, request: Inbound) -> None:
+        error = Error.of(Code.QUOTE_NOT_FOUND, "Quotes are not stored; request a new one")
+        await self._link.call_back(request.path, request.source, error)
+
+    async def _quote(self, source: str, request: QuoteRequest) -> Quote | Error:
+        payee, currency = request.payee.party_id_info, request.amount.currency
+        if payee.party_id_type != "MSISDN" or payee.party_sub_id_or_type or payee.fsp_id not in (None, self._fsp_id):
+            return Error.of(Code.PARTY_NOT_FOUND, f"payee must be an MSISDN at {self._fsp_id}")
+        if request.payer.party_id_info.fsp_id not in (None, source):
+            return Error.of(Code.INVALID, "The payer's fspId must be the FSPIOP-Source")
+        if request.transaction_type.scenario not in _SCENARIOS:
+            return Error.of(Code.UNSUPPORTED_TYPE, f"scenario must be one of {', '.join(_SCENARIOS)}")
+        if Money("0", currency).minor_in(currency) is None:
+            return _ERRORS["currency_differs"]
+        # A fee that the payer's provider discloses is part of a SEND amount, and stays with that provider.
+        fee_minor = request.fees.minor_in(currency) if request.fees and request.amount_type == "SEND" else 0
+        amount_minor = (request.amount.minor_in(currency) or 0) - (fee_minor or 0)
+        if fee_minor is None or amount_minor <= 0:
+            return Error.of(Code.INVALID, "amount must exceed the fees, with the currency's decimals and no trailing 0")
+        customer = await self._books.find_customer(payee.party_identifier, currency)
+        if customer.status_name != "ok":
+            return _ERRORS.get(customer.status_name, _REJECTED)
+        payer = replace(request.payer, party_id_info=replace(request.payer.party_id_info, fsp_id=source))
+        terms = Transaction(
+            request.transaction_id, request.quote_id, request.payee, payer, Money.of(amount_minor, currency),
+            request.transaction_type, time_text(self._link.clock_ns() + QUOTE_NS), request.note,
+        )  # fmt: skip
+        digits = "".join(filter(str.isdecimal, payee.party_identifier))
+        packet = ilp.pack(amount_minor, f"g.{self._fsp_id}.msisdn.{digits}", terms)
+        condition = ilp.condition_of(ilp.fulfilment_of(ilp.seal_of(self._secret, packet)))
+        return Quote(
+            terms.amount, terms.expiration, base64url(packet), condition, self._convert(amount_minor, currency)
+        )
+
+    async def answer_transfer(self, source: str, transfer: Transfer) -> None:
+        incoming = self._incoming_of(source, transfer)
+        received = await self._record(incoming)
+        answer: Message
+        # The seal changes with the signing key, so only the hash of the request tells whether a repeat differs.
+        if received.digest[ilp.SEAL_BYTES :] != incoming.digest[ilp.SEAL_BYTES :]:
+            answer = _MODIFIED
+        elif received.result == pb.INCOMING_RESULT_CREDITED:
+            answer = _committed(received)
+        elif received.digest.startswith(_NO_SEAL):
+            answer = _NOT_QUOTED
+        else:
+            answer = _EXPIRED if "expired" in received.status_name else _ERRORS.get(received.status_name, _REJECTED)
+        await self._link.call_back(f"/transfers/{transfer.transfer_id}", source, answer)
+
+    def _incoming_of(self, source: str, transfer: Transfer) -> pb.Incoming:
+        """Return the credit that our own quote describes, or else one that the ledger will record as refused."""
+        packet, currency = from_base64url(transfer.ilp_packet) or b"", transfer.amount.currency
+        seal, amount_minor = ilp.seal_of(self._secret, packet), transfer.amount.minor_in(currency)
+        content = hashlib.sha256(encode((source, transfer))).digest()[: _DIGEST_BYTES - ilp.SEAL_BYTES]
+        is_ours = hmac.compare_digest(ilp.condition_of(ilp.fulfilment_of(seal)), transfer.condition)
+        quoted_minor, terms = (is_ours and ilp.unpack(packet)) or (0, None)
+        if (
+            terms is None
+            or (quoted_minor, terms.amount.currency) != (amount_minor, currency)
+            or (terms.payer.party_id_info.fsp_id, transfer.payer_fsp, transfer.payee_fsp)
+            != (source, source, self._fsp_id)
+        ):
+            return pb.Incoming(
+                reference=transfer.transfer_id, amount_minor=amount_minor or 1, currency=currency, payee="unknown",
+                may_refuse=True, digest=_NO_SEAL + content, expire_time_ns=1,
+            )  # fmt: skip
+        expiry_ns = min(time_ns_of(terms.expiration) or 0, (time_ns_of(transfer.expiration) or 0) - CALLBACK_NS)
+        return pb.Incoming(
+            reference=transfer.transfer_id, amount_minor=quoted_minor, currency=terms.amount.currency,
+            payee=terms.payee.party_id_info.party_identifier, payer_name=terms.payer.full_name,
+            payer_account=terms.payer.party_id_info.party_identifier, may_refuse=True, digest=seal + content,
+            expire_time_ns=max(expiry_ns, 1),  # 0 would mean that it never expires.
+        )  # fmt: skip
+
+    async def _record(self, incoming: pb.Incoming) -> pb.Received:
+        """Return the permanent result of the first transfer with this ID. Raises a ProviderError if there is none."""
+        problem = "the leader did not answer"
+        for pause_s in (0.0, *LEDGER_PAUSES_S):
+            await asyncio.sleep(pause_s)
+            with contextlib.suppress(KibubuError):
+                received = await self._books.receive(incoming)
+                problem = received.detail or problem
+                if received.result in (pb.INCOMING_RESULT_DIFFERS, pb.INCOMING_RESULT_INVALID):
+                    received = await self._books.get_received(incoming.reference)
+                if received.result in (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_REFUSED):
+                    return received
+                if received.result != pb.INCOMING_RESULT_TRY_AGAIN:
+                    break
+        raise ProviderError(f"the transfer {incoming.reference} has no result: {problem}")
+
+    async def answer_transfer_query(self, request: Inbound) -> None:
+        # The payer's provider may refund if the date of "not found" is after the expiry, so take the date first.
+        asked_ns = self._link.clock_ns()
+        received = await self._books.get_received(request.path.rpartition("/")[2])
+        answer: Message = TransferResult("RECEIVED")
+        if received.result == pb.INCOMING_RESULT_UNSPECIFIED:
+            answer = Error.of(Code.TRANSFER_NOT_FOUND, "There is no such transfer")
+        elif received.result == pb.INCOMING_RESULT_CREDITED:
+            answer = _committed(received)
+        elif received.result == pb.INCOMING_RESULT_REFUSED:
+            answer = TransferResult("ABORTED", completed_timestamp=time_text(received.receive_time_ns))
+        await self._link.call_back(request.path, request.source, answer, date_ns=asked_ns)
+
+    async def check_abort(self, transfer_id: str) -> None:
+        """Log an error if the switch has aborted a transfer that we credited, because our result came too late."""
+        received = await self._books.get_received(transfer_id)
+        if received.result == pb.INCOMING_RESULT_CREDITED:
+            _log.error(
+                "%s has aborted the transfer %s, which was credited with the receipt %s; reconcile it with the partner",
+                self._link.settings.partner_fsp_id, transfer_id, received.receipt,
+            )  # fmt: skip
+
+
+def _committed(received: pb.Received) -> TransferResult:
+    fulfilment = ilp.fulfilment_of(received.digest[: ilp.SEAL_BYTES])
+    return TransferResult("COMMITTED", fulfilment, time_text(received.receive_time_ns))
