@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
 import sys
 
 from sqlalchemy.exc import SQLAlchemyError
@@ -20,7 +19,7 @@ def main() -> int:
     config, registry = begin("review", "python -m console", __doc__, load_config, lambda config: source_of(config.tls))
     try:
         parts = AppState(config, registry)
-    except (OSError, sqlite3.Error, SQLAlchemyError) as error:
+    except (OSError, SQLAlchemyError) as error:
         refuse("review", error)
     sys.setswitchinterval(0.001)  # while the index catches up, a page waits this long for the GIL many times
     http.serve(application(parts), config.http_address, connections_max=CONNECTIONS_MAX, request_s=REQUEST_S)

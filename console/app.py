@@ -85,8 +85,9 @@ def application(parts: AppState, *, follows: bool = True) -> Starlette:
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
         leader = LeaderCaller(config.file.nodes, config.tls)
         tasks = [asyncio.create_task(parts.calibration.run(leader))] if follows else []
-        if follows and config.file.data_dir is not None:
-            tasks.append(asyncio.create_task(Follower(parts.index, leader).run()))
+        if follows and parts.index.exists:
+            follower = Follower(parts.index, leader, retention_months=config.file.database.retention_months)
+            tasks.append(asyncio.create_task(follower.run()))
         try:
             yield
         finally:

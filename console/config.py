@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta
 
+from console.database.engine import Postgres
 from kibubu_client import TlsFiles
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
@@ -60,6 +61,18 @@ class Sso(Table, frozen=True, forbid_unknown_fields=True):
     ] = ()
 
 
+class DatabaseSettings(Table, frozen=True, forbid_unknown_fields=True):
+    url: Annotated[
+        str, "The PostgreSQL database, as postgresql://user@host/name. Without it, SQLite files in `data_dir` are used."
+    ] = ""
+    password_file: Annotated[OptionalPath, "The file with the password of the database user."] = None
+    retention_months: Annotated[
+        int,
+        between(0, 1_200),
+        "How many whole months of payments the search index keeps before the current month. 0 keeps all.",
+    ] = 0
+
+
 class ConsoleFile(Table, frozen=True):
     nodes: Nodes
     analysts_file: Annotated[
@@ -68,7 +81,9 @@ class ConsoleFile(Table, frozen=True):
     listen: ConsoleListen
     tls: TlsPaths
     people_file: Annotated[OptionalPath, "All other users. `kibubu console invite` writes this file."] = None
-    data_dir: Annotated[OptionalPath, "The folder for the console's databases. Required with `people_file`."] = None
+    data_dir: Annotated[
+        OptionalPath, "The folder for the SQLite files. `people_file` requires it or `database.url`."
+    ] = None
     currency: Annotated[
         str, one_of(CURRENCIES), "The default currency, which also sets the country for phone numbers and days."
     ] = "KES"
@@ -78,6 +93,7 @@ class ConsoleFile(Table, frozen=True):
     host_names: Annotated[
         tuple[str, ...], Meta(title="a list of strings"), "The host names by which browsers reach the proxy."
     ] = ()
+    database: DatabaseSettings = DatabaseSettings()
     watch: Watch = Watch()
     restart: Restart = Restart()
     sso: Sso = Sso()
@@ -93,6 +109,7 @@ class ConsoleConfig:
     tls: TlsFiles
     host_names: tuple[str, ...]  # the accepted Host headers: the listen address and the proxy's names
     sso_secret: str
+    place: Path | Postgres | None  # of the records and the search index
 
 
 def load_config(path: Path) -> ConsoleConfig:
@@ -104,7 +121,7 @@ def load_config(path: Path) -> ConsoleConfig:
                 "listen.http: must be a loopback address, or behind_tls = true with a TLS proxy before it: passwords "
                 "and cookies must not cross a network in the clear"
             )
-        if file.people_file is not None and file.data_dir is None:
+        if file.people_file is not None and file.data_dir is None and not file.database.url:
             raise ConfigError("data_dir: missing, and people_file needs it")
         own_names = [f"{host}:{port}", *([] if file.behind_tls else [f"localhost:{port}"])]  # passkeys need a host name
         return ConsoleConfig(
@@ -114,7 +131,24 @@ def load_config(path: Path) -> ConsoleConfig:
             tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
             host_names=(*own_names, *file.host_names),
             sso_secret=_sso_secret(file.sso),
+            place=_postgres(file.database) or file.data_dir,
         )
+
+
+def _postgres(database: DatabaseSettings) -> Postgres | None:
+    if not database.url:
+        if database.password_file is not None:
+            raise ConfigError("database.url: missing, and database.password_file needs it")
+        return None
+    import psycopg  # slow to import, and not needed with SQLite
+
+    try:
+        is_valid = bool(psycopg.conninfo.conninfo_to_dict(database.url))
+    except psycopg.Error:
+        is_valid = False
+    if not is_valid or not database.url.startswith(("postgresql://", "postgres://")):
+        raise ConfigError("database.url: must be a URL such as postgresql://user@host/name")  # it may hold a password
+    return Postgres(database.url, secret_in(database.password_file, "database.password_file").decode(errors="replace"))
 
 
 def _sso_secret(sso: Sso) -> str:

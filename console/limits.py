@@ -23,6 +23,7 @@ ROWS_SHOWN_MAX = 25
 LONG_LIST_MAX = 100
 PAGE_ROWS = 50  # in one page of a list
 INDEX_READ_S_MAX = 2.0  # for one query of the search index
+INDEX_LEASE_S = 8.0  # if the console that follows the feed writes nothing for this long, another takes over
 INDEX_FRESH_S = 10.0  # if the index is further behind, pages that use it show a warning
 REPORT_DAYS_MAX = 366
 SHEET_ROWS_MAX, PDF_ROWS_MAX = 100_000, 2_000

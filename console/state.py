@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
@@ -13,7 +14,7 @@ from console.access.login_throttle import LoginThrottle
 from console.access.logins import Logins
 from console.access.roster import Roster
 from console.config import ConsoleConfig
-from console.index.file import IndexFile
+from console.index.search_index import SearchIndex
 from console.jobs import Jobs
 from console.monitoring.calibration import CalibrationWatch
 from console.monitoring.meters import Meters
@@ -24,12 +25,11 @@ class AppState:
     def __init__(
         self, config: ConsoleConfig, registry: CollectorRegistry, time_ns: Callable[[], int] = time.time_ns
     ) -> None:
-        """Open the database and the search index. Raises OSError and sqlite3.Error."""
-        folder = config.file.data_dir
-        if folder is not None:
-            folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        """Open the database and the search index. Raises OSError and SQLAlchemyError."""
+        if isinstance(config.place, Path):
+            config.place.mkdir(parents=True, exist_ok=True, mode=0o700)
         self.config, self.time_ns = config, time_ns
-        self.records, self.index = Records(folder), IndexFile(folder)
+        self.records, self.index = Records(config.place), SearchIndex(config.place)
         self.roster, self.logins = Roster(config), Logins()
         self.factors, self.tries = Factors(self.records, time_ns), LoginThrottle()
         self.audit_log, self.jobs = AuditLog(self.records, time_ns), Jobs()

@@ -1,28 +1,33 @@
 """Measures the console's searches and pages with a country-sized index: `python -m cluster.bench.console FOLDER`.
 
-The index is generated with SQL, with a few common names and amounts and one paybill that receives a tenth of all
-payments. It is kept in FOLDER for the next run. The ledger is a real cluster; with --whole-ledger it has as many
-accounts as the index, and a transfer for each payment. Each figure is the application's full response time, without a
-network. The run first measures how fast a new index imports real payments from the feed.
+The index is generated (see console_index.py), and kept in FOLDER for the next run. The run measures the index's intake
+and its queries. It then starts a real cluster, and measures how fast a new index imports real payments from the feed,
+and the full response time of pages, without a network. With --whole-ledger, the cluster has as many accounts as the
+index, and a transfer for each payment.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
-import sqlite3
 import statistics
 import time
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import httpx2
 import msgspec
+import psutil
+import psycopg
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SEND_MONEY, MakePaymentRequest, Payment
 from prometheus_client import CollectorRegistry
 
+from cluster.bench import postgresql
 from cluster.bench.accounts import make_customers, run_with_client
+from cluster.bench.console_index import BUSY, fill, measure_intake, measure_queries
 from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.harness.packed_transfers import IdSource
 from cluster.harness.temporary_cluster import temporary_cluster
@@ -30,62 +35,34 @@ from cluster.operations import console_users, fraud_mode
 from cluster.setup.demo import DEMO_PIN
 from console.app import application
 from console.config import Watch, load_config
-from console.index.file import FORMAT, INDEXES, OFFSET_BITS, TABLES, IndexFile
+from console.database.engine import Postgres
 from console.index.follower import Follower
+from console.index.search_index import SearchIndex
 from console.state import AppState
 from kibubu_admin.calls import operator_caller
 from kibubu_admin.ids import new_id
 from kibubu_admin.layout import REVIEW, Layout
 from kibubu_admin.nodes import processes
 from kibubu_client import Client
-from kibubu_client.country_clock import HOME
 from kibubu_client.leader import LeaderCaller
 
-_DAYS, _DAY_NS, _REPEATS = 100, 86_400 * 10**9, 9
+_REPEATS = 9
+_POSTGRESQL_SETTINGS = (
+    "shared_buffers=4GB", "effective_cache_size=12GB", "maintenance_work_mem=1GB", "work_mem=32MB", "max_wal_size=8GB",
+    "checkpoint_timeout=15min", "random_page_cost=1.1",
+)  # fmt: skip
+_GENERATING_SETTINGS = ("fsync=off", "wal_level=minimal", "max_wal_senders=0", "autovacuum=off")
 _FOLLOWED, _PAYERS = 100_000, 2_000
-_BUSY = 10  # the demo's till
-_FIRST = (
-    "Wanjiku Otieno Achieng Kamau Njeri Mwangi Akinyi Kipchoge Amina Juma Wambui Odhiambo Chebet Mutua Baraka Zawadi"
-)
-_SYLLABLES = "ka ki ku ma mi mu na nyo wa we ri ro to che mbo nge"
 _SEARCHES = (
     "0712000001", "123456", "wanjiku", "wan", "wanjiku kakimu", "kakim", "nobody here", "500", "500 yesterday",
     "1,234.00 yesterday", "0712000001 500", "wanjiku 500 yesterday", "123456 777.77 yesterday", "123456 777.77",
 )  # fmt: skip
 _PAGES = {
-    "care": ("/accounts/7", f"/accounts/{_BUSY}", "/approvals"),
+    "care": ("/accounts/7", f"/accounts/{BUSY}", "/approvals"),
     "finance": ("/books", "/revenue", "/trust", "/float"),
     "operations": ("/nodes", "/bulk"),
     "business": ("/business/today", "/business/pay"),
 }
-
-
-def make_index(path: Path, accounts: int, payments: int) -> None:
-    def pick(words: str, number: str) -> str:
-        return f"rtrim(substr('{''.join(f'{word:10}' for word in words.split())}', 1 + 10 * (({number}) % 16), 10))"
-
-    def up_to(count: int) -> str:
-        return f"WITH RECURSIVE counted(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM counted WHERE n < {count})"
-
-    now_ns, anybody = time.time_ns(), f"abs(random()) % {accounts} + 1"
-    family = " || ".join(pick(_SYLLABLES, f"n / {16**place}") for place in (1, 2, 3))
-    step_ns = _DAYS * _DAY_NS // payments
-    with closing(sqlite3.connect(partial := path.with_suffix(".partial"))) as db:
-        db.executescript(f"""
-            PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -2000000; {TABLES}
-            INSERT INTO ledgers VALUES (404);
-            {up_to(accounts)} INSERT INTO accounts
-                SELECT n, 404, 1, {pick(_FIRST, "n")} || ' ' || {family}, 254700000000 + n FROM counted;
-            INSERT INTO names (rowid, name) SELECT number, lower(name) FROM accounts;
-            {up_to(payments)} INSERT INTO payments SELECT
-                n << {OFFSET_BITS}, randomblob(16), {now_ns} - ({payments} - n) * {step_ns}, 404, 1, {anybody},
-                iif(n % 10, {anybody}, {_BUSY}), iif(n % 7, (abs(random()) % 5000 + 1) * 100, 50000), 1, 0,
-                'U' || substr(hex(randomblob(5)), 2), '', NULL, NULL, NULL, NULL FROM counted;
-            {up_to(_DAYS * 12)} INSERT INTO revenue
-                SELECT 404, {HOME.day_number(now_ns)} - n / 12, 1 + n % 12, 40000, 9e9, 9e7, 1e7, 2e6 FROM counted;
-            {INDEXES} PRAGMA user_version = {FORMAT};
-        """)
-    partial.replace(path)
 
 
 async def _pay(client: Client, phones: list[str]) -> None:
@@ -98,26 +75,26 @@ async def _pay(client: Client, phones: list[str]) -> None:
         await asyncio.gather(*(client.pay(MakePaymentRequest(payment=one, pin=DEMO_PIN)) for one in payments))
 
 
-async def _measure_following(layout: Layout) -> None:
-    config, index = load_config(layout.config_file(REVIEW)), IndexFile(layout.home)
+async def _measure_following(layout: Layout, place: Path | Postgres) -> None:
+    config, index = load_config(layout.config_file(REVIEW)), SearchIndex(place)
     leader, began_ns = LeaderCaller(config.file.nodes, config.tls), time.time_ns()
     following = asyncio.create_task(Follower(index, leader).run())
     while index.as_of_ns < began_ns:
-        await asyncio.sleep(0.02)
+        await asyncio.sleep(0.1)
     took_s = (time.time_ns() - began_ns) / 1e9
     following.cancel()
     await asyncio.gather(following, leader.close(), return_exceptions=True)
     with index.reading() as db:
-        (count,) = db.execute("SELECT count(*) FROM payments").fetchone()
+        count = db.exec_driver_sql("SELECT count(*) FROM payments").scalar_one()
     index.close()
     print(f"a new index imported {count:,} payments: {count / took_s:,.0f} a second")
 
 
-async def _measure(layout: Layout, folder: Path) -> None:
+async def _measure(layout: Layout, place: Path | Postgres) -> None:
     config = load_config(layout.config_file(REVIEW))
     watch = Watch(metrics=tuple(layout.metrics_address(node) for node in layout.node_ids))
     parts = AppState(
-        replace(config, file=msgspec.structs.replace(config.file, data_dir=folder, watch=watch)), CollectorRegistry()
+        replace(config, file=msgspec.structs.replace(config.file, watch=watch), place=place), CollectorRegistry()
     )
     transport, password = httpx2.ASGITransport(application(parts, follows=False)), console_users.demo_logins(layout)[1]
     print(f"{'':40}{'first':>8}{'median':>8}{'slowest':>8}  ms")
@@ -136,22 +113,36 @@ async def _measure(layout: Layout, folder: Path) -> None:
     parts.close()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m cluster.bench.console", description=__doc__)
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("--accounts", type=int, default=10_000_000)
-    parser.add_argument("--payments", type=int, default=50_000_000)
-    parser.add_argument(
-        "--whole-ledger", action="store_true", help="fill the ledger too; needs 15 GB of memory by default"
-    )
-    given = parser.parse_args()
-    folder = given.folder.absolute() / f"{given.accounts}-{given.payments}"
-    folder.mkdir(parents=True, exist_ok=True)
-    if not (folder / "index.sqlite").exists():
-        (folder / "index.partial").unlink(missing_ok=True)
-        make_index(folder / "index.sqlite", given.accounts, given.payments)
-    size_gb = (folder / "index.sqlite").stat().st_size / 1e9
-    print(f"{given.accounts:,} accounts, {given.payments:,} payments: {size_gb:.1f} GB")
+def _cpu_s(server: psutil.Process) -> float:
+    used_s = sum(server.cpu_times()[:4])  # includes the children that have ended
+    for child in server.children():
+        with suppress(psutil.NoSuchProcess):
+            used_s += sum(child.cpu_times()[:2])
+    return float(used_s)
+
+
+@contextmanager
+def _place(
+    folder: Path, is_postgresql: bool, settings: Sequence[str] = ()
+) -> Iterator[tuple[Path | Postgres, Callable[[], float]]]:
+    """Yield the place of the index, and a function that returns the CPU time of its server."""
+    if not is_postgresql:
+        yield folder, lambda: 0.0
+        return
+    with postgresql.single_server(folder / "postgresql", (*_POSTGRESQL_SETTINGS, *settings), print) as server:
+        yield Postgres(postgresql.socket_url(folder / "postgresql")), lambda: _cpu_s(server.process)
+
+
+def _empty_place(place: Path | Postgres, folder: Path, layout: Layout) -> Path | Postgres:
+    if not isinstance(place, Postgres):
+        return layout.home
+    with psycopg.connect(place.url, autocommit=True) as connection:
+        connection.execute("DROP DATABASE IF EXISTS followed")
+        connection.execute("CREATE DATABASE followed")
+    return Postgres(postgresql.socket_url(folder / "postgresql", "followed"))
+
+
+def _measure_with_cluster(given: argparse.Namespace, folder: Path, place: Path | Postgres) -> None:
     with (
         temporary_cluster(Layout(home=folder, port_base=0), "console", print) as layout,
         operator_caller(layout) as caller,
@@ -161,13 +152,50 @@ def main() -> None:
         fraud_mode.change(caller, fraud_mode.WATCH, "bench")
         phones = make_customers(caller, _PAYERS)
         run_with_client(layout, lambda client: _pay(client, phones))
-        asyncio.run(_measure_following(layout))
+        asyncio.run(_measure_following(layout, _empty_place(place, folder, layout)))
         if given.whole_ledger:
             ids = IdSource()
             made = run_with_client(layout, lambda client: make_wallets(client, given.accounts, ids, print))
             transfers = given.payments - given.accounts  # Funding each account took one transfer.
             run_with_client(layout, lambda client: store_transfers(client, made, transfers, ids, print))
-        asyncio.run(_measure(layout, folder))
+        asyncio.run(_measure(layout, place))
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    parser = argparse.ArgumentParser(prog="python -m cluster.bench.console", description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--accounts", type=int, default=10_000_000)
+    parser.add_argument("--payments", type=int, default=50_000_000)
+    parser.add_argument("--intake", type=int, default=500_000, help="how many more payments the index takes in")
+    parser.add_argument("--postgresql", action="store_true", help="start PostgreSQL in FOLDER, instead of using SQLite")
+    parser.add_argument("--index-only", action="store_true", help="start no cluster, and measure no pages")
+    parser.add_argument(
+        "--whole-ledger", action="store_true", help="fill the ledger too; needs 15 GB of memory by default"
+    )
+    given = parser.parse_args(arguments)
+    folder = given.folder.absolute() / f"{given.accounts}-{given.payments}"
+    folder.mkdir(parents=True, exist_ok=True)
+    with _place(folder, given.postgresql, _GENERATING_SETTINGS) as (place, _), closing(SearchIndex(place)) as index:
+        _take_over(index)
+        if not index.as_of_ns:
+            fill(index, given.accounts, given.payments, partial(print, flush=True))
+        index.release_lease()
+    size_gb = sum(path.stat().st_size for path in folder.rglob("*") if "pg_wal" not in path.parts) / 1e9
+    print(f"{given.accounts:,} accounts, {given.payments:,} payments: {size_gb:.1f} GB")
+    with _place(folder, given.postgresql) as (place, server_cpu_s):
+        with closing(SearchIndex(place)) as index:
+            _take_over(index)
+            for line in measure_queries(index, given.accounts):
+                print(line, flush=True)
+            if given.intake:
+                print(measure_intake(index, given.accounts, given.intake, server_cpu_s), flush=True)
+        if not given.index_only:
+            _measure_with_cluster(given, folder, place)
+
+
+def _take_over(index: SearchIndex) -> None:
+    while not index.take_lease():
+        time.sleep(0.5)
 
 
 if __name__ == "__main__":

@@ -12,10 +12,11 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote
 
 import psutil
 import psycopg
@@ -38,6 +39,7 @@ _COMMAND_TIMEOUT_S = 120.0
 _READY_TIMEOUT_S = 60.0
 _STOP_GRACE_S = 20.0
 _POLL_S = 0.1
+_SOCKET_PORT = 5_432  # Only part of the socket's file name.
 _SETTINGS = """
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
@@ -201,23 +203,46 @@ def running(folder: Path, accounts: int, acks: int, say: Say) -> Iterator[Peer]:
         servers.down()
 
 
+@contextmanager
+def single_server(folder: Path, settings: Sequence[str], say: Say) -> Iterator[DatabaseServer]:
+    """Run one server that listens only on a socket in `folder`, and keep its data there. Raises PeerError."""
+    servers = _Servers(folder, programs(say), unprivileged_user())
+    try:
+        yield servers.single(settings)
+    finally:
+        servers.stop()
+
+
+def socket_url(folder: Path, database: str = DATABASE) -> str:
+    """Return the URL of a database of `single_server`."""
+    return f"postgresql://{SUPERUSER}@/{database}?host={quote(str(folder))}"
+
+
 class _Servers:
     def __init__(self, folder: Path, bin_folder: Path, user: str | None) -> None:
         self._folder = folder
         self._bin = bin_folder
         self._user = user
         self._started: list[DatabaseServer] = []
-        self._port_base = free_port_base()
 
-    def up(self, accounts: int, acks: int) -> Peer:
+    def _create(self, *options: str) -> None:
         self._folder.mkdir(parents=True, mode=0o700)
         if self._user is not None:
             shutil.chown(self._folder, self._user)
         data = str(self._folder / "primary")
-        self._run("initdb", "-D", data, "-U", SUPERUSER, "-A", "trust", "-E", "UTF8", "--locale=C")
+        self._run("initdb", "-D", data, "-U", SUPERUSER, "-A", "trust", "-E", "UTF8", "--locale=C", *options)
+
+    def single(self, settings: Sequence[str]) -> DatabaseServer:
+        if not self._folder.exists():
+            self._create("--no-sync")
+        options = [f"--{one}" for one in ("listen_addresses=", f"unix_socket_directories={self._folder}", *settings)]
+        return self._start("primary", _SOCKET_PORT, *options, conninfo=socket_url(self._folder))
+
+    def up(self, accounts: int, acks: int) -> Peer:
+        self._create()
         with (self._folder / "primary" / "postgresql.conf").open("a", encoding="utf-8") as file:
             file.write(_SETTINGS)
-        primary = self._start("primary", self._port_base)
+        primary = self._start("primary", free_port_base())
         standbys = tuple(self._add_standby(name, primary.port, at) for at, name in enumerate(STANDBYS, start=1))
         with psycopg.connect(_conninfo(primary.port), autocommit=True) as connection:
             names = ", ".join(STANDBYS)
@@ -236,7 +261,7 @@ class _Servers:
     def _add_standby(self, name: str, primary_port: int, at: int) -> DatabaseServer:
         source = f"{_conninfo(primary_port)} application_name={name}"
         self._run("pg_basebackup", "-D", str(self._folder / name), "-d", source, "-R", "-X", "stream", "-c", "fast")
-        return self._start(name, self._port_base + at)
+        return self._start(name, primary_port + at)
 
     def _run(self, program: str, *arguments: str) -> None:
         command = [str(self._bin / program), *arguments]
@@ -256,22 +281,26 @@ class _Servers:
     def _groups(self) -> list[int] | None:
         return [] if self._user is not None else None
 
-    def _start(self, name: str, port: int) -> DatabaseServer:
+    def _start(self, name: str, port: int, *options: str, conninfo: str = "") -> DatabaseServer:
         log_file = self._folder / f"{name}.log"
         with log_file.open("ab") as log:
             child = subprocess.Popen(
-                [str(self._bin / "postgres"), "-D", str(self._folder / name), "-p", str(port)],
+                [str(self._bin / "postgres"), "-D", str(self._folder / name), "-p", str(port), *options],
                 cwd=self._folder, user=self._user, extra_groups=self._groups(), stdin=subprocess.DEVNULL, stdout=log,
                 stderr=subprocess.STDOUT, start_new_session=True,
             )  # fmt: skip
         server = DatabaseServer(name, port, psutil.Process(child.pid))
         child.returncode = 0  # It is monitored and stopped through psutil.
         self._started.append(server)
-        _wait(lambda: _answers(server, log_file), f"{name} answers")
+        _wait(lambda: _answers(server, conninfo or _conninfo(port), log_file), f"{name} answers")
         return server
 
     def down(self) -> None:
-        """Shut the servers down, standbys first, kill any that do not exit, and delete their data."""
+        self.stop()
+        shutil.rmtree(self._folder, ignore_errors=True)
+
+    def stop(self) -> None:
+        """Shut the servers down, standbys first, and kill any that do not exit."""
         for server in reversed(self._started):
             try:
                 server.process.send_signal(signal.SIGINT)
@@ -280,18 +309,17 @@ class _Servers:
             if not wait_ended(server.process, _STOP_GRACE_S):
                 kill_group(server.process)
                 wait_ended(server.process, _STOP_GRACE_S)
-        shutil.rmtree(self._folder, ignore_errors=True)
 
 
 def _conninfo(port: int) -> str:
     return f"host={LOOPBACK} port={port} user={SUPERUSER} dbname={DATABASE}"
 
 
-def _answers(server: DatabaseServer, log_file: Path) -> bool:
+def _answers(server: DatabaseServer, conninfo: str, log_file: Path) -> bool:
     if wait_ended(server.process, 0):
         raise PeerError(f"{server.name} ended:\n{log_tail(log_file)}")
     try:
-        psycopg.connect(_conninfo(server.port), connect_timeout=2).close()
+        psycopg.connect(conninfo, connect_timeout=2).close()
     except psycopg.OperationalError:
         return False
     return True

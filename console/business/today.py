@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
-
 from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_REVERSE, KeyAccount
@@ -36,7 +34,7 @@ _CSV_STATES: dict[int, str] = {  # Programs read these values, so they do not fo
 class Line:
     """A payment from this account's side."""
 
-    def __init__(self, row: sqlite3.Row, account: KeyAccount) -> None:
+    def __init__(self, row: queries.Row, account: KeyAccount) -> None:
         self.row, is_in = row, row["payee"] == account.account_number
         side = "payer" if is_in else "payee"
         self.name, self.number = row[f"{side}_name"] or "", shortened(row[f"{side}_handle"] or "", account.currency)

@@ -6,7 +6,6 @@ The facts come from the ledger, the search index, the SMS outboxes and the callb
 from __future__ import annotations
 
 import json
-import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -21,7 +20,7 @@ from starlette.responses import Response
 from console.care.timeline import Facts, SmsRecord, state_of, steps_of
 from console.errors import RefusedError, not_found
 from console.index import queries
-from console.index.file import place_of, position_and_offset
+from console.index.tables import place_of, position_and_offset
 from console.index.writer import PAID, RETURNS
 from console.languages import N_, catalogue
 from console.limits import DELIVERY_PAGES_MAX
@@ -82,7 +81,7 @@ def _facts(ctx: RequestContext) -> Facts:
     return Facts(found, payer, found.outcome.payee_name or payment.payee, events, later, copies)
 
 
-def _places(events: Sequence[sqlite3.Row]) -> list[int]:
+def _places(events: Sequence[queries.Row]) -> list[int]:
     return [place for row in events for place in (row["place"], row["end_place"]) if place]
 
 

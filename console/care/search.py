@@ -6,13 +6,13 @@ the search index. A single result redirects to its page.
 
 from __future__ import annotations
 
-import sqlite3
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
+from sqlalchemy import Connection
 from starlette.responses import Response
 
 from console.care.query import Query, read_query
@@ -118,7 +118,7 @@ def _accounts_by_number(ctx: RequestContext, query: Query) -> list[dict[str, Any
     return list(rows.values())
 
 
-def _found(db: sqlite3.Connection, query: Query, accounts: list[Any], currency: Currency) -> SearchResults:
+def _found(db: Connection, query: Query, accounts: list[Any], currency: Currency) -> SearchResults:
     is_only_a_code = len(query.numbers) == 1 and any(one["handle"] == query.numbers[0] for one in accounts)
     names_somebody = bool(query.phones or query.account_number or query.words or accounts)
     if query.words and not (query.phones or query.account_number):

@@ -36,6 +36,16 @@ class Postgres:
     password: str = field(default="", repr=False)
 
 
+def is_postgres(db: sa.Connection) -> bool:
+    return db.dialect.name == "postgresql"
+
+
+def now_ms(db: sa.Connection) -> sa.ColumnElement[int]:
+    """Return an expression for the database's time, on which all consoles agree whatever their own clocks say."""
+    seconds = "extract(epoch FROM clock_timestamp())" if is_postgres(db) else "(julianday('now') - 2440587.5) * 86400"
+    return sa.cast(sa.literal_column(f"{seconds} * 1000"), sa.BigInteger)
+
+
 class _Current(threading.local):
     db: sa.Connection | None = None
     is_writing = False
@@ -57,6 +67,7 @@ class Database:
             "pool_size": CONNECTIONS_KEPT,
             "max_overflow": CONNECTIONS_MAX - CONNECTIONS_KEPT,
             "pool_timeout": WAIT_S,
+            "pool_use_lifo": True,  # the connection that was used last has the warmest cache
         }
         if isinstance(place, Postgres):
             url, connect = "postgresql+psycopg://", partial(_connect_postgres, place, schema)
@@ -66,6 +77,11 @@ class Database:
             if place is None:
                 pool = {"poolclass": sa.StaticPool}
         self.engine = sa.create_engine(url, creator=connect, hide_parameters=True, **pool)
+
+    @property
+    def is_in_transaction(self) -> bool:
+        """Whether this thread has an open transaction or snapshot."""
+        return self._current.db is not None
 
     @contextmanager
     def transaction(self, lock: str = "") -> Iterator[sa.Connection]:
@@ -108,11 +124,23 @@ class Database:
 
     def _take(self, db: sa.Connection, lock: str) -> None:
         if lock and self.is_postgres:
-            key = int.from_bytes(hashlib.blake2b(lock.encode(), digest_size=8).digest(), signed=True)
-            db.execute(sa.select(sa.func.pg_advisory_xact_lock(sa.literal(key, sa.BigInteger))))
+            db.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_key_of(lock)})")
+
+    def disconnect_holder(self, lock: str) -> None:
+        """End the PostgreSQL session that holds a lock, which rolls its transaction back."""
+        with self.transaction() as db:
+            db.exec_driver_sql(f"""
+                SELECT pg_terminate_backend(pid) FROM pg_locks
+                WHERE locktype = 'advisory' AND granted AND classid::bigint << 32 | objid::bigint = {_key_of(lock)}
+                AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+            """)
 
     def close(self) -> None:
         self.engine.dispose()
+
+
+def _key_of(lock: str) -> int:
+    return int.from_bytes(hashlib.blake2b(lock.encode(), digest_size=7).digest())
 
 
 def _connect_sqlite(path: Path | None, pragmas: Sequence[str]) -> sqlite3.Connection:

@@ -8,12 +8,12 @@ result is deterministic, which lets the checker verify it.
 from __future__ import annotations
 
 import hashlib
-import sqlite3
 from dataclasses import dataclass
 from datetime import date
 
 import numpy as np
 import numpy.typing as npt
+import sqlalchemy as sa
 import tomli_w
 
 from console.errors import RefusedError
@@ -22,13 +22,13 @@ from console.languages import N_
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
 from kibubu_client.currencies import Currency
 
-_BALANCE_DAYS = """
-SELECT account, sum(balance_minor * (min(coalesce(until, :end), :end) - max(day, :first))) AS weight FROM (
-    SELECT account, day, balance_minor, lead(day) OVER (PARTITION BY account ORDER BY day) AS until
+_BALANCE_DAYS = sa.text("""
+SELECT account, CAST(sum(balance_minor * (until - CASE WHEN day > :first THEN day ELSE :first END)) AS BIGINT) FROM (
+    SELECT account, day, balance_minor, coalesce(lead(day) OVER (PARTITION BY account ORDER BY day), :end) AS until
     FROM balances WHERE day < :end
-) JOIN accounts ON number = account
-WHERE ledger = :ledger AND balance_minor > 0 AND coalesce(until, :end) > :first GROUP BY account ORDER BY account
-"""
+) spans JOIN accounts ON number = account
+WHERE ledger = :ledger AND balance_minor > 0 AND until > :first GROUP BY account ORDER BY account
+""").execution_options(yield_per=10_000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class Shares:
         return found
 
 
-def shares_of(db: sqlite3.Connection, terms: Terms) -> Shares:
+def shares_of(db: sa.Connection, terms: Terms) -> Shares:
     days = {"first": (terms.first_day - EPOCH).days, "end": (terms.last_day - EPOCH).days + 1}
     found = db.execute(_BALANCE_DAYS, days | {"ledger": terms.currency.number})
     rows = np.fromiter((value for row in found for value in row), "<i8").reshape(-1, 2)

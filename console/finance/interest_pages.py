@@ -20,7 +20,7 @@ from console.errors import RefusedError, not_found
 from console.finance.interest import Shares, Terms, shares_of
 from console.finance.prices import propose_document
 from console.index import queries
-from console.index.file import IndexFile
+from console.index.search_index import SearchIndex
 from console.jobs import Job
 from console.languages import N_
 from console.limits import REPORT_DAYS_MAX, ROWS_SHOWN_MAX
@@ -51,7 +51,7 @@ class Check:
         return self.job.result is not None and tomllib.loads(self.job.result.document()) == tomllib.loads(self.claimed)
 
 
-def _calculated(index: IndexFile, terms: Terms) -> Shares:
+def _calculated(index: SearchIndex, terms: Terms) -> Shares:
     if index.as_of_ns < terms.currency.clock.end_ns(terms.last_day):
         as_of = time_text(index.as_of_ns, terms.currency.letters)
         raise RefusedError(

@@ -1,23 +1,26 @@
 """This module keeps the search index up to date.
 
-The feed has no events for new accounts or names, so it looks those up by account number.
+The feed has no events for new accounts or names, so it looks those up by account number. Every console runs a
+follower, and all but the one with the index's lease stand by.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import sqlite3
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 import grpc
+import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from sqlalchemy.exc import SQLAlchemyError
 
-from console.index import writer
-from console.index.file import IndexFile, is_damage
+from console.index import partitions, tables, writer
+from console.index.search_index import LeaseLostError, SearchIndex, is_damage
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
@@ -28,14 +31,21 @@ LOOK_EVERY_S = 1.0  # how often to look for new accounts
 _NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
 _REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
 _MARKS_MAX = 60
+PAGES_AT_ONCE_MAX = 16  # pages that are read ahead, and written in one transaction
+_PRUNE_EVERY_S = 600.0
 _log = logging.getLogger("kibubu.console")
 
 
 class Follower:
-    def __init__(self, index: IndexFile, leader: LeaderCaller, time_ns: Callable[[], int] = time.time_ns) -> None:
+    def __init__(
+        self, index: SearchIndex, leader: LeaderCaller, time_ns: Callable[[], int] = time.time_ns, *,
+        retention_months: int = 0,
+    ) -> None:  # fmt: skip
         self._index, self._leader, self._time_ns = index, leader, time_ns
-        self._accounts = self._reread = 0
-        self._looked_s = 0.0
+        self._retention_months = retention_months
+        self._accounts = self._reread = self._as_of_ns = 0
+        self._place = (0, 0)  # the cursor as this follower last saw it
+        self._looked_s = self._prune_at_s = 0.0
         # the leader's log position, and when it was read
         self._marks: deque[tuple[int, int]] = deque(maxlen=_MARKS_MAX)
         self._trouble = ""  # the last error that was logged
@@ -43,61 +53,108 @@ class Follower:
     async def run(self) -> None:
         """Follow the feed until cancelled. After a failure, start at the next node, which may run a newer release."""
         turn = 0
-        while True:
-            try:
-                if self._index.needs_rebuild:
-                    await asyncio.to_thread(self._index.rebuild)
-                await self._follow(turn)
-            except AheadOfLogError as error:
-                _log.warning("rebuilding the search index: %s", error)
-                self._index.needs_rebuild = True
-                await asyncio.sleep(LOOK_EVERY_S)
-            except Exception as error:  # nobody awaits this task, so it would otherwise end silently
-                if (trouble := f"{type(error).__name__}: {error}") != self._trouble:
-                    is_foreseen = isinstance(error, KibubuError | grpc.RpcError | sqlite3.Error | OSError)
-                    _log.warning("the search index cannot be updated: %s", trouble, exc_info=not is_foreseen)
-                self._index.needs_rebuild |= is_damage(error)
-                self._trouble, turn = trouble, turn + 1
-                await asyncio.sleep(RETRY_S)
+        try:
+            while True:
+                try:
+                    await self._follow_or_stand_by(turn)
+                except LeaseLostError:
+                    _log.warning("another console has taken over the search index")
+                except Exception as error:  # nobody awaits this task, so it would otherwise end silently
+                    if (trouble := f"{type(error).__name__}: {error}") != self._trouble:
+                        is_foreseen = isinstance(error, KibubuError | grpc.RpcError | SQLAlchemyError | OSError)
+                        _log.warning("the search index cannot be updated: %s", trouble, exc_info=not is_foreseen)
+                    self._index.is_damaged |= is_damage(error)
+                    self._trouble, turn = trouble, turn + 1
+                    await asyncio.sleep(RETRY_S)
+        finally:
+            with suppress(SQLAlchemyError):
+                await asyncio.to_thread(self._index.release_lease)
+
+    async def _follow_or_stand_by(self, turn: int) -> None:
+        if self._index.is_damaged:
+            await asyncio.to_thread(self._index.rebuild)
+        if not await asyncio.to_thread(self._index.take_lease):
+            await asyncio.sleep(LOOK_EVERY_S)
+            return
+        try:
+            await self._follow(turn)
+        except AheadOfLogError as error:
+            _log.warning("rebuilding the search index: %s", error)
+            await asyncio.to_thread(self._index.rebuild)
+            await asyncio.sleep(LOOK_EVERY_S)
 
     async def _follow(self, turn: int) -> None:
-        with self._index.writing() as db:
-            place = db.execute("SELECT position, offset FROM cursor").fetchone()
-            (self._accounts,) = db.execute("SELECT coalesce(max(number), 0) FROM accounts").fetchone()
+        """Write pages until the index must be rebuilt. The next pages are read while the previous ones are written."""
+        position, offset = await asyncio.to_thread(self._resume)
         self._marks.clear()
         self._looked_s = 0.0
-        feed = Feed(self._leader.channels, *place, notices=True, first_node=turn, brief=True, spares_leader=True)
-        pages = aiter(feed)
+        channels = self._leader.channels
+        feed = Feed(channels, position, offset, notices=True, first_node=turn, brief=True, spares_leader=True)
+        ahead: asyncio.Queue[feed_pb2.FollowResponse | Exception] = asyncio.Queue(PAGES_AT_ONCE_MAX)
+        reader = asyncio.create_task(_read(feed, ahead))
         try:
-            while not self._index.needs_rebuild:
-                await self._take(await anext(pages))
+            needs_rebuild = False
+            while not (needs_rebuild or self._index.is_damaged):
+                read = [await ahead.get(), *(ahead.get_nowait() for _ in range(ahead.qsize()))]
+                if isinstance(read[-1], Exception):
+                    raise read[-1]
+                needs_rebuild = await self._take([page for page in read if not isinstance(page, Exception)])
         finally:
-            await pages.aclose()  # type: ignore[attr-defined]
+            reader.cancel()
+            await asyncio.gather(reader, return_exceptions=True)
 
-    async def _take(self, page: feed_pb2.FollowResponse) -> None:
-        numbers = writer.accounts_in(page.events)
+    def _resume(self) -> tuple[int, int]:
+        """Rebuild the index if somebody has asked for that, and return where the feed continues."""
+        with self._index.writing() as db:
+            needs_rebuild = db.scalar(sa.select(tables.cursor.c.needs_rebuild))
+        if needs_rebuild:
+            self._index.rebuild()
+        with self._index.writing() as db:
+            cursor = db.execute(tables.cursor.select()).one()
+            self._accounts = db.scalar(sa.select(sa.func.max(tables.accounts.c.number))) or 0
+        self._as_of_ns, self._place = cursor.as_of_ns, (cursor.position, cursor.offset)
+        return self._place
+
+    async def _take(self, pages: Sequence[feed_pb2.FollowResponse]) -> bool:
+        """Write the pages, and return whether somebody has asked for a rebuild."""
+        numbers = await asyncio.to_thread(writer.accounts_in, (event for page in pages for event in page.events))
         if max(numbers, default=0) > self._accounts or time.monotonic() >= self._looked_s + LOOK_EVERY_S:
             await self._look_at_accounts()
-        await asyncio.to_thread(self._write_page, page, sorted(numbers), self._as_of_ns(page))
+        as_of_ns = max(map(self._complete_until_ns, pages))
+        needs_rebuild = await asyncio.to_thread(self._write_pages, pages, numbers, as_of_ns)
         self._trouble = ""
+        if self._retention_months and time.monotonic() >= self._prune_at_s:
+            await asyncio.to_thread(self._prune)
+        return needs_rebuild
 
-    def _as_of_ns(self, page: feed_pb2.FollowResponse) -> int:
-        """Return the time up to which the index is complete.
+    def _complete_until_ns(self, page: feed_pb2.FollowResponse) -> int:
+        """Return the time up to which the index is complete once it has this page.
 
         The feed's node may be behind, so the end of its feed proves nothing without the leader's position.
         """
-        times_ns = [
-            self._index.as_of_ns,
-            *(time_ns for position, time_ns in self._marks if position < page.next_position),
-        ]
+        times_ns = [self._as_of_ns, *(time_ns for position, time_ns in self._marks if position < page.next_position)]
         if page.next_position > page.applied_position:
             times_ns.append(page.applied_timestamp_ns - 1)
         return max(times_ns + [event.timestamp_ns - 1 for event in page.events[-1:]])
 
-    def _write_page(self, page: feed_pb2.FollowResponse, numbers: list[int], as_of_ns: int) -> None:
+    def _write_pages(self, pages: Sequence[feed_pb2.FollowResponse], numbers: set[int], as_of_ns: int) -> bool:
         with self._index.writing() as db:
-            writer.take_page(db, page, numbers, as_of_ns)
-        self._index.as_of_ns = as_of_ns
+            cursor = db.execute(tables.cursor.select()).one()
+            if (cursor.position, cursor.offset) != self._place:  # another console held the lease, and released it
+                raise LeaseLostError
+            writer.take_pages(db, pages, numbers, as_of_ns)
+        self._as_of_ns, self._place = as_of_ns, (pages[-1].next_position, pages[-1].next_offset)
+        return bool(cursor.needs_rebuild)
+
+    def _prune(self) -> None:
+        """Remove the payments of months that have expired. If searches are in the way, try again later."""
+        self._prune_at_s = time.monotonic() + _PRUNE_EVERY_S
+        try:
+            with self._index.writing() as db:
+                if not partitions.remove_before(db, partitions.month_of(self._as_of_ns) - self._retention_months):
+                    self._prune_at_s = 0.0
+        except SQLAlchemyError as error:
+            _log.info("expired payments stay in the search index for now: %s", error)
 
     async def _look_at_accounts(self) -> None:
         """Look up new accounts at the leader, which knows every account that a page can name.
@@ -128,9 +185,8 @@ class Follower:
         """
         while self._accounts:
             (newest,) = await self._look_up([self._accounts])
-            with self._index.writing() as db:
-                if writer.has_account(db, newest):
-                    return
+            if await asyncio.to_thread(self._has_account, newest):
+                return
             kept = max(self._accounts - _NEW_MAX, 0)
             await asyncio.to_thread(self._forget_accounts_after, kept)
             self._accounts = kept
@@ -143,6 +199,10 @@ class Follower:
         self._marks.append((answer.as_of_position, asked_ns))
         return list(answer.accounts)
 
+    def _has_account(self, account: ledger_pb2.Account) -> bool:
+        with self._index.reading() as db:
+            return writer.has_account(db, account)
+
     def _forget_accounts_after(self, number: int) -> None:
         with self._index.writing() as db:
             writer.forget_accounts_after(db, number)
@@ -150,3 +210,15 @@ class Follower:
     def _write_accounts(self, accounts: list[ledger_pb2.Account]) -> None:
         with self._index.writing() as db:
             writer.take_accounts(db, accounts)
+
+
+async def _read(feed: Feed, ahead: asyncio.Queue[feed_pb2.FollowResponse | Exception]) -> None:
+    """Put the feed's pages into the queue, and then the error that ended it."""
+    pages = aiter(feed)
+    try:
+        while True:
+            await ahead.put(await anext(pages))
+    except Exception as error:
+        await ahead.put(error)
+    finally:
+        await pages.aclose()  # type: ignore[attr-defined]

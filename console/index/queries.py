@@ -5,133 +5,284 @@ Payments are returned newest first, with both parties' names.
 
 from __future__ import annotations
 
-import json
-import sqlite3
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import date, timedelta
+from typing import Any
 
+import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
 
-from console.index.file import place_of
-from console.limits import ROWS_SHOWN_MAX
+from console.database.columns import among, total
+from console.errors import RefusedError
+from console.index import name_search, tables
+from console.index.tables import accounts, issues, place_of
+from console.languages import N_
+from console.limits import PAGE_ROWS, ROWS_SHOWN_MAX
 
-_PREFIX_LETTERS_MIN = 3
-_NAMED = """
-SELECT p.*, a.name AS payer_name, a.handle AS payer_handle, b.name AS payee_name, b.handle AS payee_handle
-FROM ({}) p LEFT JOIN accounts a ON a.number = p.payer LEFT JOIN accounts b ON b.number = p.payee ORDER BY p.place DESC
-"""
 _ASKED_NS_MAX = 3_600 * 10**9  # between a step-up challenge and its answer
-_NEVER_NS = (1 << 63) - 1
+_INTEGER_MAX = (1 << 63) - 1
 _LATELY = 200  # how many of an account's last payments are searched
-Rows = list[sqlite3.Row]
+_POSITION = re.compile(r"([0-9]{1,19})-([0-9]{1,19})")
+_EPOCH = date(1970, 1, 1)
+_p = tables.payments.c
+_payer, _payee = accounts.alias("payer_account"), accounts.alias("payee_account")
+Row = sa.RowMapping
+Rows = list[Row]
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
     from_ns: int = 0
-    to_ns: int = _NEVER_NS
+    to_ns: int = _INTEGER_MAX
 
 
-def ledgers(db: sqlite3.Connection) -> list[int]:
-    return [row[0] for row in db.execute("SELECT ledger FROM ledgers")]
+@dataclass(frozen=True, slots=True)
+class PaymentFilter:
+    """The conditions that payments must all meet. A field's default sets no condition."""
+
+    span: Span = Span()
+    ledger: int = 0
+    kinds: Sequence[int] = ()
+    states: Sequence[int] = ()
+    status: int | None = None
+    accounts: Sequence[int] = ()  # the payer or the payee is one of them
+    amount_min_minor: int = 0
+    amount_max_minor: int = 0
+    reference: str = ""  # the whole reference, in upper or lower case
+    only_with_receipt: bool = False
 
 
-def accounts_named(db: sqlite3.Connection, words: Sequence[str], count: int = ROWS_SHOWN_MAX + 1) -> Rows:
+def _rows(db: sa.Connection, query: sa.Select[Any]) -> Rows:
+    return list(db.execute(query).mappings().all())
+
+
+# --- accounts ---------------------------------------------------------------------------------------------------------
+
+
+def ledgers(db: sa.Connection) -> list[int]:
+    return list(db.scalars(tables.ledgers.select().order_by(tables.ledgers.c.ledger)))
+
+
+def accounts_named(
+    db: sa.Connection, words: Sequence[str], count: int = ROWS_SHOWN_MAX + 1, *, before: int = 0
+) -> Rows:
     """Return the accounts whose names have all these words, newest first.
 
     If no name has them, match the words as prefixes.
     """
-    if not words:
-        return []
-    asked = """SELECT accounts.* FROM (SELECT rowid FROM names WHERE names MATCH ? ORDER BY rowid DESC LIMIT ?) found
-        JOIN accounts ON number = found.rowid ORDER BY number DESC"""
-    whole = " ".join(f'"{word}"' for word in words)
-    begun = " ".join(f'"{word}"' + "*" * (len(word) >= _PREFIX_LETTERS_MIN) for word in words)
-    return db.execute(asked, (whole, count)).fetchall() or db.execute(asked, (begun, count)).fetchall()
+    numbers = name_search.find(db, words, count, before) if words else []
+    found = accounts_numbered(db, numbers)
+    return [found[number] for number in numbers]
 
 
-def accounts_numbered(db: sqlite3.Connection, numbers: Sequence[int]) -> dict[int, sqlite3.Row]:
-    asked = "SELECT * FROM accounts WHERE number IN (SELECT value FROM json_each(?))"
-    return {row["number"]: row for row in db.execute(asked, (json.dumps(numbers),))}
+def accounts_numbered(db: sa.Connection, numbers: Sequence[int]) -> dict[int, Row]:
+    return {row["number"]: row for row in _rows(db, accounts.select().where(among(db, accounts.c.number, numbers)))}
+
+
+def accounts_of_kind(db: sa.Connection, ledger: int, kind: int, *, after: int = 0, count: int = PAGE_ROWS + 1) -> Rows:
+    wanted = accounts.c.ledger == ledger, accounts.c.kind == int(kind), accounts.c.number > after
+    return _rows(db, accounts.select().where(*wanted).order_by(accounts.c.number).limit(count))
+
+
+# --- payments ---------------------------------------------------------------------------------------------------------
+
+
+def position_of(row: Row) -> str:
+    """Return the `after` with which `payments` continues behind this row."""
+    return f"{row['time_ns']}-{row['place']}"
+
+
+def payments(db: sa.Connection, wanted: PaymentFilter, *, after: str = "", count: int = PAGE_ROWS + 1) -> Rows:
+    """Return one page of the payments that pass the filter. Raises RefusedError for a malformed `after`."""
+    conditions = _conditions(wanted) + (_behind(after) if after else [])
+    if not wanted.accounts:
+        return _named(db, _newest(*conditions).limit(count))
+    # Each side has its own index, from which the newest rows can be read in order.
+    sides = (_newest(side.in_(wanted.accounts), *conditions).limit(count) for side in (_p.payer, _p.payee))
+    found = {row["place"]: row for side in sides for row in _named(db, side)}
+    return sorted(found.values(), key=lambda row: (row["time_ns"], row["place"]), reverse=True)[:count]
+
+
+def _conditions(wanted: PaymentFilter) -> list[sa.ColumnElement[bool]]:
+    found: list[sa.ColumnElement[bool]] = []
+    low, high = (min(minor, _INTEGER_MAX) for minor in (wanted.amount_min_minor, wanted.amount_max_minor))
+    if wanted.span.from_ns > 0:
+        found.append(_p.time_ns >= min(wanted.span.from_ns, _INTEGER_MAX))
+    if wanted.span.to_ns < _INTEGER_MAX:
+        found.append(_p.time_ns < max(wanted.span.to_ns, 0))
+    if wanted.ledger:
+        found.append(_p.ledger == wanted.ledger)
+    if wanted.kinds:
+        found.append(_p.kind.in_([*map(int, wanted.kinds)]))
+    if wanted.states:
+        found.append(_p.state.in_([*map(int, wanted.states)]))
+        found += [] if feed_pb2.PAYMENT_STATE_DONE in wanted.states else [tables.IS_NOT_DONE]
+    if wanted.status is not None:
+        found.append(_p.status == int(wanted.status))
+        found += [tables.HAS_STATUS] if wanted.status else []
+    if low and low == high:
+        found.append(_p.amount_minor == low)
+    else:
+        found += [_p.amount_minor >= low] * bool(low) + [_p.amount_minor <= high] * bool(high)
+    if wanted.reference:
+        found += [_is_same_text(_p.reference, wanted.reference), tables.HAS_REFERENCE]
+    if wanted.only_with_receipt:
+        found.append(_p.receipt != "")
+    return found
+
+
+def _is_same_text(column: sa.ColumnElement[str], text: str) -> sa.ColumnElement[bool]:
+    """Compare without regard to the case of ASCII letters, which are the only ones that both databases convert."""
+    return sa.func.upper(column, type_=column.type) == text.encode().upper().decode()
+
+
+def _behind(position: str) -> list[sa.ColumnElement[bool]]:
+    found = _POSITION.fullmatch(position)
+    if found is None or max(map(int, found.groups())) > _INTEGER_MAX:
+        raise RefusedError(N_("Invalid request. Reload the page and try again."))
+    time_ns, place = map(int, found.groups())
+    return [_p.time_ns <= time_ns, (_p.time_ns < time_ns) | (_p.place < place)]
+
+
+def _newest(*conditions: sa.ColumnElement[bool]) -> sa.Select[Any]:
+    return tables.payments.select().where(*conditions).order_by(_p.time_ns.desc(), _p.place.desc())
+
+
+def _named(db: sa.Connection, query: sa.Select[Any]) -> Rows:
+    found = query.subquery()
+    names = (
+        party.c[column].label(f"{side}_{column}")
+        for side, party in (("payer", _payer), ("payee", _payee))
+        for column in ("name", "handle")
+    )
+    joined = found.outerjoin(_payer, _payer.c.number == found.c.payer).outerjoin(
+        _payee, _payee.c.number == found.c.payee
+    )
+    return _rows(
+        db, sa.select(found, *names).select_from(joined).order_by(found.c.time_ns.desc(), found.c.place.desc())
+    )
 
 
 def payments_of(
-    db: sqlite3.Connection, accounts: Sequence[int], span: Span, *, amount_minor: int = 0,
+    db: sa.Connection, accounts: Sequence[int], span: Span, *, amount_minor: int = 0,
     count: int = ROWS_SHOWN_MAX + 1, only_with_receipt: bool = False,
 ) -> Rows:  # fmt: skip
-    found: dict[int, sqlite3.Row] = {}
-    for side in ("payer", "payee"):
-        inner = f"""SELECT * FROM payments INDEXED BY by_{side} WHERE {side} = ?1 AND time_ns >= ?2 AND time_ns < ?3
-            AND ?4 IN (0, amount_minor) AND (receipt != '' OR NOT ?5) ORDER BY time_ns DESC LIMIT ?6"""
-        for account in accounts:
-            wanted = (account, span.from_ns, span.to_ns, amount_minor, only_with_receipt, count)
-            found |= {row["place"]: row for row in db.execute(_NAMED.format(inner), wanted)}
-    return [found[place] for place in sorted(found, reverse=True)[:count]]
+    wanted = PaymentFilter(
+        span, accounts=accounts, amount_min_minor=amount_minor, amount_max_minor=amount_minor,
+        only_with_receipt=only_with_receipt,
+    )  # fmt: skip
+    return payments(db, wanted, count=count) if accounts else []
 
 
-def payments_with(db: sqlite3.Connection, ledger: int, amount_minor: int, span: Span) -> Rows:
-    inner = """SELECT * FROM payments INDEXED BY by_amount WHERE amount_minor = ? AND time_ns >= ? AND time_ns < ?
-        AND ledger = ? ORDER BY time_ns DESC LIMIT ?"""
-    wanted = (amount_minor, span.from_ns, span.to_ns, ledger, ROWS_SHOWN_MAX + 1)
-    return db.execute(_NAMED.format(inner), wanted).fetchall()
+def payments_with(db: sa.Connection, ledger: int, amount_minor: int, span: Span) -> Rows:
+    wanted = PaymentFilter(span, ledger, amount_min_minor=amount_minor, amount_max_minor=amount_minor)
+    return payments(db, wanted, count=ROWS_SHOWN_MAX + 1)
 
 
-def not_made_lately(db: sqlite3.Connection, account: int, count: int = 5) -> Rows:
+def not_made_lately(db: sa.Connection, account: int, count: int = 5) -> Rows:
     """Return the account's recent refused or challenged payments, which no statement shows."""
-    inner = f"""SELECT * FROM (SELECT * FROM payments WHERE payer = ? ORDER BY time_ns DESC LIMIT {_LATELY})
-        WHERE state IN ({feed_pb2.PAYMENT_STATE_REFUSED}, {feed_pb2.PAYMENT_STATE_CHALLENGED}) LIMIT ?"""
-    return db.execute(_NAMED.format(inner), (account, count)).fetchall()
+    lately = _newest(_p.payer == account).limit(_LATELY).subquery()
+    is_not_made = lately.c.state.in_([feed_pb2.PAYMENT_STATE_REFUSED, feed_pb2.PAYMENT_STATE_CHALLENGED])
+    return _named(db, lately.select().where(is_not_made).order_by(lately.c.place.desc()).limit(count))
 
 
-def events_of(db: sqlite3.Connection, payment_id: bytes, position: int, *, was_asked: bool) -> Rows:
+def events_of(db: sa.Connection, payment_id: bytes, position: int, *, was_asked: bool) -> Rows:
     """Return the payment's rows, oldest first: its step-up challenge, if there was one, and the payment at that
     position.
     """
-    inner = "SELECT * FROM payments WHERE place >= ? AND place < ? AND id = ?"
-    rows = db.execute(_NAMED.format(inner), (place_of(position, 0), place_of(position + 1, 0), payment_id)).fetchall()
+    own = tables.payments.select().where(_p.id == payment_id)
+    rows = _named(db, own.where(_p.place >= place_of(position, 0), _p.place < place_of(position + 1, 0)))
     if rows and was_asked:
-        inner = "SELECT * FROM payments INDEXED BY by_payer WHERE payer = ? AND time_ns BETWEEN ? AND ? AND id = ?"
-        around = (rows[0]["time_ns"] - _ASKED_NS_MAX, rows[0]["time_ns"])
-        rows = db.execute(_NAMED.format(inner), (rows[0]["payer"], *around, payment_id)).fetchall()
+        payer, time_ns = rows[0]["payer"], rows[0]["time_ns"]
+        rows = _named(db, own.where(_p.payer == payer, _p.time_ns.between(time_ns - _ASKED_NS_MAX, time_ns)))
     return rows[::-1]
 
 
-def payments_about(db: sqlite3.Connection, payment_id: bytes) -> Rows:
+def payments_about(db: sa.Connection, payment_id: bytes) -> Rows:
     """Return a payment's reversals and refunds, or a voucher's redemption."""
-    inner = "SELECT * FROM payments WHERE original = ? AND receipt != '' LIMIT ?"
-    return db.execute(_NAMED.format(inner), (payment_id, ROWS_SHOWN_MAX)).fetchall()
+    about = tables.payments.select().where(_p.original == payment_id, _p.receipt != "")
+    return _named(db, about.limit(ROWS_SHOWN_MAX))
 
 
-def copies_of(db: sqlite3.Connection, places: Sequence[int]) -> Rows:
-    asked = "SELECT * FROM copies WHERE original_place IN (SELECT value FROM json_each(?))"
-    return db.execute(asked, (json.dumps(places),)).fetchall()
+def copies_of(db: sa.Connection, places: Sequence[int]) -> Rows:
+    copies = tables.copies
+    return _rows(db, copies.select().where(copies.c.original_place.in_(places)).order_by(copies.c.place))
 
 
-def revenue(db: sqlite3.Connection, ledger: int, first_day: int, last_day: int) -> Rows:
-    asked = "SELECT * FROM revenue WHERE ledger = ? AND day BETWEEN ? AND ? ORDER BY day, kind"
-    return db.execute(asked, (ledger, first_day, last_day)).fetchall()
+# --- totals -----------------------------------------------------------------------------------------------------------
 
 
-def takings(db: sqlite3.Connection, account: int, day: int) -> tuple[int, int, int]:
+def _summed(table: sa.Table, by: Sequence[str], *conditions: sa.ColumnElement[bool]) -> sa.Select[Any]:
+    """Return the query that adds up a table's columns outside its primary key."""
+    groups = [table.c[name] for name in by]
+    sums = (total(column).label(column.name) for column in table.c if not column.primary_key)
+    return sa.select(*groups, *sums).where(*conditions).group_by(*groups).order_by(*groups)
+
+
+def activity(
+    db: sa.Connection, ledger: int, first: int, last: int, *, by: Sequence[str] = ("period", "state"),
+    daily: bool = False,
+) -> Rows:  # fmt: skip
+    """Return the number and value of payments from one hour to another or, with `daily`, from one day to another."""
+    table = tables.daily if daily else tables.hourly
+    return _rows(
+        db, _summed(table, by, table.c.ledger == ledger, table.c.period.between(first, last), table.c.payments != 0)
+    )
+
+
+def postings(
+    db: sa.Connection, ledger: int, first_day: int, last_day: int, *, by: Sequence[str] = ("kind", "account", "code")
+) -> Rows:
+    """Return the debits and credits of a period, by kind of account, system account and transfer code."""
+    table = tables.postings
+    return _rows(db, _summed(table, by, table.c.ledger == ledger, table.c.day.between(first_day, last_day)))
+
+
+def commissions(
+    db: sa.Connection, ledger: int, first_day: int, last_day: int, *, after: int = 0, count: int = PAGE_ROWS + 1
+) -> Rows:
+    """Return each agent's commission in a period, less what reversals took back, in order of account number."""
+    table = tables.commissions
+    wanted = table.c.ledger == ledger, table.c.account > after, table.c.day.between(first_day, last_day)
+    sums = _summed(table, ["account"], *wanted).limit(count).subquery()
+    named = sa.select(sums, accounts.c.name, accounts.c.handle).outerjoin(accounts, accounts.c.number == sums.c.account)
+    return _rows(db, named.order_by(sums.c.account))
+
+
+def revenue(db: sa.Connection, ledger: int, first_day: int, last_day: int) -> Rows:
+    table = tables.revenue
+    wanted = table.c.ledger == ledger, table.c.day.between(first_day, last_day)
+    return _rows(db, table.select().where(*wanted).order_by(table.c.day, table.c.kind))
+
+
+def takings(db: sa.Connection, account: int, day: int) -> tuple[int, int, int]:
     """Return the number of payments received on a day, their sum, and the sum refunded."""
-    asked = "SELECT payments, in_minor, back_minor FROM takings WHERE account = ? AND day = ?"
-    payments, in_minor, back_minor = db.execute(asked, (account, day)).fetchone() or (0, 0, 0)
-    return payments, in_minor, back_minor
+    table = tables.takings
+    count, in_minor, back_minor = db.execute(_summed(table, [], table.c.account == account, table.c.day == day)).one()
+    return count, in_minor, back_minor
 
 
-def issues_lately(db: sqlite3.Connection, ledger: int) -> Rows:
-    asked = """SELECT date(day * 86400, 'unixepoch') AS date, amount_minor, account, text, name, handle FROM issues
-        LEFT JOIN accounts ON number = account WHERE issues.ledger = ? ORDER BY day DESC, issues.rowid DESC LIMIT ?"""
-    return db.execute(asked, (ledger, ROWS_SHOWN_MAX)).fetchall()
+# --- issues of e-money ------------------------------------------------------------------------------------------------
 
 
-def has_issue(db: sqlite3.Connection, ledger: int, amount_minor: int, text: str) -> bool:
-    asked = "SELECT 1 FROM issues WHERE amount_minor = ? AND text = ? COLLATE NOCASE AND +ledger = ?"
-    return db.execute(asked, (amount_minor, text, ledger)).fetchone() is not None
+def issues_lately(db: sa.Connection, ledger: int) -> list[dict[str, Any]]:
+    named = sa.select(issues, accounts.c.name, accounts.c.handle).outerjoin(
+        accounts, accounts.c.number == issues.c.account
+    )
+    newest = named.where(issues.c.ledger == ledger).order_by(issues.c.day.desc(), issues.c.place.desc())
+    return [
+        {**row, "date": str(_EPOCH + timedelta(days=row["day"]))} for row in _rows(db, newest.limit(ROWS_SHOWN_MAX))
+    ]
 
 
-def issued_minor(db: sqlite3.Connection, ledger: int, text: str) -> int:
+def has_issue(db: sa.Connection, ledger: int, amount_minor: int, text: str) -> bool:
+    wanted = _is_same_text(issues.c.text, text), issues.c.amount_minor == amount_minor, issues.c.ledger + 0 == ledger
+    return db.scalar(sa.select(issues.c.id).where(*wanted).limit(1)) is not None
+
+
+def issued_minor(db: sa.Connection, ledger: int, text: str) -> int:
     """Return the interest paid with this narrative. Issues of interest name no single account."""
-    asked = """SELECT coalesce(sum(amount_minor), 0) FROM issues
-        WHERE text = ? COLLATE NOCASE AND +ledger = ? AND NOT account"""
-    return int(db.execute(asked, (text, ledger)).fetchone()[0])
+    wanted = _is_same_text(issues.c.text, text), issues.c.account == 0, issues.c.ledger + 0 == ledger
+    return db.execute(sa.select(total(issues.c.amount_minor)).where(*wanted)).scalar_one()

@@ -1,21 +1,22 @@
 """This module turns pages of the change feed into index rows.
 
-A page and its cursor are written in one transaction, so nothing is counted twice.
+Pages and their cursor are written in one transaction, so nothing is counted twice.
 """
 
 from __future__ import annotations
 
-import json
-import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from functools import cache
 from typing import Any, NamedTuple
 
+import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
 
-from console.index.file import place_of
-from console.index.names import words_of
+from console.database.columns import among, storable, upsert
+from console.index import bulk, name_search, partitions, tables
+from console.index.tables import HOUR_NS, accounts, payments, place_of
 from kibubu_admin.vocabulary import CODE_INTEREST, AccountKind
 from kibubu_client.currencies import clock_of_ledger, currency_of
 from node.ledger.records import TransferFlag
@@ -26,16 +27,37 @@ PAID = (feed.PAYMENT_STATE_DONE, feed.PAYMENT_STATE_RELEASED)
 RETURNS: tuple[int, ...] = (PaymentKind.REVERSAL, PaymentKind.REFUND)
 _ENDS = (feed.PAYMENT_STATE_RELEASED, feed.PAYMENT_STATE_CANCELLED, feed.PAYMENT_STATE_EXPIRED)
 _ABROAD = int(PaymentKind.REMITTANCE)
-_MERCHANTS = (AccountKind.TILL, AccountKind.PAYBILL)
+_HOLDERS = frozenset(map(int, HOLDERS))
+_MERCHANTS = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
 _MOVES_NOTHING = int(TransferFlag.PENDING | TransferFlag.VOID)
 _HANDLES = ("till", "paybill", "agent", "msisdn", "system")
 _COUNT, _AMOUNT, _FEE, _DUTY, _COMMISSION = range(5)  # indexes of the sums in a revenue row
+_DEBITS, _CREDITS = 1, 2  # indexes of the sums in a postings row
 _EARNED: dict[int, int] = {AccountKind.FEE_REVENUE: _FEE, AccountKind.EXCISE_DUTY: _DUTY}
+REFUSED_MINOR_MAX = 10**10  # a refused payment adds at most this to the totals of attempted amounts
+_IDS_AT_ONCE = 5_000  # below SQLite's limit on the parameters of a statement
+_Sums = dict[tuple[int, ...], list[int]]
 
 
-class _Account(NamedTuple):
-    kind: int = 0
-    handle: str = ""
+class _Payment(NamedTuple):
+    """A row of the table `payments`."""
+
+    place: int
+    time_ns: int
+    payer: int
+    payee: int
+    amount_minor: int
+    ledger: int
+    kind: int
+    state: int
+    status: int
+    id: bytes
+    receipt: str
+    reference: str
+    original: bytes | None
+    payee_minor: int | None
+    end_place: int | None = None
+    end_ns: int | None = None
 
 
 def handle_of(account: ledger_pb2.Account) -> str:
@@ -43,154 +65,207 @@ def handle_of(account: ledger_pb2.Account) -> str:
     return next((values[key] for key in _HANDLES if key in values), "")
 
 
-def take_accounts(db: sqlite3.Connection, accounts: Iterable[ledger_pb2.Account]) -> None:
+def take_accounts(db: sa.Connection, found: Iterable[ledger_pb2.Account]) -> None:
     """Store the accounts that are new, or whose name or number has changed."""
-    for account in accounts:
-        if not has_account(db, account):
-            _forget(db, account.account_number, account.account_number)
-            name = " ".join(words_of(account.name))
-            db.execute("INSERT INTO names (rowid, name) VALUES (?, ?)", (account.account_number, name))
-            db.execute("INSERT INTO accounts VALUES (?, ?, ?, ?, ?)", _row_of(account))
-            db.execute("INSERT OR IGNORE INTO ledgers VALUES (?)", (account.ledger,))
+    rows = {account.account_number: _row_of(account) for account in found}
+    for stored in db.execute(accounts.select().where(among(db, accounts.c.number, rows))).all():
+        if tuple(stored) == rows[stored.number]:
+            del rows[stored.number]
+    if rows:
+        _forget(db, among(db, accounts.c.number, rows))
+        bulk.insert(db, accounts, list(rows.values()))
+        name_search.add(db, {number: name for number, _, _, name, _ in rows.values()})
+        upsert(db, tables.ledgers, [{"ledger": ledger} for ledger in {row[1] for row in rows.values()}])
 
 
-def has_account(db: sqlite3.Connection, account: ledger_pb2.Account) -> bool:
+def has_account(db: sa.Connection, account: ledger_pb2.Account) -> bool:
     """Return whether the index has the account with exactly these details."""
-    row = db.execute("SELECT * FROM accounts WHERE number = ?", (account.account_number,)).fetchone()
-    return bool(row == _row_of(account))
+    row = db.execute(accounts.select().where(accounts.c.number == account.account_number)).first()
+    return row is not None and tuple(row) == _row_of(account)
 
 
-def forget_accounts_after(db: sqlite3.Connection, number: int) -> None:
-    _forget(db, number + 1, (1 << 63) - 1)
+def forget_accounts_after(db: sa.Connection, number: int) -> None:
+    _forget(db, accounts.c.number > number)
 
 
-def _forget(db: sqlite3.Connection, first: int, last: int) -> None:
-    """Delete a range of accounts.
-
-    The full-text table stores no content, so a deletion must supply the indexed words.
-    """
-    for number, name in db.execute("SELECT number, name FROM accounts WHERE number BETWEEN ? AND ?", (first, last)):
-        db.execute("INSERT INTO names (names, rowid, name) VALUES ('delete', ?, ?)", (number, " ".join(words_of(name))))
-    db.execute("DELETE FROM accounts WHERE number BETWEEN ? AND ?", (first, last))
+def _forget(db: sa.Connection, which: sa.ColumnElement[bool]) -> None:
+    deleted = db.execute(accounts.delete().where(which).returning(accounts.c.number, accounts.c.name))
+    name_search.remove(db, {row.number: row.name for row in deleted})
 
 
 def _row_of(account: ledger_pb2.Account) -> tuple[int, int, int, str, str]:
-    return account.account_number, account.ledger, account.kind, account.name, handle_of(account)
+    return account.account_number, account.ledger, account.kind, storable(account.name), storable(handle_of(account))
 
 
 def accounts_in(events: Iterable[feed.Event]) -> set[int]:
     numbers: set[int] = set()
     for event in events:
-        if event.HasField("payment"):
-            numbers |= {event.payment.payer_account, event.payment.payee_account}
-        elif event.HasField("transfer") and not event.transfer.result.status:
-            numbers |= {event.transfer.transfer.debit_account, event.transfer.transfer.credit_account}
+        if (what := event.WhichOneof("what")) == "payment":
+            payment = event.payment
+            numbers.update((payment.payer_account, payment.payee_account))
+        elif what == "transfer" and not (stored := event.transfer).result.status:
+            transfer = stored.transfer
+            numbers.update((transfer.debit_account, transfer.credit_account))
     return numbers
 
 
-def take_page(db: sqlite3.Connection, page: feed.FollowResponse, numbers: Sequence[int], as_of_ns: int) -> None:
-    """Write a feed page and the cursor. `numbers` are the page's accounts, which the index must already have."""
-    asked = "SELECT number, kind, handle FROM accounts WHERE number IN (SELECT value FROM json_each(?))"
-    rows = _Rows({number: _Account(*rest) for number, *rest in db.execute(asked, (json.dumps(numbers),))})
-    for event in page.events:
-        if event.HasField("transfer"):
-            rows.add_transfer(event)
-        elif event.HasField("payment") and not event.payment.outcome.duplicate:
-            rows.add_payment(event)
-        elif event.HasField("copy"):
-            original = place_of(event.copy.original.position, event.copy.original.offset)
-            place = place_of(event.position, event.offset)
-            rows.copies.append((original, place, event.copy.party, event.copy.author, event.timestamp_ns))
-    rows.write(db)
-    db.execute(
-        "UPDATE cursor SET position = ?, offset = ?, as_of_ns = ?", (page.next_position, page.next_offset, as_of_ns)
+def take_pages(
+    db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Collection[int], as_of_ns: int
+) -> None:
+    """Write consecutive pages and the cursor. `numbers` are the pages' accounts, which the index must already have."""
+    known = sa.select(accounts.c.number, accounts.c.kind, accounts.c.handle).where(
+        among(db, accounts.c.number, numbers)
     )
+    rows = _Rows({number: (kind, handle) for number, kind, handle in db.execute(known).all()} if numbers else {})
+    for page in pages:
+        for event in page.events:
+            if (what := event.WhichOneof("what")) == "transfer":
+                rows.add_transfer(event)
+            elif what == "payment":
+                rows.add_payment(event)
+            elif what == "copy":
+                rows.add_copy(event)
+    rows.write(db)
+    reached = {"position": pages[-1].next_position, "offset": pages[-1].next_offset, "as_of_ns": as_of_ns}
+    db.execute(tables.cursor.update(), reached)
+
+
+def _sums(count: int) -> _Sums:
+    return defaultdict(lambda: [0] * count)
 
 
 class _Rows:
-    def __init__(self, accounts: dict[int, _Account]) -> None:
-        self._accounts = defaultdict(_Account, accounts)
-        self.copies: list[tuple[Any, ...]] = []
-        self._payments: list[tuple[Any, ...]] = []
-        self._ends: list[tuple[Any, ...]] = []
-        self._issues: list[tuple[Any, ...]] = []
-        self._revenue: dict[tuple[int, int, int], list[int]] = defaultdict(lambda: [0] * 5)
-        self._takings: dict[tuple[int, int], list[int]] = defaultdict(lambda: [0] * 3)
-        self._balances: dict[tuple[int, int], int] = {}
+    def __init__(self, kinds_and_handles: dict[int, tuple[int, str]]) -> None:
+        self._accounts = defaultdict(lambda: (0, ""), kinds_and_handles)
+        self._day = cache(lambda ledger, time_ns: clock_of_ledger(ledger).day_number(time_ns))
+        self._ledger = cache(lambda letters: currency_of(letters).number)
+        self._copies: list[tuple[Any, ...]] = []
+        self._payments: list[_Payment] = []
+        self._ends: dict[bytes, dict[str, Any]] = {}  # the new values of held payments, by ID
+        self._issues: dict[str, dict[str, Any]] = {}
+        self._revenue, self._takings, self._commissions, self._postings = _sums(5), _sums(3), _sums(2), _sums(3)
+        self._activity = _sums(2)  # by ledger, time, kind, state and status
+        self._balances: dict[tuple[int, int], tuple[int]] = {}
+
+    def add_copy(self, event: feed.Event) -> None:
+        copy, place = event.copy, place_of(event.position, event.offset)
+        original = place_of(copy.original.position, copy.original.offset)
+        self._copies.append((original, place, copy.party, storable(copy.author), event.timestamp_ns))
 
     def add_payment(self, event: feed.Event) -> None:
-        details, place = event.payment, place_of(event.position, event.offset)
+        details = event.payment
         payment, outcome, state = details.payment, details.outcome, details.state
-        ledger = currency_of(payment.currency).number
+        if outcome.duplicate:
+            return
+        place, time_ns, ledger = (
+            place_of(event.position, event.offset),
+            event.timestamp_ns,
+            self._ledger(payment.currency),
+        )
+        kind, amount_minor = payment.kind, payment.amount_minor
         if state in _ENDS:
-            first, last = place_of(outcome.position, 0), place_of(outcome.position + 1, 0)
-            self._ends.append((state, place, event.timestamp_ns, first, last, payment.payment_id))
+            self._ends.setdefault(payment.payment_id, {"state": state, "end_place": place, "end_ns": time_ns})
         else:
-            self._payments.append((
-                place, payment.payment_id, event.timestamp_ns, ledger, payment.kind, details.payer_account,
-                details.payee_account, payment.amount_minor, state, outcome.status, outcome.receipt, payment.reference,
-                payment.original_payment_id or None, details.payee_amount_minor if payment.kind == _ABROAD else None,
+            self._payments.append(_Payment(
+                place, time_ns, details.payer_account, details.payee_account, amount_minor, ledger, kind, state,
+                outcome.status, payment.payment_id, outcome.receipt, storable(payment.reference),
+                payment.original_payment_id or None, details.payee_amount_minor if kind == _ABROAD else None,
             ))  # fmt: skip
         if state in PAID:
-            day = clock_of_ledger(ledger).day_number(event.timestamp_ns)
-            sums = self._revenue[ledger, day, payment.kind]
+            day = self._day(ledger, time_ns)
+            sums = self._revenue[ledger, day, kind]
             sums[_COUNT] += 1
-            sums[_AMOUNT] += payment.amount_minor
-            self._add_takings(event, day)
-
-    def _add_takings(self, event: feed.Event, day: int) -> None:
-        details, payment = event.payment, event.payment.payment
-        if payment.kind in RETURNS:
-            if self._accounts[details.payer_account].kind in _MERCHANTS:
-                self._takings[details.payer_account, day][2] += payment.amount_minor
-        elif self._accounts[details.payee_account].kind in _MERCHANTS:
-            is_abroad = payment.kind == _ABROAD
-            own_day = currency_of(details.payee_currency).clock.day_number(event.timestamp_ns) if is_abroad else day
-            sums = self._takings[details.payee_account, own_day]
-            sums[0] += 1
-            sums[1] += details.payee_amount_minor if is_abroad else payment.amount_minor
+            sums[_AMOUNT] += amount_minor
+            if kind in RETURNS:
+                if self._accounts[details.payer_account][0] in _MERCHANTS:
+                    self._takings[details.payer_account, day][2] += amount_minor
+            elif self._accounts[details.payee_account][0] in _MERCHANTS:
+                if kind == _ABROAD:
+                    day = self._day(self._ledger(details.payee_currency), time_ns)
+                sums = self._takings[details.payee_account, day]
+                sums[0] += 1
+                sums[1] += details.payee_amount_minor if kind == _ABROAD else amount_minor
 
     def add_transfer(self, event: feed.Event) -> None:
-        transfer, result = event.transfer.transfer, event.transfer.result
+        stored = event.transfer
+        transfer, result = stored.transfer, stored.result
         if result.status or result.duplicate or transfer.flags & _MOVES_NOTHING:
             return
-        ledger, amount_minor = transfer.ledger, transfer.amount_minor
-        day = clock_of_ledger(ledger).day_number(event.timestamp_ns)
+        ledger, amount_minor, code = transfer.ledger, transfer.amount_minor, transfer.code
+        day, payment_kind = self._day(ledger, event.timestamp_ns), event.payment_kind
         debit, credit = transfer.debit_account, transfer.credit_account
-        for number, other, change_minor, balance_minor in (
-            (debit, credit, -amount_minor, result.debit_balance_minor),
-            (credit, debit, amount_minor, result.credit_balance_minor),
+        for number, other, side, change_minor, balance_minor in (
+            (debit, credit, _DEBITS, -amount_minor, result.debit_balance_minor),
+            (credit, debit, _CREDITS, amount_minor, result.credit_balance_minor),
         ):
             kind, handle = self._accounts[number]
-            if kind in HOLDERS:
-                self._balances[number, day] = balance_minor
+            is_holder = kind in _HOLDERS
+            sums = self._postings[
+                ledger, day, kind, number if not is_holder and "/" in handle else 0, code, payment_kind
+            ]
+            sums[0] += 1
+            sums[side] += amount_minor
+            if is_holder:
+                self._balances[number, day] = (balance_minor,)
             elif kind == AccountKind.ISSUANCE:
-                is_interest = transfer.code == CODE_INTEREST  # all shares of a day form one entry
-                key = f"{ledger}-{day}-{transfer.narrative}" if is_interest else transfer.id.hex()
-                self._issues.append((key, ledger, day, -change_minor, 0 if is_interest else other, transfer.narrative))
-            elif not event.payment_kind:
+                self._add_issue(event, day, -change_minor, other)
+            elif not payment_kind:
                 continue  # a manual sweep of the accounts below does not reduce revenue
             elif kind in _EARNED:
-                self._revenue[ledger, day, event.payment_kind][_EARNED[kind]] += change_minor
+                self._revenue[ledger, day, payment_kind][_EARNED[kind]] += change_minor
             elif handle.endswith("/commissions"):
-                self._revenue[ledger, day, event.payment_kind][_COMMISSION] -= change_minor
+                self._revenue[ledger, day, payment_kind][_COMMISSION] -= change_minor
+                sums = self._commissions[ledger, other, day]
+                sums[0] += side == _DEBITS
+                sums[1] -= change_minor
 
-    def write(self, db: sqlite3.Connection) -> None:
-        db.executemany(f"INSERT INTO payments VALUES ({'?, ' * 14}NULL, NULL)", self._payments)
-        db.executemany(
-            "UPDATE payments SET state = ?, end_place = ?, end_ns = ? WHERE place >= ? AND place < ? AND id = ? "
-            f"AND state = {feed.PAYMENT_STATE_HELD}",
-            self._ends,
-        )
-        db.executemany("INSERT INTO copies VALUES (?, ?, ?, ?, ?)", self.copies)
-        db.executemany("REPLACE INTO balances VALUES (?, ?, ?)", ((*key, one) for key, one in self._balances.items()))
-        db.executemany(_adding("issues", 6, "amount_minor"), self._issues)
-        revenue = _adding("revenue", 8, "payments", "amount_minor", "fee_minor", "duty_minor", "commission_minor")
-        db.executemany(revenue, ((*key, *sums) for key, sums in self._revenue.items()))
-        takings = _adding("takings", 5, "payments", "in_minor", "back_minor")
-        db.executemany(takings, ((*key, *sums) for key, sums in self._takings.items()))
+    def _add_issue(self, event: feed.Event, day: int, amount_minor: int, account: int) -> None:
+        transfer = event.transfer.transfer
+        is_interest = transfer.code == CODE_INTEREST  # all shares of a day form one entry
+        key = f"{transfer.ledger}-{day}-{transfer.narrative}" if is_interest else transfer.id.hex()
+        first = {
+            "id": key, "ledger": transfer.ledger, "day": day, "amount_minor": 0, "text": transfer.narrative,
+            "account": 0 if is_interest else account, "place": place_of(event.position, event.offset),
+        }  # fmt: skip
+        self._issues.setdefault(key, first)["amount_minor"] += amount_minor
 
+    def write(self, db: sa.Connection) -> None:
+        self._write_payments(db)
+        bulk.insert(db, tables.copies, self._copies)
+        bulk.merge(db, tables.balances, self._balances, adds=False)
+        upsert(db, tables.issues, list(self._issues.values()), adding=["amount_minor"], keeping=["place"])
+        hourly, daily = _sums(2), _sums(2)
+        for (ledger, time_ns, *rest), (count, amount_minor) in self._activity.items():
+            for sums in (hourly[ledger, time_ns // HOUR_NS, *rest], daily[ledger, self._day(ledger, time_ns), *rest]):
+                sums[0] += count
+                sums[1] += amount_minor
+        for table, rows in (
+            (tables.revenue, self._revenue), (tables.takings, self._takings), (tables.commissions, self._commissions),
+            (tables.postings, self._postings), (tables.hourly, hourly), (tables.daily, daily),
+        ):  # fmt: skip
+            bulk.merge(db, table, rows)
 
-def _adding(table: str, columns: int, *sums: str) -> str:
-    added = ", ".join(f"{name} = {name} + excluded.{name}" for name in sums)
-    return f"INSERT INTO {table} VALUES ({', '.join('?' * columns)}) ON CONFLICT DO UPDATE SET {added}"
+    def _write_payments(self, db: sa.Connection) -> None:
+        """Insert the new payments. A held payment that has ended is deleted and inserted again with its final state."""
+        rows, ended = self._payments, list(self._ends)
+        for at in range(0, len(ended), _IDS_AT_ONCE):
+            held = payments.delete().where(tables.IS_HELD, payments.c.id.in_(ended[at : at + _IDS_AT_ONCE]))
+            for stored in db.execute(held.returning(payments)).all():
+                rows.append(row := _Payment(*stored))
+                self._count(row, -1)
+        if ended:
+            rows = [
+                row._replace(**self._ends.get(row.id, {})) if row.state == feed.PAYMENT_STATE_HELD else row
+                for row in rows
+            ]
+        for row in rows:
+            self._count(row, 1)
+        if rows:
+            partitions.ensure(db, set(map(partitions.month_of, {row.time_ns for row in rows})))
+            bulk.insert(db, payments, rows)
+
+    def _count(self, row: _Payment, sign: int) -> None:
+        sums = self._activity[row.ledger, row.time_ns, row.kind, row.state, row.status]
+        sums[0] += sign
+        # A refused payment may name any amount, and a sum of such amounts could overflow.
+        sums[1] += sign * (row.amount_minor if row.receipt else min(row.amount_minor, REFUSED_MINOR_MAX))

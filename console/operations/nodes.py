@@ -137,6 +137,6 @@ def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
 def _rebuild_index(ctx: RequestContext) -> Response:
     remark = N_("Until the rebuild finishes, you can search by receipt or number, but not by name or amount.")
     ctx.confirm(N_("Rebuild the search index?"), [], "/nodes", remark=remark)
-    ctx.parts.index.needs_rebuild = True
+    ctx.parts.index.request_rebuild()
     ctx.record("restarted", "/nodes", "index")
     return ctx.done("/nodes", N_("The search index is being rebuilt."))

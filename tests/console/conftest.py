@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 from console.access import factors
 from console.app import application
 from console.config import load_config
+from console.index.search_index import SearchIndex
 from console.records import Records
 from console.state import AppState
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
@@ -55,6 +56,12 @@ def place(request, tmp_path):
 @pytest.fixture
 def records(place):
     with closing(Records(place)) as opened:
+        yield opened
+
+
+@pytest.fixture
+def index(place):
+    with closing(SearchIndex(place)) as opened:
         yield opened
 
 

@@ -15,10 +15,12 @@ from datetime import date, timedelta
 from itertools import accumulate
 from typing import NamedTuple
 
+import sqlalchemy as sa
+
 from console.errors import RefusedError
 from console.finance.bank.merging import BankAccount, joined
 from console.finance.bank.statement import BankLine, Statement
-from console.index.file import IndexFile
+from console.index.search_index import SearchIndex
 from console.languages import N_
 from console.limits import MATCH_DAYS_MAX
 from console.records import Records
@@ -49,7 +51,7 @@ class Item(NamedTuple):
 class Reconciliation:
     """The bank statements and matches of one currency."""
 
-    def __init__(self, records: Records, index: IndexFile, currency: str, time_ns: Callable[[], int]) -> None:
+    def __init__(self, records: Records, index: SearchIndex, currency: str, time_ns: Callable[[], int]) -> None:
         self._records, self._index, self._currency, self._time_ns = records, index, currency, time_ns
 
     def take_in(self, statements: Sequence[Statement], person: str) -> int:
@@ -161,14 +163,18 @@ class Reconciliation:
         first_day = min((one.first_day for one in self.accounts()), default=None)
         if first_day is None:
             return []
-        asked = """SELECT id, day, amount_minor - (
-                SELECT coalesce(sum(amount_minor), 0) FROM records.settled_issues WHERE id = issues.id
-            ) AS open_minor, text, coalesce(name || ' ' || handle, '')
+        with self._records.open() as db:
+            settled = dict(db.execute("SELECT id, sum(amount_minor) FROM settled_issues GROUP BY id").fetchall())
+        asked = sa.text("""SELECT id, day, amount_minor, text, coalesce(name || ' ' || handle, '')
             FROM issues LEFT JOIN accounts ON number = account
-            WHERE issues.ledger = ? AND day >= ? AND open_minor ORDER BY day, issues.rowid"""
-        wanted = (currency_of(self._currency).number, (first_day - EPOCH).days - MATCH_DAYS_MAX)
-        with self._index.reading(_READ_S_MAX, beside=self._records.path) as db:
-            return [Item(key, EPOCH + timedelta(days=day), *rest) for key, day, *rest in db.execute(asked, wanted)]
+            WHERE issues.ledger = :ledger AND day >= :day ORDER BY day, place""")
+        wanted = {"ledger": currency_of(self._currency).number, "day": (first_day - EPOCH).days - MATCH_DAYS_MAX}
+        with self._index.reading(_READ_S_MAX) as index:
+            return [
+                Item(key, EPOCH + timedelta(days=day), open_minor, *rest)
+                for key, day, amount_minor, *rest in index.execute(asked, wanted)
+                if (open_minor := amount_minor - settled.get(key, 0))
+            ]
 
     def match(self) -> int:
         """Match the unambiguous pairs, except lines that a user has unmatched, and return the number of pairs."""

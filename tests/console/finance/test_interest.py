@@ -1,8 +1,6 @@
 """The shares against a plain model that goes day by day, and their document against the node's reader."""
 
 import random
-import sqlite3
-from contextlib import closing
 from datetime import timedelta
 from fractions import Fraction
 
@@ -13,12 +11,13 @@ from console.errors import RefusedError
 from console.finance import interest
 from console.finance.bank.matching import EPOCH
 from console.finance.interest import Shares, Terms, shared, shares_of
-from console.index.file import TABLES
+from console.index import bulk, tables
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import BATCH_TRANSFERS_MAX
 from node.service.products.treasury import interest as node
+from tests.console.index.conftest import db, shared_index  # noqa: F401 (fixtures)
 
 DAY = 20_700
 
@@ -28,19 +27,24 @@ def terms_of(first, last, earned_minor, percent=90, letters="KES"):
     return Terms(CURRENCIES[letters], *days, earned_minor, percent)
 
 
-def reckoned(terms, balances):
-    """`balances`: by account and day. Odd accounts are in KES, even ones in UGX."""
-    with closing(sqlite3.connect(":memory:")) as db:
-        db.executescript(TABLES)
-        for (account, day), minor in balances.items():
-            db.execute("REPLACE INTO accounts VALUES (?, ?, 1, '', '')", (account, 404 if account % 2 else 800))
-            db.execute("INSERT INTO balances VALUES (?, ?, ?)", (account, DAY + day, minor))
-        return shares_of(db, terms)
+@pytest.fixture
+def reckoned(db):  # noqa: F811
+    def calculate(terms, balances):
+        """`balances`: by account and day. Odd accounts are in KES, even ones in UGX."""
+        with db.begin_nested() as savepoint:
+            numbers = {account for account, _ in balances}
+            bulk.insert(db, tables.accounts, [(one, 404 if one % 2 else 800, 1, "", "") for one in numbers])
+            bulk.insert(db, tables.balances, [(one, DAY + day, minor) for (one, day), minor in balances.items()])
+            shares = shares_of(db, terms)
+            savepoint.rollback()
+        return shares
+
+    return calculate
 
 
 @pytest.mark.parametrize("letters", ["KES", "UGX"])
 @pytest.mark.parametrize("seed", range(15))
-def test_each_has_the_share_of_a_plain_model(seed, letters):
+def test_each_has_the_share_of_a_plain_model(reckoned, seed, letters):
     draw, most = random.Random(seed), (10, 10**6, 10**14)[seed % 3]
     balances = {
         (draw.randint(3, 20), draw.randrange(30)): draw.choice((0, -5, 7, draw.randint(1, most))) for _ in range(80)
@@ -70,7 +74,7 @@ def test_equal_remainders_go_to_the_older_accounts():
     assert shared(5, [1, 1, 1]) == [2, 2, 1]
 
 
-def test_days_in_which_nobody_had_money_are_refused():
+def test_days_in_which_nobody_had_money_are_refused(reckoned):
     with pytest.raises(RefusedError, match="No account had a balance"):
         reckoned(terms_of(2, 3, 100), {(1, 0): 5, (1, 2): 0, (3, 4): 5, (2, 2): 5})
 
@@ -95,7 +99,7 @@ def test_the_largest_document_fits_the_ledger(monkeypatch):
     assert len(body) <= BODY_BYTES_MAX
 
 
-def test_the_most_holders_and_one_more(monkeypatch):
+def test_the_most_holders_and_one_more(reckoned, monkeypatch):
     monkeypatch.setattr(interest, "INTEREST_PAGE_ROWS", 1)
     monkeypatch.setattr(interest, "INTEREST_PAGES_MAX", 2)
     assert len(reckoned(terms_of(0, 0, 100), {(1, 0): 5, (3, 0): 5}).pages()) == 2

@@ -9,8 +9,8 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from console.index import follower, queries, writer
-from console.index.file import IndexFile
+from console.index import follower, queries, search_index, writer
+from console.index.search_index import SearchIndex
 from kibubu_client import TlsFiles
 from kibubu_client.leader import LeaderCaller
 from node.service.outputs.feed import events, servicer
@@ -30,12 +30,6 @@ async def books(tmp_path, monkeypatch):
         yield made
 
 
-@pytest.fixture
-def index(tmp_path):
-    with closing(IndexFile(tmp_path)) as made:
-        yield made
-
-
 @asynccontextmanager
 async def following(books, index):
     tls = books.authority.issue("review", "console")
@@ -51,7 +45,7 @@ async def following(books, index):
 
 def rows(index, asked):
     with index.reading() as db:
-        return [tuple(row) for row in db.execute(asked)]
+        return [tuple(row) for row in db.exec_driver_sql(asked)]
 
 
 def named(index, word):
@@ -89,19 +83,20 @@ async def test_it_follows_payments_new_accounts_and_new_names_and_goes_on_after_
 
 async def test_a_failure_in_the_middle_of_a_page_counts_nothing_twice(books, index, monkeypatch, caplog):
     monkeypatch.setattr(events, "FEED_EVENTS_IN_PAGE_MAX", 3)
+    monkeypatch.setattr(follower, "PAGES_AT_ONCE_MAX", 1)
     damage = sqlite3.DatabaseError("malformed")
     damage.sqlite_errorcode = sqlite3.SQLITE_CORRUPT_VTAB
-    failures, take_page = (
+    failures, take_pages = (
         [KeyError("odd"), None, None, OSError("full"), OSError("full"), None, damage],
-        writer.take_page,
+        writer.take_pages,
     )
 
     def failing(*args):
-        take_page(*args)
+        take_pages(*args)
         if failures and (failure := failures.pop(0)):
             raise failure
 
-    monkeypatch.setattr(writer, "take_page", failing)
+    monkeypatch.setattr(writer, "take_pages", failing)
     for number in (1, 2, 3):
         await books.pay(number)
     async with following(books, index):
@@ -115,8 +110,8 @@ async def test_a_failure_in_the_middle_of_a_page_counts_nothing_twice(books, ind
 async def test_what_a_restore_has_taken_back_leaves_the_index(books, index):
     await books.pay(1)
     with index.writing() as db:
-        db.execute("UPDATE cursor SET position = ?", (books.node.store.applied_position + 5,))
-        db.execute("INSERT INTO revenue VALUES (404, 1, 1, 9, 9, 9, 9, 9)")
+        db.exec_driver_sql(f"UPDATE cursor SET position = {books.node.store.applied_position + 5}")
+        db.exec_driver_sql("INSERT INTO revenue VALUES (404, 1, 1, 9, 9, 9, 9, 9)")
     books.restored()
     await books.pay(2)
     async with following(books, index):
@@ -145,3 +140,33 @@ async def test_behind_a_node_that_lags_it_does_not_call_itself_fresh(books, inde
     async with following(books, index):
         await until(lambda: index.as_of_ns)
     assert index.as_of_ns == START_NS - 1
+
+
+async def test_a_rebuild_that_another_console_asks_for_is_carried_out(books, index, place):
+    await books.pay(1)
+    async with following(books, index):
+        await caught_up(books, index)
+        with index.writing() as db:
+            db.exec_driver_sql("UPDATE revenue SET payments = 9")
+        with closing(SearchIndex(place)) as other:
+            other.request_rebuild()
+        await until(lambda: paid(index) == [(1, 50_000, 700)])
+    assert rows(index, "SELECT count(*) FROM payments") == [(1,)]
+
+
+async def test_consoles_that_keep_taking_the_lease_from_each_other_count_nothing_twice(
+    books, postgres_place, monkeypatch
+):
+    monkeypatch.setattr(search_index, "INDEX_LEASE_S", 0.01)
+    monkeypatch.setattr(follower, "LOOK_EVERY_S", 0.2)
+    with closing(SearchIndex(postgres_place)) as first, closing(SearchIndex(postgres_place)) as second:
+        async with following(books, first), following(books, second):
+            followers, number = set(), 0
+            while len(followers) < 2 or number < 8:
+                await books.pay(number := number + 1, amount_minor=100)
+                await asyncio.sleep(0.1)
+                followers.update(set(rows(first, "SELECT follower FROM cursor")) - {("",)})
+            monkeypatch.setattr(search_index, "INDEX_LEASE_S", 60)
+            await caught_up(books, first)
+        assert rows(first, "SELECT count(*), sum(amount_minor) FROM payments") == [(number, 100 * number)]
+        assert rows(first, "SELECT sum(payments) FROM revenue") == [(number,)]

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from collections import Counter
 from contextlib import closing
 from itertools import pairwise
 
@@ -10,7 +11,8 @@ import pytest
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
 
-from console.index import queries, writer
+from console.index import bulk, partitions, queries, tables, writer
+from kibubu_admin.vocabulary import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind as Kind
@@ -18,7 +20,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
 from node.service.outputs.feed import brief_events
 from node.service.products.treasury.interest import CODE as INTEREST
-from tests.console.index.watched import DAY_S, Watched, empty_index, take
+from tests.console.index.watched import DAY_S, Watched, rows, take
 from tests.service.every_kind.test_every_kind import ROWS
 from tests.service.every_kind.ways import CUSTOMER
 from tests.service.leader import tariffs_with_stop
@@ -31,6 +33,8 @@ _ALSO = {
     "send abroad": ("released", "refused", "ugx"), "send a voucher": ("back",), "ask back": ("spent",),
     "the same with the fee": ("spent",),
 }  # fmt: skip
+_TABLES = dict.fromkeys(("payments", "revenue", "takings", "balances", "issues", "commissions", "postings"), "")
+_TABLES |= dict.fromkeys(("hourly", "daily"), " WHERE payments != 0")
 
 
 async def _history(town):
@@ -53,13 +57,32 @@ async def _history(town):
 
 
 @pytest.fixture(scope="module")
-def history(tmp_path_factory):
+def played(tmp_path_factory):
     town = Watched(tmp_path_factory.mktemp("history"))
-    with closing(town.node.store), closing(empty_index()) as db:
-        accounts, events = asyncio.run(_history(town))
+    with closing(town.node.store):
+        yield town, *asyncio.run(_history(town))
+
+
+@pytest.fixture
+def history(played, db):
+    writer.take_accounts(db, played[1])
+    take(db, played[2])
+    return *played, db
+
+
+def contents(db):
+    return {name: sorted(rows(db, f"SELECT * FROM {name}{where}"), key=repr) for name, where in _TABLES.items()}
+
+
+def indexed(db, accounts, pages):
+    """Return what the index would contain after these pages."""
+    with db.begin_nested() as savepoint:
         writer.take_accounts(db, accounts)
-        take(db, events)
-        yield town, accounts, events, db
+        for page in pages:
+            take(db, page)
+        found = contents(db)
+        savepoint.rollback()
+    return found
 
 
 @pytest.fixture(scope="module")
@@ -70,9 +93,8 @@ def town(tmp_path_factory):
 
 
 @pytest.fixture
-def index():
-    with closing(empty_index()) as db:
-        yield db
+def index(db):
+    return db
 
 
 @pytest.mark.parametrize("ledger", [KES, UGX])
@@ -86,37 +108,82 @@ def test_each_day_has_what_the_ledger_s_own_account_gained(history, ledger, acco
     table, summed = ("revenue", summed) if summed else ("issues", "-amount_minor")
     balances = [0, *(int(balances[number]) for balances in town.closing.values())]
     gained = {day: after - before for day, (before, after) in zip(town.closing, pairwise(balances), strict=True)}
-    found = db.execute(f"SELECT day, sum({summed}) AS s FROM {table} WHERE ledger = ? GROUP BY day HAVING s", (ledger,))
-    assert dict(found) == {day: minor for day, minor in gained.items() if minor} != {}
+    found = rows(db, f"SELECT day, sum({summed}) FROM {table} WHERE ledger = {ledger} GROUP BY day")
+    assert {day: minor for day, minor in found if minor} == {day: minor for day, minor in gained.items() if minor} != {}
 
 
 def test_each_holder_has_the_ledger_s_balance_at_the_end_of_each_day(history):
     town, accounts, _, db = history
     holders, known = [one.account_number for one in accounts if one.kind in writer.HOLDERS], {}
     for day, balances in town.closing.items():
-        known |= dict(db.execute("SELECT account, balance_minor FROM balances WHERE day = ?", (day,)))
+        known |= dict(rows(db, f"SELECT account, balance_minor FROM balances WHERE day = {day}"))
         right = {number: int(balances[number]) for number in holders if number < len(balances) and balances[number]}
         assert {number: minor for number, minor in known.items() if minor} == right
 
 
 def test_nothing_stays_held_and_no_row_of_revenue_is_empty(history):
     db = history[3]
-    states = {feed.PaymentState.Name(state) for (state,) in db.execute("SELECT state FROM payments")}
+    states = {feed.PaymentState.Name(state) for (state,) in rows(db, "SELECT state FROM payments")}
     assert states == {
         f"PAYMENT_STATE_{one}" for one in ("DONE", "REFUSED", "RELEASED", "CANCELLED", "EXPIRED", "DECIDED")
     }
-    assert not db.execute("SELECT * FROM revenue WHERE NOT (payments OR fee_minor OR commission_minor)").fetchall()
+    assert not rows(db, "SELECT * FROM revenue WHERE payments = 0 AND fee_minor = 0 AND commission_minor = 0")
 
 
-@pytest.mark.parametrize("size_max", [1, 40])
-def test_any_split_into_pages_gives_the_same_index(history, index, size_max):
-    _, accounts, events, whole = history
-    writer.take_accounts(index, accounts)
-    draw, at = random.Random(1), 0
+@pytest.mark.parametrize("size_max", [2, 40])
+def test_any_split_into_pages_gives_the_same_index(played, db, size_max):
+    _, accounts, events = played
+    draw, at, pages = random.Random(1), 0, []
     while at < len(events):
-        take(index, events[at : (at := at + draw.randint(1, size_max))])
-    for table in ("payments", "revenue", "takings", "balances", "issues"):
-        assert index.execute(f"SELECT * FROM {table}").fetchall() == whole.execute(f"SELECT * FROM {table}").fetchall()
+        pages.append(events[at : (at := at + draw.randint(1, size_max))])
+    assert indexed(db, accounts, pages) == indexed(db, accounts, [events])
+
+
+@pytest.mark.parametrize("ledger", [KES, UGX])
+def test_postings_add_up_to_each_kind_s_balance_at_the_end_of_each_day(history, ledger):
+    town, accounts, _, db = history
+    for day, balances in town.closing.items():
+        right = Counter()
+        for one in accounts:
+            if one.ledger == ledger and one.account_number < len(balances):
+                is_system = any(handle.key == "system" for handle in one.handles)
+                right[one.kind, one.account_number * is_system] += int(balances[one.account_number])
+        found = queries.postings(db, ledger, 0, day, by=("kind", "account"))
+        assert (
+            Counter({(one["kind"], one["account"]): one["credits_minor"] - one["debits_minor"] for one in found})
+            == right
+        )
+
+
+def test_activity_counts_every_payment_once_in_its_last_state(history):
+    db, by = history[3], ("period", "kind", "state", "status")
+    for daily, period in ((False, "time_ns / 3600000000000"), (True, "(time_ns / 1000000000 + 10800) / 86400")):
+        counted = (
+            f"SELECT {period}, kind, state, status, count(*), sum(amount_minor) FROM payments WHERE ledger = {KES}"
+        )
+        found = queries.activity(db, KES, 0, 10**6, by=by, daily=daily)
+        assert [tuple(row.values()) for row in found] == rows(db, f"{counted} GROUP BY 1, 2, 3, 4 ORDER BY 1, 2, 3, 4")
+
+
+def test_the_agents_commissions_add_up_to_the_commission_paid(history):
+    _, accounts, _, db = history
+    found = queries.commissions(db, KES, 0, 10**6)
+    assert {accounts[row["account"] - 1].kind for row in found} == {AccountKind.AGENT}
+    paid_minor = sum(row["commission_minor"] for row in queries.revenue(db, KES, 0, 10**6))
+    assert sum(row["commission_minor"] for row in found) == paid_minor > 0
+    assert queries.commissions(db, KES, 0, 10**6, after=found[0]["account"], count=1) == found[1:2]
+
+
+def test_expired_months_are_removed_and_their_totals_stay(history):
+    db = history[3]
+    before, times = contents(db), [time_ns for (time_ns,) in rows(db, "SELECT time_ns FROM payments")]
+    month = partitions.month_of(max(times))
+    moved = [(-1 - early, partitions.start_ns(month) - early, *before["payments"][0][2:]) for early in (0, 1)]
+    partitions.ensure(db, [month - 1])
+    bulk.insert(db, tables.payments, moved)
+    assert partitions.remove_before(db, month)
+    kept = [row for row in before["payments"] + moved if row[1] >= partitions.start_ns(month)]
+    assert contents(db) == before | {"payments": sorted(kept, key=repr)}
 
 
 SENT = {Kind.SEND_MONEY: (1, 1_200, 23, 0)}
@@ -148,7 +215,7 @@ async def test_each_kind_has_its_count_amount_fee_and_commission(town, index, ce
     await town.indexed(index, position)
     asked = """SELECT kind, sum(payments), sum(amount_minor) / 100.0, sum(fee_minor + duty_minor) / 100.0,
         sum(commission_minor) / 100.0 FROM revenue GROUP BY kind"""
-    assert {kind: tuple(sums) for kind, *sums in index.execute(asked)} == right
+    assert {kind: tuple(sums) for kind, *sums in rows(index, asked)} == right
 
 
 @pytest.mark.parametrize(
@@ -192,8 +259,8 @@ def test_an_account_is_found_by_its_new_name_alone(index):
     assert [len(queries.accounts_named(index, [word])) for word in ("achieng", "odhiambo", "nganga")] == [1, 0, 1]
 
 
-async def test_events_from_whole_columns_say_what_those_of_single_records_say(history, monkeypatch):
-    town, accounts, events, db = history
+async def test_events_from_whole_columns_say_what_those_of_single_records_say(played, db, monkeypatch):
+    town, accounts, events = played
     monkeypatch.setattr(brief_events, "_are_plain", lambda opened: np.zeros(len(opened.batch.outcomes), dtype=bool))
     whole = town.events(brief=False)
     shortened = [(brief, one) for brief, one in zip(events, whole, strict=True) if brief != one]
@@ -201,9 +268,4 @@ async def test_events_from_whole_columns_say_what_those_of_single_records_say(hi
     for brief, one in shortened:
         merged = feed.Event.FromString(one.SerializeToString() + brief.SerializeToString())
         assert (brief.WhichOneof("what"), merged) == ("payment", one)
-    with closing(empty_index()) as other:
-        writer.take_accounts(other, accounts)
-        take(other, whole)
-        for table in ("payments", "revenue", "takings", "balances", "issues"):
-            asked = f"SELECT * FROM {table}"
-            assert [*map(tuple, db.execute(asked))] == other.execute(asked).fetchall()
+    assert indexed(db, accounts, [whole]) == indexed(db, accounts, [events])

@@ -1,13 +1,11 @@
 """A town whose balances are noted after each entry of its log, and the index that its feed gives."""
 
-import sqlite3
 from pathlib import Path
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2
 
 from console.index import writer
-from console.index.file import INDEXES, TABLES
 from node.ledger.columns import AccountKind, Column
 from node.service.outputs.feed.events import FeedReader
 from node.service.rpc.guard import Guard
@@ -23,14 +21,12 @@ from tests.service.town import KES, Town
 DAY_S = 86_400
 
 
-def empty_index():
-    db = sqlite3.connect(":memory:")
-    db.executescript(TABLES + INDEXES)
-    return db
+def rows(db, query):
+    return [tuple(row) for row in db.exec_driver_sql(query)]
 
 
 def take(db, events):
-    writer.take_page(db, feed_pb2.FollowResponse(events=events), sorted(writer.accounts_in(events)), 0)
+    writer.take_pages(db, [feed_pb2.FollowResponse(events=events)], writer.accounts_in(events), 0)
 
 
 class Watched(Town):
@@ -80,5 +76,4 @@ class Watched(Town):
     async def indexed(self, db, position=1):
         writer.take_accounts(db, await self.accounts())
         take(db, self.events(position))
-        db.row_factory = sqlite3.Row
         return db

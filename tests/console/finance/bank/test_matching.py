@@ -10,7 +10,7 @@ import pytest
 from console.errors import RefusedError
 from console.finance.bank.matching import BANK_ACCOUNTS_MAX, EPOCH, Item, Reconciliation, matches
 from console.finance.bank.statement import BankLine, Statement
-from console.index.file import IndexFile
+from console.index.search_index import SearchIndex
 from console.limits import MATCH_DAYS_MAX
 from console.records import Records
 from kibubu_client.country_clock import clock_of
@@ -34,7 +34,7 @@ def statement(opening_minor, *lines, name="A", days=None):
 
 class Desk(Reconciliation):
     def __init__(self, folder=None):
-        self.records, self.index = Records(folder), IndexFile(folder)
+        self.records, self.index = Records(folder), SearchIndex(folder)
         super().__init__(self.records, self.index, "KES", lambda: clock_of("KES").start_ns(day(TODAY)))
 
     def take(self, *statements):
@@ -43,7 +43,7 @@ class Desk(Reconciliation):
     def issue(self, key, number, amount_minor, text="", ledger=404):
         with self.index.writing() as db:
             row = (key, ledger, (day(number) - EPOCH).days, amount_minor, text)
-            db.execute("REPLACE INTO issues VALUES (?, ?, ?, ?, 0, ?)", row)
+            db.exec_driver_sql("REPLACE INTO issues VALUES (?, ?, ?, ?, 0, ?, 0)", row)
 
     def everything(self):
         with self.records.open() as db:

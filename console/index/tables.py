@@ -1,0 +1,134 @@
+"""This module declares the search index's tables.
+
+They have no migrations: after a change, raise FORMAT, and the index is rebuilt from the change feed. A day is a local
+day of the currency's country, counted from 1 January 1970.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import sqlalchemy as sa
+from kibubu.feed.v1 import feed_pb2
+
+from console.database.columns import Int64, Text
+
+FORMAT = 2
+OFFSET_BITS = 20  # a feed event's place is position << OFFSET_BITS | offset
+HOUR_NS = 3_600 * 10**9
+metadata = sa.MetaData()
+
+
+def place_of(position: int, offset: int) -> int:
+    return position << OFFSET_BITS | offset
+
+
+def position_and_offset(place: int) -> tuple[int, int]:
+    return divmod(place, 1 << OFFSET_BITS)
+
+
+def _numbers(*names: str) -> list[sa.Column[int]]:
+    return [sa.Column(name, Int64, autoincrement=False) for name in names]
+
+
+def _totals(name: str, keys: Sequence[str], sums: Sequence[str]) -> sa.Table:
+    return sa.Table(name, metadata, *_numbers(*keys, *sums), sa.PrimaryKeyConstraint(*keys), sqlite_with_rowid=False)
+
+
+def _partial(name: str, *columns: sa.ColumnElement[object], where: sa.ColumnElement[bool]) -> None:
+    sa.Index(name, *columns, sqlite_where=where, postgresql_where=where)
+
+
+# One row: where the feed continues, the time up to which the index is complete, and which console follows the feed.
+cursor = sa.Table(
+    "cursor",
+    metadata,
+    *_numbers("format", "position", "offset", "as_of_ns", "renewed_ms"),
+    sa.Column("follower", Text),
+    sa.Column("needs_rebuild", sa.Boolean),
+)
+ledgers = _totals("ledgers", ["ledger"], [])
+accounts = sa.Table(
+    "accounts",
+    metadata,
+    *_numbers("number", "ledger", "kind"),
+    sa.Column("name", Text),
+    sa.Column("handle", Text),
+    sa.PrimaryKeyConstraint("number"),
+    sa.Index("accounts_by_kind", "ledger", "kind", "number"),
+)
+# On PostgreSQL, this table has one partition for each month (see partitions.py).
+payments = sa.Table(
+    "payments",
+    metadata,
+    *_numbers("place", "time_ns", "payer", "payee", "amount_minor"),
+    *(sa.Column(name, sa.Integer) for name in ("ledger", "kind", "state", "status")),
+    sa.Column("id", sa.LargeBinary),
+    sa.Column("receipt", Text),
+    sa.Column("reference", Text),
+    sa.Column("original", sa.LargeBinary),  # the ID of the payment that this one reverses, refunds or redeems
+    *_numbers("payee_minor", "end_place", "end_ns"),  # a remittance's converted amount; the end of a held payment
+    sa.PrimaryKeyConstraint("place").ddl_if(dialect="sqlite"),
+    sa.Index("by_place", "place").ddl_if(dialect="postgresql"),
+    sa.Index("by_ledger", "ledger").ddl_if(dialect="postgresql"),
+    sa.Index("by_time", "time_ns", "place"),
+    sa.Index("by_payer", "payer", "time_ns"),
+    sa.Index("by_payee", "payee", "time_ns"),
+    sa.Index("by_amount", "amount_minor", "time_ns"),
+    sa.Index("by_kind", "kind", "time_ns"),
+    postgresql_partition_by="RANGE (time_ns)",
+)
+# SQLite uses a partial index only if the query repeats its condition with the same literal.
+IS_HELD = payments.c.state == sa.literal_column(str(feed_pb2.PAYMENT_STATE_HELD))
+IS_NOT_DONE = payments.c.state != sa.literal_column(str(feed_pb2.PAYMENT_STATE_DONE))
+HAS_STATUS = payments.c.status != sa.literal_column("0")
+HAS_REFERENCE = payments.c.reference != sa.literal_column("''")
+_partial("held_by_id", payments.c.id, where=IS_HELD)
+_partial("by_state", payments.c.state, payments.c.time_ns, where=IS_NOT_DONE)
+_partial("by_status", payments.c.status, payments.c.time_ns, where=HAS_STATUS)
+_partial("by_reference", sa.func.upper(payments.c.reference), payments.c.time_ns, where=HAS_REFERENCE)
+_partial("by_original", payments.c.original, where=payments.c.original.is_not(None))
+
+copies = sa.Table(
+    "copies",
+    metadata,
+    *_numbers("original_place", "place"),
+    sa.Column("party", Text),
+    sa.Column("author", Text),
+    *_numbers("time_ns"),
+    sa.PrimaryKeyConstraint("original_place", "place"),
+)
+issues = sa.Table(
+    "issues",
+    metadata,
+    sa.Column("id", Text, primary_key=True),
+    *_numbers("ledger", "day", "amount_minor", "account"),
+    sa.Column("text", Text),
+    *_numbers("place"),  # of the issue's first transfer
+    sa.Index("issues_by_day", "ledger", "day", "place"),
+)
+sa.Index("issues_by_text", sa.func.upper(issues.c.text))
+# PostgreSQL's key begins with the day, so that the cost of a day's writes does not grow with the history.
+balances = sa.Table(
+    "balances",
+    metadata,
+    *_numbers("account", "day", "balance_minor"),
+    sa.PrimaryKeyConstraint("account", "day").ddl_if(dialect="sqlite"),
+    sa.Index("balances_by_day", "day", "account", unique=True).ddl_if(dialect="postgresql"),
+    sqlite_with_rowid=False,
+)
+revenue = _totals(
+    "revenue", ["ledger", "day", "kind"], ["payments", "amount_minor", "fee_minor", "duty_minor", "commission_minor"]
+)
+takings = _totals("takings", ["account", "day"], ["payments", "in_minor", "back_minor"])
+commissions = _totals("commissions", ["ledger", "account", "day"], ["payments", "commission_minor"])
+# `kind` is the kind of account. `account` is the number of a system account, and 0 for all other accounts.
+# `payment_kind` is 0 for a transfer that belongs to no payment.
+postings = _totals(
+    "postings",
+    ["ledger", "day", "kind", "account", "code", "payment_kind"],
+    ["transfers", "debits_minor", "credits_minor"],
+)
+# All payments by the period in which they began, which is an hour counted from 1970 or a day, and their current state.
+hourly = _totals("hourly", ["ledger", "period", "kind", "state", "status"], ["payments", "amount_minor"])
+daily = _totals("daily", ["ledger", "period", "kind", "state", "status"], ["payments", "amount_minor"])
