@@ -20,10 +20,10 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from console.approvals import proposals, reversals
 from console.business import callbacks, payouts, today
-from console.care import accounts, payment_pages, search
+from console.care import accounts, payment_pages, search, statements
 from console.errors import not_found
 from console.finance import books, floats, interest_pages, prices, trust
-from console.fraud import held
+from console.fraud import findings, held
 from console.index.follower import Follower
 from console.limits import LOGIN_S
 from console.login import login_pages, profile_pages, sso
@@ -41,6 +41,7 @@ _MODULES = (
     login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
     suspense, partners, bank_accounts,
+    statements, findings,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()

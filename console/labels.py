@@ -15,7 +15,8 @@ from node.ledger.statuses import PaymentKind
 
 ROLES = {
     "care": N_("Customer care"), "analyst": N_("Fraud analyst"), "finance": N_("Finance"),
-    "operations": N_("Operations"), "business": N_("Business"),
+    "operations": N_("Operations"), "business": N_("Business"), "auditor": N_("Auditor"),
+    "operator": N_("Operator"),
 }  # fmt: skip
 _KINDS: dict[int, str] = {
     PaymentKind.SEND_MONEY: N_("Send money"),
@@ -88,6 +89,17 @@ ACTIONS = {
     "thawed": N_("unfroze the account"),
     "unblocked": N_("unblocked the PIN"),
     "reset_pin": N_("issued a temporary PIN"),
+    "swapped_sim": N_("recorded a SIM swap"),
+    "corrected_id": N_("corrected the ID"),
+    "closed": N_("closed the account"),
+    "noted": N_("added a note"),
+    "complained": N_("recorded a complaint"),
+    "resolved": N_("resolved a complaint"),
+    "took_case": N_("took a case"),
+    "released_case": N_("released a case"),
+    "marked_fraud": N_("marked a payment as fraud"),
+    "marked_honest": N_("marked a payment as not fraud"),
+    "changed_list": N_("changed a fraud list"),
     "texted_again": N_("resent an SMS"),
     "proposed": N_("requested approval"),
     "approved": N_("approved"),

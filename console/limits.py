@@ -29,6 +29,9 @@ REPORT_DAYS_MAX = 366
 SHEET_ROWS_MAX, PDF_ROWS_MAX = 100_000, 2_000
 DELIVERY_PAGES_MAX = 5  # pages that are searched for one payment's callbacks
 
+COUNT_FRESH_S, COUNT_DEADLINE_S = 5.0, 1.0  # for the menu's count of pending approvals
+USER_REQUEST_DAYS = 7  # a request for a new user expires after this
+
 JOBS_MAX, JOBS_RUNNING_MAX = 32, 8
 JOB_WAIT_S = 0.2  # a page waits this long for a job before it shows the job's progress
 

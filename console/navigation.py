@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from console.languages import N_
-from kibubu_admin.access.console_users import ANALYST, BUSINESS, CARE, FINANCE, OPERATIONS
+from kibubu_admin.access.console_users import ANALYST, AUDITOR, BUSINESS, CARE, FINANCE, OPERATIONS
 
 STAFF = (CARE, ANALYST, FINANCE, OPERATIONS)
-EVERYBODY = (*STAFF, BUSINESS)
+READERS = (*STAFF, AUDITOR)  # may look at any account and payment
+EVERYBODY = (*READERS, BUSINESS)
 BY_TOKEN = "analyst by token"  # has no second factor, so it may see only held payments
 _SEARCH, _HELD = ("/search", N_("Search")), ("/payments", N_("Held payments"))
 _APPROVALS, _BULK = ("/approvals", N_("Approvals")), ("/bulk", N_("Bulk payments"))
 _OUTGOING = "/outgoing", N_("Partners")
 MENUS = {
-    CARE: (_SEARCH, _APPROVALS, _OUTGOING),
-    ANALYST: (_HELD, _SEARCH),
+    CARE: (_SEARCH, ("/complaints", N_("Complaints")), _APPROVALS, _OUTGOING),
+    ANALYST: (_HELD, ("/lists", N_("Fraud lists")), _APPROVALS, _SEARCH),
+    AUDITOR: (("/trail", N_("Audit log")), _SEARCH),
     BY_TOKEN: (_HELD,),
     FINANCE: (
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),

@@ -34,6 +34,7 @@ class AppState:
         self.factors, self.tries = Factors(self.records, time_ns), LoginThrottle()
         self.audit_log, self.jobs = AuditLog(self.records, time_ns), Jobs()
         self.meters = Meters((*config.file.watch.metrics, *config.file.watch.outboxes))
+        self.menu_counts: dict[str, tuple[float, dict[str, int]]] = {}  # a cache; see web/menu_counts.py
         self.calibration = CalibrationWatch()
         registry.register(self.calibration)
         self.answers = Counter("kibubu_review_answers", "HTTP responses of the console", ["status"], registry=registry)

@@ -115,9 +115,10 @@ class Caller:
         others = [address for address in self._addresses if address != self._route.address]
         return sorted([*others, self._route.address], key=lambda address: goes_on and address != self._reporter)
 
-    def leader(self, method: Method[Response], request: Any) -> Response:
+    def leader(self, method: Method[Response], request: Any, deadline_s: float | None = None) -> Response:
         """Call the leader, resending the same request until it is answered or the deadline passes."""
-        attempts = Attempts(self._route, time.monotonic() + self._deadline_s, (_PAUSE_S, _PAUSE_S))
+        deadline_s = min(deadline_s or self._deadline_s, self._deadline_s)
+        attempts = Attempts(self._route, time.monotonic() + deadline_s, (_PAUSE_S, _PAUSE_S))
         unknown = False
         while True:
             address = self._route.address
@@ -130,7 +131,7 @@ class Caller:
                 unknown = attempts.maybe_happened and not _only_reads(request)
                 if ending is Ending.DEADLINE:
                     kind = UnknownOutcomeError if unknown else NotAppliedError
-                    raise kind(f"no answer within {self._deadline_s:g} s: {error.details()}") from error
+                    raise kind(f"no answer within {deadline_s:g} s: {error.details()}") from error
                 # A newer node may already have applied it.
                 if unknown and failure.code is grpc.StatusCode.UNIMPLEMENTED:
                     raise UnknownOutcomeError(str(_as_call_error(error, address, request))) from error

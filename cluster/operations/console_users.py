@@ -1,4 +1,4 @@
-"""Implements `kibubu console`: invites and removes users, and creates the demo's five logins."""
+"""Implements `kibubu console`: invites and removes users, and creates the demo's logins."""
 
 from __future__ import annotations
 

@@ -49,12 +49,14 @@ def _reversal(ctx: RequestContext) -> Response:
 @pages.post("/reversals/{id}", _DECIDING, back=_reversal)
 def _decide(ctx: RequestContext) -> Response:
     payment_id, approve = ctx.id_in_path(), ctx.text("decision") == "approve"
+    if not approve:
+        ctx.require_reason()
     verdict = review_pb2.VERDICT_RELEASE if approve else review_pb2.VERDICT_REFUSE
     request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
     status, here = ctx.ask(request).status, f"/reversals/{payment_id.hex()}"
     if status not in (Status.OK, Status.WAITS_FOR_ANOTHER_PERSON):
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
-    ctx.record("approved" if approve else "refused", here)
+    ctx.record("approved" if approve else "refused", here, ctx.reason)
     if status == Status.WAITS_FOR_ANOTHER_PERSON:  # the payer requested it, so two members of staff must approve
         return ctx.done(here, N_("The request is pending approval."))
     done = N_("The money was returned to the payer.") if approve else N_("The money stays with the recipient.")

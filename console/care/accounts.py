@@ -11,14 +11,18 @@ from kibubu.customers.v1 import customers_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from starlette.responses import Response
 
+from console.care import notes
 from console.errors import RefusedError, not_found, refused_by_ledger
 from console.index import queries
 from console.index.writer import HOLDERS, handle_of
 from console.languages import N_
-from console.navigation import STAFF
+from console.navigation import READERS
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import ANALYST, CARE, secret_of
+from kibubu_admin.ids import new_id
+from kibubu_admin.money import money
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, TIER_MAX
 from kibubu_client.currencies import currency_of_ledger
 from node.ledger.columns import AccountFlag
@@ -27,6 +31,10 @@ pages = Pages()
 # PINs of four different digits, without those that the ledger refuses as too easy.
 TEMPORARY_PINS = sorted(set(map("".join, permutations("0123456789", 4))) - {"0123", "1234", "4321", "2580"})
 _STATEMENT_LINES, _VISITS_SHOWN = 15, 10
+_ID_KINDS = {
+    "national_id": N_("National ID"), "passport": N_("Passport"), "alien_id": N_("Foreign resident's ID"),
+    "refugee_id": N_("Refugee ID"), "voter_card": N_("Voter's card"), "driving_licence": N_("Driving licence"),
+}  # fmt: skip
 
 
 def account_numbered(ctx: RequestContext, number: int) -> ledger_pb2.Account:
@@ -37,27 +45,22 @@ def account_numbered(ctx: RequestContext, number: int) -> ledger_pb2.Account:
     return account
 
 
-def _in_path(ctx: RequestContext) -> ledger_pb2.Account:
+def account_in_path(ctx: RequestContext) -> ledger_pb2.Account:
     text = ctx.in_path("number")
     if not (text.isascii() and text.isdecimal() and len(text) <= 10):
         raise not_found()
     return account_numbered(ctx, int(text))
 
 
-@pages.get("/accounts/{number}", STAFF)
+@pages.get("/accounts/{number}", READERS)
 def _account(ctx: RequestContext) -> Response:
-    account = _in_path(ctx)
+    account = account_in_path(ctx)
     number, letters, is_holder = (
         account.account_number,
         currency_of_ledger(account.ledger).letters,
         account.kind in HOLDERS,
     )
-    request = ledger_pb2.GetCustomerStatementRequest(
-        account_number=number, page_size=_STATEMENT_LINES, page_token=ctx.text("older")
-    )
-    statement = ledger_pb2.GetCustomerStatementResponse()
-    if is_holder:
-        statement = ctx.ask(request)
+    statement = statement_page(ctx, number, "older", _STATEMENT_LINES) if is_holder else paging.Paged([])
     with ctx.parts.index.reading() as db:
         not_made = queries.not_made_lately(db, number)
     is_care = ctx.role == CARE and is_holder
@@ -65,14 +68,29 @@ def _account(ctx: RequestContext) -> Response:
     if is_care:
         wanted = customers_pb2.GetRegistrationRequest(account_number=number)
         registration = ctx.ask(wanted)
-    visits = ctx.parts.audit_log.newest(subject=f"/accounts/{number}", count=_VISITS_SHOWN)
+    before = paging.position(ctx, "visits")
+    seen = ctx.parts.audit_log.newest(subject=f"/accounts/{number}", before=before, count=_VISITS_SHOWN + 1)
+    visits = paging.by_key(seen, lambda row: row["number"], "visits", _VISITS_SHOWN)
     ctx.record("looked", f"/accounts/{number}", f"{account.name} {handle_of(account)}")
     return ctx.page(
         "care/account.html", account=account, letters=letters, handle=handle_of(account), statement=statement,
         not_made=not_made, registration=registration, visits=visits, flags=AccountFlag(account.flags), FLAG=AccountFlag,
         is_blocked=registration.standing.pin_state == customers_pb2.PIN_STATE_BLOCKED, is_care=is_care,
         may_freeze=is_holder and ctx.role in (CARE, ANALYST), tiers=_tiers(ctx, letters) if is_care else {},
+        is_holder=is_holder, notes=notes.of_account(ctx, number), NOTE_STATES=notes.STATES, ID_KINDS=_ID_KINDS,
     )  # fmt: skip
+
+
+def statement_page(
+    ctx: RequestContext, number: int, name: str, size: int, from_ns: int = 0, to_ns: int = 0
+) -> paging.Paged[ledger_pb2.StatementLine]:
+    """Return a page of the statement. It skips the empty pages that a node returns while it passes newer payments."""
+    request = ledger_pb2.GetCustomerStatementRequest(
+        account_number=number, page_size=size, page_token=ctx.text(name), from_time_ns=from_ns, to_time_ns=to_ns
+    )
+    while not (page := ctx.ask(request)).lines and page.next_page_token:
+        request.page_token = page.next_page_token
+    return paging.Paged(page.lines, page.next_page_token, name)
 
 
 def _tiers(ctx: RequestContext, letters: str) -> dict[int, str]:
@@ -82,8 +100,8 @@ def _tiers(ctx: RequestContext, letters: str) -> dict[int, str]:
 
 
 def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **change: Any) -> Response:
-    number, reason = _in_path(ctx).account_number, ctx.needed(f"{action}_reason")
-    update = ledger_pb2.AccountUpdate(request_id=ctx.request_id, account_number=number, **change)
+    number, reason = account_in_path(ctx).account_number, ctx.needed(f"{action}_reason")
+    update = ledger_pb2.AccountUpdate(account_number=number, **{"request_id": ctx.request_id} | change)
     (result,) = ctx.ask(ledger_pb2.UpdateAccountsRequest(updates=[update])).results
     if result.status == COMMAND_WAITS:
         ctx.record("proposed", f"/proposals/{result.proposal_id}", reason)
@@ -130,6 +148,70 @@ def _reset_pin(ctx: RequestContext) -> Response:
 @pages.post("/accounts/{number}/tier", (CARE,), back=_account)
 def _propose_tier(ctx: RequestContext) -> Response:
     tier = ctx.number("tier", high=TIER_MAX)
-    if tier not in _tiers(ctx, currency_of_ledger(_in_path(ctx).ledger).letters):
+    if tier not in _tiers(ctx, currency_of_ledger(account_in_path(ctx).ledger).letters):
         raise RefusedError(N_("Choose an option from the list."), field="tier")
     return _change(ctx, "changed", N_("The change has been applied."), set_tier=tier)
+
+
+@pages.post("/accounts/{number}/sim", (CARE,), back=_account)
+def _record_sim_swap(ctx: RequestContext) -> Response:
+    """Record a SIM swap at the present time.
+
+    The time makes each attempt a different request, so it gets its own ID. Recording a swap twice is harmless.
+    """
+    done = N_("The SIM swap was recorded. Large payments are refused for a while.")
+    return _change(ctx, "swapped_sim", done, request_id=new_id(), set_sim_swap_time_ns=ctx.parts.time_ns())
+
+
+@pages.post("/accounts/{number}/close", (CARE,), back=_account)
+def _close(ctx: RequestContext) -> Response:
+    account, reason = account_in_path(ctx), ctx.needed("closed_reason")
+    letters = currency_of_ledger(account.ledger).letters
+    if account.balance_minor or account.debits_pending_minor or account.credits_pending_minor:
+        raise RefusedError(
+            N_("Only an account without a balance or pending payments can be closed. This one holds {amount}."),
+            amount=money(letters, account.balance_minor),
+        )
+    facts = [(N_("Account"), f"{account.name} {handle_of(account)}"), (N_("Reason"), reason)]
+    remark = N_("A closed account cannot be opened again.")
+    ctx.confirm(N_("Close this account?"), facts, f"/accounts/{account.account_number}", remark=remark)
+    flags = ledger_pb2.FlagChange(add=AccountFlag.CLOSED)
+    return _change(ctx, "closed", N_("The account is closed."), change_flags=flags)
+
+
+@pages.post("/accounts/{number}/identity", (CARE,), back=_account)
+def _correct_id(ctx: RequestContext) -> Response:
+    number, reason = account_in_path(ctx).account_number, ctx.needed("corrected_id_reason")
+    identity = customers_pb2.Identity(
+        id_kind=ctx.choice("id_kind", _ID_KINDS), id_number=ctx.needed("id_number"), birth_date=ctx.needed("born")
+    )
+    answer = ctx.ask(customers_pb2.RecordIdRequest(request_id=ctx.request_id, account_number=number, identity=identity))
+    if answer.proposal_id:
+        ctx.record("proposed", f"/proposals/{answer.proposal_id}", reason)
+        return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
+    if answer.status:
+        raise refused_by_ledger(answer.status_name)
+    ctx.record("corrected_id", f"/accounts/{number}", reason)
+    return ctx.done(f"/accounts/{number}", N_("The change has been applied."))
+
+
+@pages.post("/accounts/{number}/notes", (CARE, ANALYST), back=_account)
+def _add_note(ctx: RequestContext) -> Response:
+    account = account_in_path(ctx)
+    notes.add(ctx, account, ctx.needed("note"), is_complaint=bool(ctx.text("is_complaint")))
+    return ctx.done(f"/accounts/{account.account_number}", N_("The entry was saved."))
+
+
+@pages.post("/accounts/{number}/resolve", (CARE,), back=_account)
+def _resolve(ctx: RequestContext) -> Response:
+    number, complaint = account_in_path(ctx).account_number, ctx.number("complaint", high=1 << 62)
+    notes.resolve(ctx, number, complaint, ctx.needed(f"resolution_{complaint}"))
+    return ctx.done(f"/accounts/{number}", N_("The complaint is resolved."))
+
+
+@pages.get("/complaints", READERS)
+def _complaints(ctx: RequestContext) -> Response:
+    is_open = ctx.text("status") != notes.RESOLVED
+    found = notes.complaints(ctx, notes.OPEN if is_open else notes.RESOLVED)
+    ctx.record("looked", "/complaints")
+    return ctx.page("care/complaints.html", complaints=found, is_open=is_open)

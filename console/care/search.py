@@ -20,7 +20,7 @@ from console.index import queries
 from console.index.queries import Rows, Span
 from console.index.writer import handle_of
 from console.limits import QUERY_CHARACTERS_MAX
-from console.navigation import STAFF
+from console.navigation import READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_client.currencies import BY_NUMBER, Currency, currency_of
@@ -46,7 +46,7 @@ def _empty(ctx: RequestContext) -> Response:
     return ctx.page("care/search.html", query=None, found=SearchResults(), lately=newest, currency=ctx.currency.letters)
 
 
-@pages.get("/search", STAFF, back=_empty)
+@pages.get("/search", READERS, back=_empty)
 def _search(ctx: RequestContext) -> Response:
     text = ctx.text("q")[:QUERY_CHARACTERS_MAX]
     if not text:

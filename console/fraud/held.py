@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from kibubu.config.v1 import config_pb2
 from kibubu.review.v1 import review_pb2
 from starlette.responses import Response
 
 from console.errors import RefusedError
-from console.fraud import charts
+from console.fraud import cases, charts
+from console.fraud.findings import LISTS
 from console.languages import N_
-from console.limits import LONG_LIST_MAX
+from console.limits import PAGE_ROWS
 from console.navigation import BY_TOKEN
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from fraud import words as fraud_words
 from kibubu_admin.access.console_users import ANALYST
+from kibubu_admin.money import money
 from kibubu_client.errors import KibubuError
 
 pages = Pages()
@@ -33,8 +37,11 @@ def reason_of(name: str) -> str:
 
 @pages.get("/payments", ROLES)
 def queue(ctx: RequestContext) -> Response:
-    held = ctx.ask(review_pb2.ListHeldPaymentsRequest(page_size=LONG_LIST_MAX))
-    return ctx.page("fraud/queue.html", payments=held.payments, total=held.waiting_total, reason_of=reason_of)
+    held = ctx.ask(review_pb2.ListHeldPaymentsRequest(page_size=PAGE_ROWS, skip=paging.skip(ctx)))
+    return ctx.page(
+        "fraud/queue.html", payments=paging.by_skip(ctx, held.payments, held.waiting_total), total=held.waiting_total,
+        reason_of=reason_of, owners=cases.owners(ctx, (one.payment_id for one in held.payments)),
+    )  # fmt: skip
 
 
 @pages.get("/payments/{id}", ROLES)
@@ -48,8 +55,31 @@ def _payment(ctx: RequestContext) -> Response:
     return ctx.page(
         "fraud/payment.html", details=details, held=held, pictures=charts, reason_of=reason_of, fraud=fraud_words,
         state=STATES.get(held.state, ("?", "")), waits=held.state == review_pb2.REVIEW_STATE_WAITING,
-        RELEASE=review_pb2.VERDICT_RELEASE,
+        RELEASE=review_pb2.VERDICT_RELEASE, owner=cases.owners(ctx, [held.payment_id]).get(held.payment_id, ""),
+        listed=_lists_of(ctx, held),
     )  # fmt: skip
+
+
+def _lists_of(ctx: RequestContext, held: review_pb2.HeldPayment) -> dict[str, tuple[str, str]]:
+    """Return the badge of each listed phone number, so that the page shows which party a list names."""
+    if not any(name.endswith("_list") for name in held.reasons):
+        return {}
+    return {one.msisdn: LISTS[one.verdict] for one in ctx.ask(config_pb2.GetFraudListsRequest()).entries}
+
+
+@pages.post("/payments/{id}/case", ROLES, back=_payment)
+def _take_or_release(ctx: RequestContext) -> Response:
+    held = ctx.ask(review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path())).payment
+    if held.state != review_pb2.REVIEW_STATE_WAITING:
+        raise RefusedError(N_("This has already been decided. Nothing was changed."))
+    here = f"/payments/{held.payment_id.hex()}"
+    if ctx.choice("case", ("take", "release")) == "take":
+        cases.take(ctx, held.payment_id, ctx.text("owner"))
+    else:
+        cases.require_free(ctx, held.payment_id)
+        cases.release(ctx, held.payment_id)
+        ctx.record("released_case", here)
+    return ctx.done(here)
 
 
 @pages.post("/payments/{id}", ROLES, back=_payment)
@@ -64,11 +94,17 @@ def _decide(ctx: RequestContext) -> Response:
     request = review_pb2.DecideHeldPaymentRequest(
         payment_id=ctx.id_in_path(), verdict=VERDICTS[name], comment=ctx.short("comment")
     )
+    held = ctx.ask(review_pb2.GetHeldPaymentRequest(payment_id=request.payment_id)).payment
+    cases.require_free(ctx, held.payment_id)
     response = ctx.ask(request)
     if response.status:
         raise RefusedError(N_("This has already been decided. Nothing was changed."), status=200)
     ctx.parts.verdicts.labels(name).inc()
-    ctx.record("approved" if name == "release" else "refused", f"/payments/{request.payment_id.hex()}", request.comment)
+    cases.release(ctx, held.payment_id)  # a second analyst may have to agree
+    detail = f"{money(held.currency, held.amount_minor)}, {held.payer.name} → {held.payee.name}: {request.comment}"
+    ctx.record(
+        "approved" if name == "release" else "refused", f"/payments/{request.payment_id.hex()}", detail.rstrip(": ")
+    )
     done = N_("The payment was released.") if name == "release" else N_("The payment was rejected.")
     waits = N_("Your review was recorded. Another analyst must agree.")
     ctx.login.notice = ctx.say(waits if response.analysts_missing else done), ""

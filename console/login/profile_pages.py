@@ -12,7 +12,7 @@ from console.login.login_pages import new_password, with_device_mark
 from console.navigation import EVERYBODY
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import OPERATIONS
+from kibubu_admin.access.console_users import AUDITOR, OPERATIONS
 
 pages = Pages()
 
@@ -55,7 +55,7 @@ def _proved(ctx: RequestContext, field: str) -> Secrets:
     return held
 
 
-@pages.get("/trail", (OPERATIONS,))
+@pages.get("/trail", (OPERATIONS, AUDITOR))
 def _trail(ctx: RequestContext) -> Response:
     person, before = ctx.text("person").lower(), ctx.number("before", high=1 << 62) if ctx.text("before") else 0
     entries = ctx.parts.audit_log.newest(person=person, before=before)

@@ -12,7 +12,7 @@ from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found, refused_by_ledger
 from console.jobs import Job
 from console.languages import N_
-from console.limits import LONG_LIST_MAX
+from console.web import paging
 from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
@@ -50,8 +50,10 @@ class BatchOverview:
 
 @pages.get("/bulk", _ROLES)
 def listed(ctx: RequestContext) -> Response:
-    newest = sorted(batches.all_batches(ctx.caller), key=lambda one: -one.submit_time_ns)[:LONG_LIST_MAX]
-    return ctx.page("operations/bulk.html", batches=newest, STATES=STATES, currencies=currencies_in_use(ctx))
+    newest = sorted(batches.all_batches(ctx.caller), key=lambda one: -one.submit_time_ns)
+    return ctx.page(
+        "operations/bulk.html", batches=paging.by_offset(ctx, newest), STATES=STATES, currencies=currencies_in_use(ctx)
+    )
 
 
 def _batch(ctx: RequestContext) -> bulk_pb2.Batch:
@@ -67,8 +69,8 @@ def _look_through(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> BatchOverv
     for one in review.rows:
         tally.add(one)
     fees_minor = tally.fees_minor + sum(one.prospect.fee_minor for one in review.due)
-    largest = sorted(review.rows, key=lambda one: -one.row.amount_minor)[:LONG_LIST_MAX]
-    changed = [one for one in review.people if one.change in CHANGES][:LONG_LIST_MAX]
+    largest = sorted(review.rows, key=lambda one: -one.row.amount_minor)
+    changed = [one for one in review.people if one.change in CHANGES]
     return BatchOverview(
         review, batches.repeats_of(caller, batch.batch_id), tally, fees_minor, review.hindered(), largest, changed
     )
@@ -91,7 +93,7 @@ def _review(ctx: RequestContext) -> Response:
     return ctx.page(
         "operations/batch.html", batch=batch, job=job, seen=seen, paying=paying, waits=waits, is_own=is_own,
         bulk=batches, payer=payer_of(ctx.caller, batch), state=STATES[batch.state], CHANGES=CHANGES,
-        is_approved=batch.state == bulk_pb2.BATCH_STATE_APPROVED,
+        paging=paging, is_approved=batch.state == bulk_pb2.BATCH_STATE_APPROVED,
         may_decide=waits and (not is_own or allowances_minor(ctx, currency)["bulk"] >= batch.total_minor),
     )  # fmt: skip
 
@@ -119,6 +121,8 @@ def _download(ctx: RequestContext, seen: BatchOverview) -> Response:
 @pages.post("/bulk/{batch}", _ROLES, back=_review)
 def _decide(ctx: RequestContext) -> Response:
     batch, approve = _batch(ctx), ctx.text("decision") == "approve"
+    if not approve:
+        ctx.require_reason()
     request = bulk_pb2.DecideBatchRequest(
         batch_id=batch.batch_id, approve=approve, digest=ctx.text("digest"), refuse_repeats=not ctx.text("again")
     )

@@ -17,7 +17,7 @@ from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found
 from console.finance.floats import OUTLETS, outlet_in_form
 from console.languages import N_
-from console.limits import LONG_LIST_MAX
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import BUSINESS, OPERATIONS, secret_of
@@ -51,8 +51,8 @@ def _here(ctx: RequestContext) -> str:
 def _listed(ctx: RequestContext) -> Response:
     own, keys = own_key(ctx) if ctx.role == BUSINESS else None, _keys(ctx)
     return ctx.page(
-        "operations/keys.html", keys=keys[:LONG_LIST_MAX], count=len(keys), own=own, here=_here(ctx), kinds=OUTLETS,
-        currencies=currencies_in_use(ctx), PREFIX=CONSOLE_KEY_PREFIX,
+        "operations/keys.html", keys=paging.by_offset(ctx, keys), count=len(keys), own=own, here=_here(ctx),
+        kinds=OUTLETS, currencies=currencies_in_use(ctx), PREFIX=CONSOLE_KEY_PREFIX,
         may_change=own is None or keys_pb2.RIGHT_APPROVE in own.rights,
     )  # fmt: skip
 
@@ -106,7 +106,7 @@ def _change(ctx: RequestContext) -> Response:
     )
     key.withdrawn = True
     _put(ctx, keys_pb2.PutKeyRequest(key=key))
-    ctx.record("withdrew", "/keys", key.key_id)
+    ctx.record("withdrew", "/keys", f"{key.holder}, {key.business}, {key.key_id}")
     return ctx.done(_here(ctx), N_("The key was revoked."))
 
 
@@ -114,7 +114,7 @@ def _put_with_secret(ctx: RequestContext, key: Key, overlap_s: int) -> Response:
     """Submit a key with a new secret. A resent form gives the same secret."""
     secret = secret_of(ctx.login.key, ctx.request_id)
     answer = _put(ctx, keys_pb2.PutKeyRequest(key=key, secret=secret, former_secret_lifetime_s=overlap_s))
-    ctx.record("proposed", f"/proposals/{answer.proposal_id}", f"{key.business} {key.holder}")
+    ctx.record("proposed", f"/proposals/{answer.proposal_id}", ctx.reason)
     notice = N_("The secret of key {key} is shown only once. It works after another user approves the key:")
     return ctx.done(_here(ctx), notice, secret=secret, key=key.key_id)
 

@@ -50,5 +50,5 @@ def _propose(ctx: RequestContext) -> Response:
     (result,) = ctx.ask(ledger_pb2.CreateAccountsRequest(accounts=[new])).results
     if not result.proposal_id:
         raise refused_by_ledger(result.status_name)
-    ctx.record("proposed", f"/proposals/{result.proposal_id}")
+    ctx.record("proposed", f"/proposals/{result.proposal_id}", ctx.reason)
     return ctx.done(f"/proposals/{result.proposal_id}", N_("The request is pending approval."))

@@ -7,8 +7,8 @@ from __future__ import annotations
 import hashlib
 import re
 import time
-from collections.abc import Sequence
-from datetime import date
+from collections.abc import Collection, Sequence
+from datetime import date, timedelta
 from typing import Any
 
 from starlette.requests import Request
@@ -51,6 +51,7 @@ class RequestContext:
         self.language = languages.chosen(
             request.cookies.get(LANGUAGE_COOKIE, ""), request.headers.get("accept-language", "")
         )
+        self.menu_counts: dict[str, int] = {}  # by the path of a menu item
         self.next_id = new_id().hex()  # the ID of the forms on the response page
         self.is_refresh = "x-refresh" in request.headers  # the script is refreshing a page that is already open
 
@@ -105,6 +106,16 @@ class RequestContext:
         name = next(names, None)
         return " ".join(_CONTROLS.sub(" ", self.short(name)).split()) if name is not None else ""
 
+    def require_reason(self) -> None:
+        """Refuse a rejection that does not tell the maker why."""
+        if not self.reason:
+            raise RefusedError(N_("Give a reason for the rejection."), field="audit_reason")
+
+    def choice(self, name: str, choices: Collection[str]) -> str:
+        if self.text(name) not in choices:
+            raise RefusedError(N_("Choose an option from the list."), field=name)
+        return self.text(name)
+
     @property
     def currency(self) -> Currency:
         letters = self.text("currency")
@@ -149,6 +160,14 @@ class RequestContext:
         if not _YEAR_MIN <= day.year <= _YEAR_MAX:
             raise RefusedError(N_("Enter a date, such as 2027-01-31."), field=name)
         return day
+
+    def period(self, today: date, *, days: int) -> tuple[date, date]:
+        """Return the first and the last day in the fields `from` and `to`. By default it is this many days to today."""
+        last = self.day("to", today)
+        first = self.day("from", last - timedelta(days=days - 1))
+        if first > last:
+            raise RefusedError(N_("The first day must not be after the last day."), field="from")
+        return first, last
 
     def number(self, name: str, *, low: int = 0, high: int = (1 << 32) - 1) -> int:
         try:

@@ -38,6 +38,16 @@ def by_offset(ctx: RequestContext, rows: Iterable[Row], name: str = "after", siz
     return by_key(list(islice(rows, skipped, skipped + size + 1)), lambda _: skipped + size, name, size)
 
 
+def by_skip(ctx: RequestContext, rows: Sequence[Row], total: int, name: str = "after") -> Paged[Row]:
+    """Return a page from a call that was given `skip(ctx, name)` and returned the list's total length."""
+    end = skip(ctx, name) + len(rows)
+    return Paged(rows, str(end) if len(rows) >= PAGE_ROWS and end < total else "", name)
+
+
+def skip(ctx: RequestContext, name: str = "after") -> int:
+    return min(position(ctx, name), (1 << 32) - 1)
+
+
 def by_key(rows: Sequence[Row], key: Callable[[Row], object], name: str = "after", size: int = PAGE_ROWS) -> Paged[Row]:
     """Return a page from a query for `size + 1` rows. The extra row shows that there is a next page."""
     return Paged(rows[:size], str(key(rows[size - 1])) if len(rows) > size else "", name)

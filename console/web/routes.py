@@ -22,6 +22,7 @@ from console.languages import N_
 from console.state import AppState
 from console.web import guards
 from console.web.context import ConfirmationRequiredError, RequestContext
+from console.web.menu_counts import menu_counts
 from kibubu_admin.access.console_users import ConsoleUserError
 from kibubu_client import reason
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
@@ -70,8 +71,13 @@ class PageRoute:
 
     def _answer(self, ctx: RequestContext) -> Response:
         try:
+            if ctx.request.method == "GET" and self.roles is not ANYBODY and not ctx.is_refresh:
+                ctx.menu_counts = menu_counts(ctx)
             with reason(ctx.reason):
-                return self.page(ctx)
+                response = self.page(ctx)
+            if ctx.request.method == "POST" and ctx.role:
+                ctx.parts.menu_counts.clear()
+            return response
         except ConfirmationRequiredError as asked:
             return asked.page
         except _EXPECTED as error:

@@ -25,6 +25,12 @@ class Client:
             for name, value in re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', main)
         }
 
+    def follow(self, name):
+        """Open the next page of the list whose position is the query parameter `name`."""
+        links = map(html.unescape, re.findall(r'rel="next" href="([^"]*)"', self.last.text))
+        link = next(one for one in links if re.search(rf"[?&]{name}=[^&]+$", one))
+        return self._seen(self.http.get(self.last.url.join(link)))
+
     def confirm(self):
         return self.post(self.last.url.path, **self.hidden())
 

@@ -143,3 +143,13 @@ def invite(authority_folder, no_ledger, monkeypatch):
     """`invite(served, name, role)`. Their passwords are stretched at the least cost."""
     monkeypatch.setattr(factors, "RFC_9106_LOW_MEMORY", CHEAPEST)
     return lambda served, *who, **how: Invited(served, authority_folder, *who, **how)
+
+
+@pytest.fixture
+def office(served, invite, tmp_path, monkeypatch):
+    from tests.console.office import Office  # imports the node, which most tests of the console do not need
+
+    (tmp_path / "node").mkdir()
+    made = Office(served, invite, tmp_path / "node", monkeypatch)
+    yield made
+    made.close()

@@ -90,7 +90,7 @@ def test_other_programs_cookies_log_nobody_out(served, serve, config_file, analy
 
 
 def test_a_token_opens_the_held_payments_and_nothing_else(inside):
-    own = {"/", "/payments", "/payments/{id}", "/logout", "/{other:path}"}
+    own = {"/", "/payments", "/payments/{id}", "/payments/{id}/case", "/logout", "/{other:path}"}
     for page_route in (
         page_route for page_route in ROUTES if page_route.roles is not None and page_route.path not in own
     ):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,7 @@ PHONE, HOUR_NS = "254799000001", 3_600 * 10**9
 
 
 @pytest.fixture
-def bank(tmp_path: Path) -> Iterator[Bank]:
+async def bank(tmp_path: Path) -> AsyncIterator[Bank]:
     made = Bank(tmp_path)
     yield made
     made.close()

@@ -48,11 +48,12 @@ PRODUCT_POLICY = ProposalPolicy(
 SUMMARIES = {
     "configuration": "document rates KES/UGX",
     "float": "Issue KES 500.00 of e-money to Agent",
-    "transfer": "1 transfer of KES 500.00",
+    "transfer": "Transfer by the operator: KES 500.00",
     "motto": "Motto: Haba na haba",
     "reversal": "Return KES 500.00 from ",
     "bulk": "Pay KES 500.00 from paybill:",
     "fraud": "Release KES 70,000.00 from ",
+    "fraud_list": "Fraud list: 254799000001: allow until 2100-01-01",
     "payout": "duka: pay KES 500.00 from ",
     "outgoing": "Refund ",
     "allocation": "Move KES 0.01 from the suspense account to Customer",
@@ -119,6 +120,10 @@ class Bank(Desk):
         order: Any = order_of(view, int.from_bytes(payment.payment_id, "big"), payment)
         await holding(view, self.leader.admission).decide(order, PIN)
         await self.call("DecideHeldPayment", MAKER, payment_id=payment.payment_id, verdict=review_pb2.VERDICT_RELEASE)
+
+    async def _request_fraud_list(self) -> None:
+        entry = {"msisdn": "254799000001", "verdict": "allow", "until": "2100-01-01"}
+        await self.call("ChangeFraudList", MAKER, request_id=self.new_id(), entry=entry)
 
     async def _request_payout(self) -> None:
         key = put_key(self.town.node, "duka", [self.shop.account], approval_above_minor=100)
@@ -267,7 +272,7 @@ async def test_a_products_policy_names_the_roles_that_decide(bank: Bank) -> None
 async def test_a_node_without_the_product_does_not_decide_its_proposals(bank: Bank) -> None:
     await bank.request("motto")
     proposals = Proposals(bank.store, bank.leader.admission, bank.leader.view.time_ns)
-    assert proposals.listed(decided=True) == []
+    assert not proposals.listed(pb.ListProposalsRequest(decided=True)).proposals
     with pytest.raises(InvalidRequestError, match="does not know the policy motto"):
         proposals.described(proposals.find(bank.request_id))
 

@@ -339,7 +339,11 @@ async def test_the_story_of_both_accounts(office: Office) -> None:
     assert [item.other_name for item in answer.payee_history][:2] == ["Wanjiku", "Wanjiku"]
     await office.decide(payment_id, RELEASE)
     moved, waits, *_ = (await office.get(payment_id)).payer_history
-    assert (moved.amount_minor, moved.is_pending, moved.balance_after_minor) == (AMOUNT, False, 1_000_000 - AMOUNT)
+    assert (moved.amount_minor, moved.is_pending, moved.balance_after_minor) == (
+        AMOUNT,
+        False,
+        694_700,
+    )  # after the fee
     assert (waits.is_pending, waits.came_back, waits.balance_after_minor) == (True, False, 1_000_000)
     assert not (await office.get(b"\x01" * 16)).found
 

@@ -1,0 +1,77 @@
+"""This module serves an account's statement for a period, as a page and as a download."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kibubu.ledger.v1 import ledger_pb2
+from starlette.responses import Response
+
+from console import labels
+from console.care.accounts import account_in_path, statement_page
+from console.errors import not_found
+from console.index.writer import HOLDERS, handle_of
+from console.languages import N_
+from console.limits import PAGE_ROWS
+from console.navigation import READERS
+from console.web.context import RequestContext
+from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.paging import Paged
+from console.web.routes import Pages
+from console.web.templates import time_text
+from kibubu_admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_client.currencies import currency_of_ledger
+
+pages = Pages()
+_TITLES = (
+    N_("Time"), N_("Receipt"), N_("Type"), N_("Name"), N_("Number"), N_("Reference"), N_("Status"), N_("Amount"),
+    N_("Fee"), N_("Commission"), N_("Balance"),
+)  # fmt: skip
+_STATES = {
+    ledger_pb2.LINE_STATE_PAID: N_("Paid"),
+    ledger_pb2.LINE_STATE_RESERVED: N_("On hold"),
+    ledger_pb2.LINE_STATE_CANCELLED: N_("Cancelled"),
+}
+
+
+def _form(ctx: RequestContext) -> Response:
+    account = account_in_path(ctx)
+    return ctx.page("care/statement.html", account=account, letters="", lines=Paged([]), first="", last="")
+
+
+@pages.get("/accounts/{number}/statement", READERS, back=_form)
+def _statement(ctx: RequestContext) -> Response:
+    account = account_in_path(ctx)
+    if account.kind not in HOLDERS:
+        raise not_found()
+    currency, here = currency_of_ledger(account.ledger), f"/accounts/{account.account_number}"
+    first, last = ctx.period(currency.clock.date_of(ctx.parts.time_ns()), days=30)
+    from_ns, to_ns = currency.clock.start_ns(first), currency.clock.end_ns(last)
+    if ending := ctx.text("as"):
+        heading = (
+            f"{ctx.say(N_('Statement'))}: {account.name} {handle_of(account)}, {currency.letters}, {first} / {last}"
+        )
+        rows = _rows(ctx, CustomerStatement(ctx.caller, account, from_ns, to_ns))
+        name = f"statement-{handle_of(account)}-{first}-{last}"
+        response = download(Sheet(name, heading, [*map(ctx.say, _TITLES)], rows), ending)
+        ctx.record("downloaded", here, heading)
+        return response
+    lines = statement_page(ctx, account.account_number, "after", PAGE_ROWS, from_ns, to_ns)
+    ctx.record("looked", here, f"{account.name} {handle_of(account)}")
+    return ctx.page(
+        "care/statement.html", account=account, letters=currency.letters, lines=lines, first=first, last=last
+    )
+
+
+def _rows(ctx: RequestContext, statement: CustomerStatement) -> Iterator[list[Cell]]:
+    """Yield the lines, newest first, and then the opening and closing balances. The amounts add up to the balance."""
+    currency, totals = statement.currency, statement.totals
+    for line in statement.lines:
+        amounts_minor = line.in_minor - line.out_minor, -line.fee_minor, line.commission_minor, line.balance_minor
+        yield [
+            time_text(line.timestamp_ns, currency.letters), line.receipt, ctx.say(labels.kind(line.kind)),
+            line.other_name, line.other_number, line.reference, ctx.say(_STATES[line.state]),
+            *(Amount(minor, currency) for minor in amounts_minor),
+        ]  # fmt: skip
+    for title, minor in ((N_("Opening balance"), totals.opening_minor), (N_("Closing balance"), totals.closing_minor)):
+        yield ["", "", ctx.say(title), *[""] * 7, Amount(minor, currency)]

@@ -1,0 +1,102 @@
+"""This module serves the pages on which analysts label a payment and manage the allow, hold and block lists."""
+
+from __future__ import annotations
+
+import tomllib
+from datetime import timedelta
+
+import tomli_w
+from kibubu.config.v1 import config_pb2
+from kibubu.payments.v1 import payments_pb2
+from starlette.responses import Response
+
+from console.care.search import currencies_in_use
+from console.errors import RefusedError, not_found, refused_by_ledger
+from console.languages import N_
+from console.web import paging
+from console.web.context import RequestContext
+from console.web.routes import Pages
+from kibubu_admin.access.console_users import ANALYST
+from kibubu_admin.money import money
+from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_client.phones import normalised
+
+pages = Pages()
+LABELS = {"fraud": (N_("Fraud"), "bad"), "honest": (N_("Not fraud"), "good")}
+SOURCES = {
+    "confirmed": N_("Confirmed by an investigation"), "customer_report": N_("Reported by the customer"),
+    "reversal": N_("Found during a reversal"),
+}  # fmt: skip
+LISTS = {"refuse": (N_("Block list"), "bad"), "hold": (N_("Hold list"), "wait"), "allow": (N_("Allow list"), "good")}
+_LABEL, _LISTED_DAYS = "fraud_label", 30
+
+
+def _payment(ctx: RequestContext) -> payments_pb2.LookupPaymentResponse:
+    found: payments_pb2.LookupPaymentResponse = ctx.ask(payments_pb2.LookupPaymentRequest(payment_id=ctx.id_in_path()))
+    if not found.found:
+        raise not_found()
+    return found
+
+
+@pages.get("/labels/{id}", (ANALYST,))
+def _label_form(ctx: RequestContext) -> Response:
+    found = _payment(ctx)
+    stored = ctx.ask(config_pb2.GetDocumentRequest(kind=_LABEL, key=found.payment.payment_id.hex())).document
+    return ctx.page(
+        "fraud/label.html", payment=found.payment, outcome=found.outcome, stored=stored,
+        label=tomllib.loads(stored.body.decode()), LABELS=LABELS, SOURCES=SOURCES,
+    )  # fmt: skip
+
+
+@pages.post("/labels/{id}", (ANALYST,), back=_label_form)
+def _label(ctx: RequestContext) -> Response:
+    label, source = ctx.choice("label", LABELS), ctx.choice("source", SOURCES)
+    comment, found = ctx.needed("comment"), _payment(ctx)
+    key, amount = found.payment.payment_id.hex(), money(found.payment.currency, found.payment.amount_minor)
+    body = tomli_w.dumps({"label": label, "source": source, "comment": comment}).encode()
+    answer = ctx.ask(config_pb2.PutDocumentRequest(request_id=ctx.request_id, kind=_LABEL, key=key, body=body))
+    if answer.status == COMMAND_WAITS:
+        ctx.record("proposed", f"/proposals/{answer.proposal_id}", comment)
+        return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
+    if answer.status not in COMMAND_DONE:
+        raise refused_by_ledger(answer.status_name)
+    ctx.record(f"marked_{label}", f"/stories/{key}", f"{found.outcome.receipt} {amount}: {comment}".strip())
+    return ctx.done(f"/labels/{key}", N_("The label was saved. No money was moved."))
+
+
+@pages.get("/lists", (ANALYST,))
+def _lists(ctx: RequestContext) -> Response:
+    entries, typed = ctx.ask(config_pb2.GetFraudListsRequest()).entries, ctx.text("find")
+    currencies = currencies_in_use(ctx)
+    phones = {normalised(typed, letters) for letters in currencies}
+    wanted = [one for one in entries if not typed or one.msisdn in phones or typed in one.msisdn]
+    return ctx.page(
+        "fraud/lists.html", entries=paging.by_offset(ctx, wanted[::-1]), LISTS=LISTS, currencies=currencies,
+        until=ctx.today + timedelta(days=_LISTED_DAYS),
+    )  # fmt: skip
+
+
+@pages.post("/lists", (ANALYST,), back=_lists)
+def _add(ctx: RequestContext) -> Response:
+    phone, verdict, until = ctx.phone(ctx.currency.letters), ctx.choice("verdict", LISTS), ctx.day("until")
+    if until < ctx.today:
+        raise RefusedError(N_("This date must not be in the past."), field="until")
+    entry = config_pb2.FraudListEntry(msisdn=phone, verdict=verdict, until=str(until))
+    return _change(ctx, entry, ctx.needed("reason"))
+
+
+@pages.post("/lists/remove", (ANALYST,), back=_lists)
+def _remove(ctx: RequestContext) -> Response:
+    msisdn = ctx.needed("msisdn")
+    ctx.confirm(N_("Take this number off the lists?"), [(N_("Phone"), msisdn)], "/lists", asks_reason=True)
+    return _change(ctx, config_pb2.FraudListEntry(msisdn=msisdn), ctx.reason)
+
+
+def _change(ctx: RequestContext, entry: config_pb2.FraudListEntry, reason: str) -> Response:
+    proposal_id = ctx.ask(config_pb2.ChangeFraudListRequest(request_id=ctx.request_id, entry=entry)).proposal_id
+    if proposal_id:
+        ctx.record("proposed", f"/proposals/{proposal_id}", reason)
+        return ctx.done(f"/proposals/{proposal_id}", N_("The request is pending approval."))
+    change = f"{entry.verdict} until {entry.until}" if entry.verdict else "removed"
+    ctx.record("changed_list", "/lists", f"{entry.msisdn} {change}: {reason}")
+    return ctx.done("/lists", N_("The change has been applied."))

@@ -1,0 +1,65 @@
+"""The console in front of one real ledger node, both in this process and without gRPC."""
+
+import asyncio
+import threading
+
+from console.access.roster import Roster
+from kibubu_client.errors import InvalidRequestError
+from kibubu_client.reasons import METADATA
+from tests.service.outputs.audit.bank import Bank
+from tests.service.street import AbortedError
+
+
+class Office:
+    """`bank` runs on its own event loop. Its calls pass the node's role checks, as the logged-in user."""
+
+    def __init__(self, served, invite, folder, monkeypatch):
+        self.served, self._invite, self._loop = served, invite, asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever)
+        self._thread.start()
+
+        async def start():
+            return Bank(folder)
+
+        self.bank = self.run(start())
+        served.now_ns = self.bank.leader.view.time_ns()
+        monkeypatch.setattr(
+            Roster, "caller_of", lambda _, member, key: _Caller(self, f"{member.person.role}/{member.name}")
+        )
+
+    def run(self, work):
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+    def user(self, name, role):
+        client = self._invite(self.served, name, role).begin().client
+        self.served.now_ns = self.bank.leader.view.time_ns()
+        return client
+
+    def close(self):
+        async def stop():
+            self.bank.close()
+
+        self.run(stop())
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+
+class _Caller:
+    def __init__(self, office, who):
+        self._office, self._who = office, who
+
+    def leader(self, _method, request, _deadline_s=None):
+        name, why = request.DESCRIPTOR.name.removesuffix("Request"), b"".join(one for _, one in METADATA.get() or ())
+        fields = {field.name: value for field, value in request.ListFields()}
+        try:
+            return self._office.run(self._office.bank.call(name, self._who, why=why, **fields))
+        except AbortedError as error:
+            raise InvalidRequestError(str(error)) from error
+
+    report = leader
+
+    def follow_files(self):
+        """There are no certificate files."""
+
+    close = follow_files
