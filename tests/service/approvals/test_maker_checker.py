@@ -183,7 +183,12 @@ class Bank(Desk):
     def effects(self) -> tuple[Any, ...]:
         available = [self.town.available(account) for account in range(1, self.store.accounts_total + 1)]
         bank_account = BANK_ACCOUNT.version(self.store, self.shop.account)
-        return available, bank_account, self.store.document("rates", "KES/UGX"), MOTTO.read(self.store, "all")
+        return (
+            available,
+            bank_account,
+            self.store.document("fraud_rules", "all") or self.store.document("rates", "KES/UGX"),
+            MOTTO.read(self.store, "all"),
+        )
 
 
 @pytest.fixture

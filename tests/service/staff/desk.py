@@ -12,10 +12,10 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2
 
 from node.service.api_keys.keys import Keys
+from node.service.installed import APPROVAL_POLICIES
 from node.service.outputs.feed.events import FeedReader
 from node.service.products.bulk.batches import Batches
 from node.service.products.bulk.servicer import BulkServicer
-from node.service.products.fraud_review.lists import FRAUD_LIST
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.api_keys import KeysServicer
@@ -46,7 +46,7 @@ class Desk(Street):
             staff_pb2: StaffServicer(store, *parts, transfers, self.feed, time_ns),
             ledger_pb2: LedgerServicer(store, *parts, PIN_KEY, transfers, time_ns),
             config_pb2: ConfigServicer(
-                store, *parts, TariffsInForce(store, self.town.tariffs), time_ns, policies=[FRAUD_LIST]
+                store, *parts, TariffsInForce(store, self.town.tariffs), time_ns, policies=APPROVAL_POLICIES
             ),
             bulk_pb2: BulkServicer(Batches(store, view), view, leader.pipeline, *parts, time_ns),
             keys_pb2: KeysServicer(self.keys, store, *parts, time_ns),
