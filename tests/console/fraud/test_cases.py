@@ -30,8 +30,8 @@ def test_only_the_analyst_who_took_a_case_decides_it(office, analysts):
     assert "already been decided" in chege.post(f"{here}/case", case="take")
 
 
-def test_the_whole_queue_can_be_reached(office, analysts):
-    ids, (imani, _) = held_ids(office, 52), analysts
+def test_the_whole_queue_can_be_reached(office):
+    ids, imani = held_ids(office, 52), office.user("imani", "analyst")
     imani.get("/payments")
     first = imani.last.text
     imani.follow("after")
