@@ -175,7 +175,8 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
         payments_pb2.GetLanguageRequest, payments_pb2.GetLanguagesRequest, payments_pb2.GetPayRequestRequest,
         payments_pb2.LookupPaymentRequest, rails_pb2.ListInstitutionsRequest,
         customers_pb2.SetPinRequest,  # it needs a permit, whose proof was counted
-        customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest,  # no edge may call them
+        # No edge may call these.
+        customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest, customers_pb2.LookupIdNumberRequest,
     }  # fmt: skip
     assert asked == {*edge_limits._PHONES_OF, *edge_limits._TRIED, *harmless}
 
