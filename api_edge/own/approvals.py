@@ -32,11 +32,13 @@ async def list_approvals(request: Request) -> Response:
         )
     )
     raise_refusal(page)
-    return json_response(200, {"operations": [_described(one) for one in page.operations], "total": page.total})
+    return json_response(
+        200, {"operations": [described_operation(one) for one in page.operations], "total": page.total}
+    )
 
 
 async def get_operation(request: Request) -> Response:
-    return json_response(200, _described(await request.operation(operation_id=_operation_id(request))))
+    return json_response(200, described_operation(await request.operation(operation_id=_operation_id(request))))
 
 
 async def decide(decision: operations.Decision.ValueType, request: Request) -> Response:
@@ -46,7 +48,7 @@ async def decide(decision: operations.Decision.ValueType, request: Request) -> R
         )
     )
     raise_refusal(answer)
-    return json_response(200, _described(answer.operation))
+    return json_response(200, described_operation(answer.operation))
 
 
 def _operation_id(request: Request) -> bytes:
@@ -56,7 +58,7 @@ def _operation_id(request: Request) -> bytes:
         raise invalid("id", "must be an operation's ID, which is a UUID") from None
 
 
-def _described(operation: operations.Operation) -> dict[str, Any]:
+def described_operation(operation: operations.Operation) -> dict[str, Any]:
     """Return an operation as a JSON object, omitting empty members."""
     payment, batch = operation.transaction, operation.batch
     money = payment if payment.currency else operation.spending
@@ -75,6 +77,7 @@ def _described(operation: operations.Operation) -> dict[str, Any]:
         "payee": described_party(payment.payee),
         "reference": payment.reference,
         "receipt": payment.receipt,
+        "tokens": list(payment.tokens),
         "rows": batch.accepted_rows,
         "rejected_rows": batch.rejected_rows,
         "repeated_rows": batch.repeated_rows,
@@ -91,7 +94,8 @@ def _described(operation: operations.Operation) -> dict[str, Any]:
 
 
 def described_party(party: Party) -> dict[str, str]:
-    return {"kind": party.kind, "number": party.number, "name": party.name} if party.number else {}
+    described = {"kind": party.kind, "number": party.number, "name": party.name} if party.number else {}
+    return described | ({"institution": party.institution} if party.institution else {})
 
 
 _TAG = "Approvals"

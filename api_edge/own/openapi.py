@@ -11,7 +11,9 @@ from api_edge.dialect_interface import JSON, Route
 
 PREFIX = "/kibubu/v1"
 _ERROR = {"error": "invalid", "error_description": "limit: must be a whole number from 1 to 100", "field": "limit"}
-_ABOUT = "Tokens, approvals, bills, consents and callbacks. To make payments, choose one of the API dialects above."
+_ABOUT = (
+    "Tokens, approvals, bills, settlements, consents and callbacks. For other payments, choose an API dialect above."
+)
 _TYPES = {str: "string", int: "integer", bool: "boolean"}
 _SECURITY = {
     "basic": {"type": "http", "scheme": "basic", "description": "The key's ID and its secret."},

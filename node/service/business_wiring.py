@@ -16,6 +16,7 @@ from node.service.outputs.callbacks.wiring import Callbacks
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
+from node.service.products.business_payments.outside import OutsidePayees
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.mandates.managing import BusinessConsents
 from node.service.rpc.admission import Admission
@@ -40,7 +41,8 @@ class BusinessApi:
             one.add_to_server: one.build(parts) for product in PRODUCTS.values() for one in product.services
         }
         consents = BusinessConsents(view, self.operations)
-        self.accounts = AccountsServicer(CustomerStates(view), self.keys, consents, barrier, guard)
+        outside = self.parts.shared(OutsidePayees)
+        self.accounts = AccountsServicer(CustomerStates(view), self.keys, consents, outside, barrier, guard)
         self.servicer = OperationsServicer(self.operations, OperationReader(view), self.keys, barrier, guard)
         self._credentials = CredentialsServicer(self.keys, barrier, guard)
         self._key_changes = KeysServicer(self.keys, view.store, admission, barrier, guard, view.time_ns)

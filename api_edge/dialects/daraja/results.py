@@ -69,7 +69,7 @@ def _of_b2c(paid: Transaction) -> dict[str, object]:
         "TransactionCompletedDateTime": f"{clock_of(paid.currency).local(paid.pay_time_ns):%d.%m.%Y %H:%M:%S}",
         "B2CUtilityAccountAvailableFunds": funds,
         "B2CWorkingAccountAvailableFunds": amount_number(0, paid.currency),
-        "B2CRecipientIsRegisteredCustomer": "Y",
+        "B2CRecipientIsRegisteredCustomer": "N" if paid.payee.institution else "Y",
         "B2CChargesPaidAccountAvailableFunds": amount_number(0, paid.currency),
     }
 

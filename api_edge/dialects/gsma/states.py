@@ -19,6 +19,7 @@ _WAITS = {
     pb.WAIT_CUSTOMER: "The customer has not yet answered on the phone.",
     pb.WAIT_APPROVAL: "A second approver of the business must approve it.",
     pb.WAIT_RESERVED: "The money is reserved until a reviewer, or the receiver of a reversal, has decided.",
+    pb.WAIT_PARTNER: "The money is reserved until the payee's institution confirms or refuses delivery.",
 }
 _LINKS = {
     "transaction": "/transactions/{reference}",

@@ -23,6 +23,12 @@ _KINDS = {
 }  # fmt: skip
 _CATEGORIES = ("till", "paybill", "agent")
 _QUALIFIERS = ("accountcategory", "consumerno")
+_BANK_ACCOUNTS, _BANKS = frozenset({"bankaccountno", "iban"}), frozenset({"sortcode", "swiftbic", "bankname"})
+_OUTSIDE_KEYS = {
+    "bank_account": ("bankaccountno", "bankname"),
+    "biller_account": ("consumerno", "serviceprovider"),
+    "msisdn": ("msisdn", "serviceprovider"),
+}
 _UUID = re.compile(PARAMETERS["serverCorrelationId"]["schema"]["pattern"])
 
 
@@ -86,7 +92,31 @@ def party_of(identifiers: Identifiers, field: str) -> Party:
     return parties[0] if parties else Party()
 
 
+def payee_of(identifiers: Identifiers, field: str) -> Party:
+    """Convert identifiers into a Party, which may also be an account at a bank, a biller or another provider.
+
+    A paybill has a number, so a `serviceprovider` that begins with a letter is the ID of another institution.
+    """
+    keys = {one["key"].lower() for one in identifiers}
+    account, bank = value_of(identifiers, *_BANK_ACCOUNTS), value_of(identifiers, *_BANKS)
+    has_one_of_each = len(keys & _BANK_ACCOUNTS) == len(keys & _BANKS) == 1
+    if len(keys) == len(identifiers) and has_one_of_each and keys <= {*_BANK_ACCOUNTS, *_BANKS, "bankaccounttitle"}:
+        return Party(kind="bank_account", number=account, institution=bank)
+    provider = value_of(identifiers, "serviceprovider")
+    if provider[:1].isalpha() and len(identifiers) == 2:
+        for key, kind in (("consumerno", "biller_account"), ("msisdn", "msisdn")):
+            if key in keys:
+                return Party(kind=kind, number=value_of(identifiers, key), institution=provider)
+    return party_of(identifiers, field)
+
+
 def identifiers_of(party: Party) -> list[Json]:
+    if party.institution:
+        number_key, institution_key = _OUTSIDE_KEYS[party.kind]
+        number = "+" + party.number.removeprefix("+") if party.kind == "msisdn" else party.number
+        return [{"key": number_key, "value": number}, {"key": institution_key, "value": party.institution}]
+    if party.kind == "outside_sender":  # `accountid` or `msisdn` would name an account here
+        return [{"key": "identityalias", "value": " ".join(filter(None, (party.name, party.number)))}]
     if not party.number:  # the specification requires an identifier even for the operator or an unknown account
         return [{"key": "accountcategory", "value": "unnamed"}]
     if party.kind == "msisdn":
@@ -94,6 +124,11 @@ def identifiers_of(party: Party) -> list[Json]:
     if party.kind in _CATEGORIES:
         return [{"key": "accountid", "value": party.number}, {"key": "accountcategory", "value": party.kind}]
     return [{"key": "walletid" if party.kind == "walletid" else "accountid", "value": party.number}]
+
+
+def recipient_kyc(party: Party) -> Json:
+    """Return the name that another institution gave for the payee, as `recipientKyc`, or nothing."""
+    return {"recipientKyc": {"subjectName": {"fullName": party.name}}} if party.institution and party.name else {}
 
 
 def non_empty(**members: object) -> Json:

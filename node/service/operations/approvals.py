@@ -71,6 +71,8 @@ def _summary_of(store: LedgerStore, operation: Operation) -> str:
     amount_minor = batch.total_minor or operation.transaction.amount_minor or operation.spending.amount_minor
     money = money_text(int(store.columns[operation.account_number, Column.LEDGER]), amount_minor)
     to = f" to {account_text(store, payee.account_number)}" if payee.account_number else ""
+    if payee.institution:
+        to = f" to {' '.join(filter(None, (payee.name, payee.number)))} at {payee.institution_name}"
     rows = f" in a batch of {batch.accepted_rows} rows" if batch.accepted_rows else ""
     return f"{operation.business}: pay {money} from {account_text(store, operation.account_number)}{to}{rows}"
 

@@ -9,13 +9,17 @@ from kibubu.business.v1.operations_pb2 import Operation
 
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
+from node.ledger.statuses import PaymentKind
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys.keys import Keys
 from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
+from node.service.payments.outside import OutsideParty
 from node.service.payments.view import LedgerView
 
 CREDENTIAL = "credential"  # the field of every refusal that concerns the API key itself
+BANK_ACCOUNT, BILLER_ACCOUNT, SENDER = "bank_account", "biller_account", "outside_sender"  # kinds of outside parties
+_OUTSIDE_KINDS: dict[int, str] = {PaymentKind.PAY_UTILITY: BILLER_ACCOUNT, PaymentKind.SEND_TO_WALLET: "msisdn"}
 _SHOWN = (*BUSINESS_KEYS, "msisdn", "walletid")
 _HANDLES = {"short_code": BUSINESS_KEYS, **{kind: (kind,) for kind in _SHOWN}}
 
@@ -107,6 +111,19 @@ def party_of(view: LedgerView, account: int) -> Party:
         if number := view.parties.handle_of(account, kind):
             return Party(kind=kind, number=number, name=view.parties.name_of(account), account_number=account)
     return Party(account_number=account)
+
+
+def outside_payee(kind: int, party: OutsideParty) -> Party:
+    """Describe the payee of a payment of this kind through a partner."""
+    return Party(
+        kind=_OUTSIDE_KINDS.get(kind, BANK_ACCOUNT), number=party.number, name=party.name,
+        institution=party.institution, institution_name=party.institution_name,
+    )  # fmt: skip
+
+
+def outside_sender(name: str, number: str, institution_name: str) -> Party:
+    """Describe a sender at a partner. Its kind cannot be paid, because the number may be a bank account's."""
+    return Party(kind=SENDER, number=number, name=name, institution_name=institution_name)
 
 
 def shown_to(key: Key, consent: Consent) -> Consent:

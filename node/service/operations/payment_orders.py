@@ -9,6 +9,7 @@ import dataclasses
 
 from kibubu.business.v1.operations_pb2 import Operation, Transaction
 from kibubu.payments.v1.payments_pb2 import Payment
+from kibubu.payments.v1.payments_pb2 import PaymentKind as KindNumber
 from msgspec.structs import replace
 
 from node.ledger.statuses import PaymentKind, PaymentStatus
@@ -30,8 +31,9 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
     transaction = operation.transaction
     terms, payer_account = terms_of_transaction(transaction), transaction.payer.account_number
     first_id, content_hash = int.from_bytes(operation.operation_id, "big"), content_hash_of(operation)
-    if terms.reference_is_payment or terms.ends_abroad:
-        order = (_remittance if terms.ends_abroad else _reversal)(view, operation, payment_id)
+    if terms.reference_is_payment or terms.ends_abroad or terms.has_outside_party:
+        make = _outgoing if terms.has_outside_party else _remittance if terms.ends_abroad else _reversal
+        order = make(view, operation, payment_id)
         if isinstance(order, PaymentStatus):
             return order
         if order.payer_account != payer_account:
@@ -56,6 +58,23 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
 
 def terms_of_transaction(transaction: Transaction) -> KindTerms:
     return terms_for_payee(transaction.kind, transaction.payee.kind)
+
+
+def outgoing_payment(transaction: Transaction) -> Payment:
+    """Return the payment of a transaction whose payee is at another institution."""
+    payee = transaction.payee
+    return Payment(
+        kind=KindNumber.ValueType(transaction.kind), payer=transaction.payer.number, payee=payee.number,
+        institution=payee.institution, amount_minor=transaction.amount_minor, currency=transaction.currency,
+        reference=beginning(transaction.reference), quote=transaction.quote,
+    )  # fmt: skip
+
+
+def _outgoing(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
+    transaction = operation.transaction
+    terms = dataclasses.replace(KINDS[transaction.kind], payer_keys=(transaction.payer.kind,))
+    request = Request(payment_id, terms, outgoing_payment(transaction), is_quote=not transaction.quote)
+    return ORDER_MAKERS[terms.kind](view, request)
 
 
 def _remittance(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:

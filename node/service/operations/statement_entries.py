@@ -25,6 +25,7 @@ from node.service.limits import WINDOW_DEFAULT, WINDOW_MAX, WINDOW_WALK_MAX
 from node.service.operations import account_lookup, paging, parties, stored
 from node.service.operations.refusals import RefusedError
 from node.service.operations.transactions import Transactions
+from node.service.payments.outside import outside_party
 from node.service.payments.view import LedgerView
 from node.service.statements.lines import Lines
 from node.service.statements.moves import Move, Moves
@@ -89,6 +90,10 @@ class Statement:
         line, first = found
         pays, transfer = first.debits(self._account), first.transfer.record
         own, other = parties.party_of(self._view, self._account), self._other(line, _sides(first)[pays])
+        if first.payment is not None and (outside := outside_party(self._store, first.payment)) is not None:
+            # The line has a sender's details in the form that the operator's privacy settings allow.
+            sender = parties.outside_sender(line.other_name, line.other_number, outside.institution_name)
+            other = sender if outside.is_payer else parties.outside_payee(line.kind, outside)
         ordered = first.payment.record if first.payment is not None else first.leg.record
         operation = stored.of_payment(self._store, first.payment) if first.payment is not None else None
         return pb.Entry(

@@ -9,9 +9,10 @@ from node.ledger import layout
 from node.ledger.records import asked_id
 from node.ledger.statuses import PaymentStatus
 from node.payments.receipts import parse_receipt
-from node.service.operations.parties import party_of
+from node.service.operations.parties import outside_payee, outside_sender, party_of
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.history import receipt_text
+from node.service.payments.outside import outside_party
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
@@ -46,6 +47,11 @@ class Transactions:
             )
         if end == layout.VOIDED and outcome.status == PaymentStatus.HELD_FOR_REVIEW:
             raise refused_by(PaymentStatus.REFUSED_BY_FRAUD_CHECK)
+        is_with_partner = outcome.status == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED
+        if end == layout.VOIDED and is_with_partner:
+            error = refused_by(PaymentStatus.PROVIDER_REFUSED)
+            error.refusal.sentence = "the partner could not deliver the payment; the amount and the fee were returned"
+            raise error
         if end == layout.VOIDED:
             raise RefusedError(
                 common.REASON_REFUSED,
@@ -53,7 +59,7 @@ class Transactions:
                 "the money was reserved, but was released because the payment was then refused",
             )
         if end == layout.ACTIVE:
-            operation.wait, operation.expire_time_ns = pb.WAIT_RESERVED, 0
+            operation.wait, operation.expire_time_ns = pb.WAIT_PARTNER if is_with_partner else pb.WAIT_RESERVED, 0
         else:
             operation.state = pb.STATE_COMPLETED
 
@@ -73,6 +79,10 @@ class Transactions:
             payee=party_of(view, int(record["payee_account"])), reference=made.reference,
             payee_currency=made.payee_currency,
         )  # fmt: skip
+        if (party := outside_party(view.store, payment)) is not None and party.is_payer:
+            transaction.payer.CopyFrom(outside_sender(party.name, party.number, party.institution_name))
+        elif party is not None:
+            transaction.payee.CopyFrom(outside_payee(made.kind, party))
         operation = pb.Operation(state=pb.STATE_PENDING, transaction=transaction, create_time_ns=payment.timestamp_ns)
         try:
             self.settle(operation, payment)

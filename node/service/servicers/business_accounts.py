@@ -21,6 +21,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.operations.statement_entries import get_entry, list_entries, list_lines
 from node.service.products.bills.reading import Bills
 from node.service.products.bulk.api_reading import get_batch
+from node.service.products.business_payments.outside import OutsidePayees, is_outside
 from node.service.products.customers.api_holders import Holders
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.mandates.managing import BusinessConsents
@@ -34,16 +35,18 @@ R = TypeVar("R", bound=Message)
 
 class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
     def __init__(
-        self, states: CustomerStates, keys: Keys, consents: BusinessConsents, barrier: ReadBarrier, guard: Guard
-    ) -> None:
-        self._consents = consents
+        self, states: CustomerStates, keys: Keys, consents: BusinessConsents, outside: OutsidePayees,
+        barrier: ReadBarrier, guard: Guard,
+    ) -> None:  # fmt: skip
+        self._consents, self._outside = consents, outside
         self._view, self._keys, self._barrier, self._guard = states.view, keys, barrier, guard
         self._holders, self._bills = Holders(states), Bills(states.view)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def GetAccount(self, request: pb.GetAccountRequest, context: Any) -> pb.GetAccountResponse:
         async with self._guard.call("GetAccount", context):
-            return await self._read(self._holders.get_account, request, pb.GetAccountResponse)
+            holders = self._outside if is_outside(request.account) else self._holders
+            return await self._read(holders.get_account, request, pb.GetAccountResponse)
 
     async def ListEntries(self, request: pb.ListEntriesRequest, context: Any) -> pb.ListEntriesResponse:
         async with self._guard.call("ListEntries", context):

@@ -16,7 +16,7 @@ from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
 from api_edge.dialects.gsma.states import has_failed
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of, value_of
+from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of, payee_of, value_of
 
 IDENTITY_ID = "1"  # an account has one holder
 _ID_KINDS = {
@@ -82,8 +82,9 @@ async def get_status(call: Call) -> Response:
 
 
 async def get_name(call: Call) -> Response:
-    """Get the name of an account's holder"""
-    return json_response(200, {"name": _name(await call.account())})
+    """Get the name of an account's holder, also at a bank, a biller or another provider"""
+    outside = payee_of(call.identifiers, "accountId")
+    return json_response(200, {"name": _name(await call.account(outside if outside.institution else None))})
 
 
 async def get_balance(call: Call) -> Response:

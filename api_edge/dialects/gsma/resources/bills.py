@@ -14,9 +14,10 @@ from api_edge.dialects.gsma.context import GsmaContext, context_of
 from api_edge.dialects.gsma.errors import absent, pairs, refused, unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.statements import LINE_STATUSES, operations_of
+from api_edge.dialects.gsma.resources.transactions import with_tokens
 from api_edge.dialects.gsma.states import STATUSES, dates_of
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, reference_of, value_of, without
+from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, payee_of, reference_of, value_of, without
 from api_edge.request import raise_refusal
 
 
@@ -55,9 +56,17 @@ async def list_bill_payments(call: Call) -> Response:
 
 async def create_bill_payment(call: Call) -> Response:
     """Pay a bill; a customer must confirm on their phone"""
-    if call.identifiers:
+    if call.identifiers and _outside_biller(call) is None:
         await call.require_account(_parties(call)[0])
     return await call.accept(GsmaContext(resource="bill_payment", echo=call.body), lambda: _order(call))
+
+
+def _outside_biller(call: Call) -> Party | None:
+    """Return the account at an outside biller, if the path names nothing else."""
+    if "billReference" in call.parameters or without(call.identifiers, "serviceprovider", "consumerno"):
+        return None
+    party = payee_of(call.identifiers, "accountId")
+    return party if party.institution else None
 
 
 def _parties(call: Call) -> list[Party]:
@@ -85,6 +94,9 @@ def _query(call: Call, account: Party | None = None) -> pb.ListBillsRequest:
 async def _order(call: Call) -> Order:
     amount_minor, currency = minor_of(call.body, "amountPaid"), call.body["currency"]
     pay = Pay(purpose=PURPOSE_MERCHANT_PAYMENT, amount_minor=amount_minor, currency=currency, is_collection=True)
+    if (biller := _outside_biller(call)) is not None:
+        pay.payee.CopyFrom(biller)
+        return Order(pay=pay)
     account, *company = _parties(call)
     if "billReference" in call.parameters:
         response = await call.request.client.bills(_query(call, account if call.identifiers else None))
@@ -158,11 +170,13 @@ def bill_payment_object(operation: Operation) -> Json:
     ours = pairs(
         transactionReference=reference_of(operation.operation_id), transactionReceipt=operation.transaction.receipt
     )
+    metadata = [*echo.get("metadata", ()), *ours]
     return {
         **non_empty(customerReference=operation.transaction.reference),
         **echo,
         "billPaymentStatus": STATUSES[operation.state],
-        "metadata": [*echo.get("metadata", ()), *ours][: SCHEMAS["metadataArray"]["maxItems"]],
+        "metadata": metadata[: SCHEMAS["metadataArray"]["maxItems"]],
+        **with_tokens(metadata, operation.transaction),
         **dates_of(operation),
     }
 

@@ -18,7 +18,7 @@ from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.transactions import PURPOSES, currency_abroad, fees_of
 from api_edge.dialects.gsma.states import STATUSES, dates_of, has_failed
 from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, reference_of, value_of
+from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, payee_of, recipient_kyc, reference_of, value_of
 from kibubu_client.phones import country_of, normalised, region_of
 
 _DELIVERY = "directtoaccount"
@@ -45,7 +45,7 @@ def _order(body: Json) -> Order:
         amount_minor=minor_of(body, "requestAmount", "requestCurrency"),
         currency=currency,
         payer=party_of(body["debitParty"], "debitParty"),
-        payee=party_of(body["creditParty"], "creditParty"),
+        payee=payee_of(body["creditParty"], "creditParty"),
     )
     if pay.purpose == pb.PURPOSE_INTERNATIONAL:
         pay.payee_currency = currency_abroad(pay, country)
@@ -64,6 +64,7 @@ def quotation_object(operation: Operation) -> Json:
         quotation[f"{side}BlockingReason"] = operation.refusal.sentence[:TEXT_CHARACTERS_MAX]
     elif operation.state == pb.STATE_COMPLETED:
         quotation |= {"availableDeliveryMethod": _DELIVERY, "quotes": [_quote(operation)]}
+        quotation |= recipient_kyc(operation.transaction.payee)
     return quotation
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import Party
@@ -12,8 +14,8 @@ from api_edge.amounts import amount_text
 from api_edge.dialect_interface import Response
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
-from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
-from api_edge.dialects.gsma.interface import NAME, Json
+from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, pairs, refused, unknown
+from api_edge.dialects.gsma.interface import NAME, SCHEMAS, Json
 from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.states import STATUSES, dates_of
 from api_edge.dialects.gsma.values import (
@@ -23,6 +25,8 @@ from api_edge.dialects.gsma.values import (
     non_empty,
     operation_id_of,
     party_of,
+    payee_of,
+    recipient_kyc,
     reference_of,
     value_of,
     without,
@@ -151,12 +155,14 @@ def _pay(body: Json) -> Pay:
         amount_minor=minor_of(body),
         currency=body["currency"],
         payer=party_of(without(debit, *CONSENT_KEYS) if consent_id else debit, "debitParty"),
-        payee=party_of(credit, "creditParty"),
+        payee=payee_of(credit, "creditParty"),
         reference=value_of(credit, "consumerno") or visible_reference(body),
         consent_id=consent_id,
         code=body.get("oneTimeCode", ""),
         is_collection=body["type"] in ("merchantpay", "billpay", "withdrawal"),
     )
+    if pay.payee.kind == "biller_account":
+        pay.reference = visible_reference(body)
     if pay.purpose == pb.PURPOSE_INTERNATIONAL:
         abroad = body.get("internationalTransferInformation", {})
         quotation = abroad.get("quotationReference") or abroad.get("quoteId")
@@ -199,6 +205,12 @@ def fees_of(currency: str, **fees_minor: int) -> list[Json]:
     ]
 
 
+def with_tokens(metadata: Sequence[Json], payment: pb.Transaction) -> Json:
+    """Return `metadata` with the payment's prepaid tokens in front, so that they are never cut off, or nothing."""
+    tokens = pairs(**{f"token{number}": one for number, one in enumerate(payment.tokens, 1)}, units=payment.units)
+    return {"metadata": [*tokens, *metadata][: SCHEMAS["metadataArray"]["maxItems"]]} if tokens else {}
+
+
 def transaction_object(operation: Operation) -> Json:
     """Build the GSMA transaction object from the caller's original request, completed with data from the ledger."""
     payment, context = operation.transaction, context_of(operation)
@@ -223,5 +235,7 @@ def transaction_object(operation: Operation) -> Json:
             transactionReceipt=payment.receipt,
             fees=fees_of(currency, debitParty=payment.fee_minor, creditParty=payment.payee_fee_minor),
         ),
+        **recipient_kyc(payment.payee),
+        **with_tokens(echo.get("metadata", ()), payment),
         **dates_of(operation),
     }

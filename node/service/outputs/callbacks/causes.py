@@ -1,7 +1,7 @@
 """Finds the events in a log entry that cause callbacks.
 
-These are ended operations, and payments to a till or paybill that has a registered URL. An event's offset depends only
-on the entry, so a new leader can resume in the middle of one.
+These are ended operations, operations that a partner has reversed, and payments to a till or paybill that has a
+registered URL. An event's offset depends only on the entry, so a new leader can resume in the middle of one.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
+from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind, Column
@@ -23,12 +24,14 @@ from node.service.outputs.callbacks.records import VERDICT
 from node.service.outputs.callbacks.registrations import RETURNS, Registrations, incoming_between
 from node.service.payments.history import receipt_text
 from node.service.payments.long_references import whole_reference
+from node.service.payments.outside import outside_party
 from node.service.payments.view import LedgerView
+from node.service.products.rails.public import FOLLOW_UP
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.replies import is_applied, stored_payment
 
-_OPERATION = OPERATION.wire_name
+_OPERATION, _FOLLOW_UP = OPERATION.wire_name, FOLLOW_UP.wire_name
 _RELEASES = np.isin(np.arange(1 << 16), (TransferCode.VERDICT, TransferCode.STOP_END, TransferCode.REVERSAL_END))
 # these kinds use the reference field for other data
 _WITHOUT_REFERENCE = (PaymentKind.REMITTANCE, PaymentKind.REDEEM_VOUCHER)
@@ -53,7 +56,7 @@ class Causes:
             yield from self._paid(opened)
         if len(opened.entry.transfers):
             yield from self._released(opened)
-        if _OPERATION in opened.entry.commands:
+        if _OPERATION in opened.entry.commands or _FOLLOW_UP in opened.entry.commands:
             yield from self._ended_operations(opened)
 
     def _paid(self, opened: OpenBatch) -> Iterator[Cause]:
@@ -105,6 +108,9 @@ class Causes:
         incoming.receipt = receipt_text(self._view.store, stored)
         incoming.amount_minor = int((stored.transfers[-1] if kind == _ABROAD else stored.record)["amount_minor"])
         incoming.reference = "" if kind in _WITHOUT_REFERENCE else whole_reference(self._store, stored)
+        if (sender := outside_party(self._store, stored)) is not None:
+            # The record's reference is the partner's own, which a biller must not take for a customer's account number.
+            incoming.payer, incoming.payer_name, incoming.reference = sender.number, sender.name, ""
         incoming.payee_reference = VERDICT.read_or_empty(self._store, incoming.payment_id).payee_reference
         return incoming
 
@@ -126,7 +132,7 @@ class Causes:
         entry, batch = opened.entry, opened.batch
         commands = raft_pb2.Commands.FromString(entry.commands).commands
         for offset, command in enumerate(commands[:], len(entry.payments) + len(entry.transfers)):
-            if (operation := OPERATION.written_by(command)) is None:
+            if (operation := OPERATION.written_by(command) or self._reversed_by(command)) is None:
                 continue
             if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
                 # The ID includes the end time. After a restore, the operation may end again with another result, and
@@ -135,9 +141,19 @@ class Causes:
                 delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
                 event, operation_id = delivery.event, operation.operation_id
                 event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"
+                if command.put_document.kind == FOLLOW_UP.name:
+                    event.id = f"reversed_{operation_id.hex()}"
                 event.dialect, event.url = operation.dialect, operation.callback_url
                 event.create_time_ns, event.operation.operation_id = batch.timestamp_ns, operation_id
                 yield Cause(offset, operation.business, delivery)
+
+    def _reversed_by(self, command: raft_pb2.Command) -> Operation | None:
+        """Return the operation whose refund this command records. Such a payment has its operation's ID."""
+        follow_up = FOLLOW_UP.written_by(command)
+        if follow_up is None or not follow_up.is_refunded:
+            return None
+        operation = operations.read(self._store, bytes.fromhex(follow_up.payment_id))
+        return operation if operation is not None and operation.transaction.payee.institution else None
 
     def _took_effect(self, command: raft_pb2.Command, position: int) -> bool:
         found = self._store.remembered(command.request_id)

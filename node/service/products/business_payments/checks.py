@@ -19,7 +19,7 @@ from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
 from node.service.products.pay_requests.public import EXPIRE_S_MAX
 
-_FROM_OWN = (pb.PURPOSE_PAY_OUT, pb.PURPOSE_DEPOSIT)
+_FROM_OWN = (pb.PURPOSE_PAY_OUT, pb.PURPOSE_DEPOSIT, pb.PURPOSE_SETTLEMENT)
 _OF_PURPOSE = {
     pb.PURPOSE_PAY_OUT: PaymentKind.MERCHANT_PAYOUT,
     pb.PURPOSE_DEPOSIT: PaymentKind.CASH_IN,
@@ -62,7 +62,7 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
                 party.kind, party.number = own.kind, own.number
     is_own = own_payer is not None or pay.purpose in _FROM_OWN or (not has_consent and payer.kind not in _PERSONAL)
     parties.require(key, RIGHT_PAY_OUT if is_own else RIGHT_COLLECT)
-    _check_form(view, pay)
+    check_form(view, pay)
     transaction.reference = checked_reference(pay.reference, REFERENCE_CHARACTERS_MAX)
     if is_own and own_payer is None:
         raise _foreign("payer")
@@ -95,7 +95,7 @@ def _is_to_person(view: LedgerView, pay: pb.Pay, payee: common.Party) -> bool:
     return not payee.account_number or view.parties.kind_of(payee.account_number) == AccountKind.CUSTOMER
 
 
-def _check_form(view: LedgerView, pay: pb.Pay) -> None:
+def check_form(view: LedgerView, pay: pb.Pay) -> None:
     if pay.purpose not in _PURPOSES:
         raise RefusedError(common.REASON_INVALID, "purpose", "is not a purpose that this node supports")
     if pay.amount_minor <= 0:

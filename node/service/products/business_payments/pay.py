@@ -21,14 +21,17 @@ from node.service.operations.kinds import Consents, Next, OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks, quotations
+from node.service.products.business_payments.outside import OutsidePayees
 from node.service.products.business_payments.paying import OperationPayer, valid_order
 from node.service.products.pay_requests.public import PayRequests, ask
 
 
 class PayKind(OrderKind):
-    def __init__(self, view: LedgerView, paying: OperationPayer, keys: Keys, consents: Consents) -> None:
+    def __init__(
+        self, view: LedgerView, paying: OperationPayer, keys: Keys, consents: Consents, outside: OutsidePayees
+    ) -> None:
         self._view, self._paying, self._keys, self._consents = view, paying, keys, consents
-        self._requests = PayRequests(view)
+        self._requests, self._outside = PayRequests(view), outside
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
         try:
@@ -43,6 +46,11 @@ class PayKind(OrderKind):
         pay = self._consents.with_parties(draft, key, pay)
         if is_abroad:
             quotations.take_terms(draft, key, pay, transaction)
+        if self._outside.begin(key, pay, operation):
+            if is_abroad:
+                quotations.use(draft, operation)
+            operation.spending.CopyFrom(pb.Spending(amount_minor=pay.amount_minor, currency=pay.currency))
+            return None
         is_own = checks.find_parties(view, key, pay, operation, has_consent=has_consent)
         if has_consent:
             self._take_consent(draft, key, operation, is_own=is_own)
@@ -99,6 +107,8 @@ class PayKind(OrderKind):
         transaction = operation.transaction
         if operation.request_number:
             return self._answered(draft, operation)
+        if transaction.payee.institution:
+            return self._outside.look_up(operation) or self._paying.advance(operation, transaction.payer.account_number)
         if operation.order.pay.consent_id:
             return self._paying.advance(operation, transaction.payer.account_number, self._consents.check)
         if transaction.kind == PaymentKind.CASH_IN:  # Its commission depends on deposits from the agent's phone.
@@ -126,6 +136,10 @@ class PayKind(OrderKind):
             return Next(operation.expire_time_ns)
         parties.require_still_allowed(self._keys, operation)
         return Next(operation.expire_time_ns, until=lambda: not parties.is_still_allowed(self._keys, operation))
+
+    def show(self, operation: pb.Operation) -> None:
+        if operation.transaction.payee.institution:
+            self._outside.show(operation)
 
     def may_cancel(self, operation: pb.Operation) -> bool:
         return operation.wait == pb.WAIT_CUSTOMER

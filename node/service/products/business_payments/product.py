@@ -7,6 +7,7 @@ from node.service.operations.kinds import OrderKind
 from node.service.operations.reading import OperationReader
 from node.service.product import NodeParts, Product
 from node.service.products.business_payments.notices import NoticeKind, RefusedKind
+from node.service.products.business_payments.outside import OutsidePayees
 from node.service.products.business_payments.pay import PayKind
 from node.service.products.business_payments.paying import OperationPayer
 from node.service.products.business_payments.quotations import QuotationKind
@@ -16,12 +17,12 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 
 def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
-    view = parts.view
+    view, outside = parts.view, parts.shared(OutsidePayees)
     paying = OperationPayer(view, parts.pipeline, parts.keys)
     return {
-        "pay": PayKind(view, paying, parts.keys, ConsentPayments(view)),
+        "pay": PayKind(view, paying, parts.keys, ConsentPayments(view), outside),
         "reverse": ReverseKind(view, paying, OperationReader(view)),
-        "quotation": QuotationKind(view),
+        "quotation": QuotationKind(view, outside),
         "notice": NoticeKind(),
         "refused": RefusedKind(),
     }
@@ -29,7 +30,8 @@ def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
 
 def _whole_reference(store: LedgerStore, payment: StoredPayment) -> str:
     operation = stored.of_payment(store, payment)
-    return operation.transaction.reference if operation is not None else ""
+    is_own = operation is not None and not operation.transaction.payee.institution  # else it is the payee's number
+    return operation.transaction.reference if operation is not None and is_own else ""
 
 
 PRODUCT = Product(api_orders=_api_orders, reference_finders=[_whole_reference])

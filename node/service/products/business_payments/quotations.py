@@ -16,11 +16,12 @@ from kibubu_client.currencies import CURRENCIES
 from node.service.operations import parties
 from node.service.operations.checks import check_possible
 from node.service.operations.draft import Draft
-from node.service.operations.kinds import OrderKind
+from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.stages.pricing import priced
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks
+from node.service.products.business_payments.outside import OutsidePayees
 from node.service.products.business_payments.paying import valid_order
 from node.service.records.codecs import BYTES, BYTES_KEY
 from node.service.records.record_type import RecordType
@@ -30,8 +31,8 @@ USED = RecordType("quotation-used", BYTES_KEY, BYTES)
 
 
 class QuotationKind(OrderKind):
-    def __init__(self, view: LedgerView) -> None:
-        self._view = view
+    def __init__(self, view: LedgerView, outside: OutsidePayees) -> None:
+        self._view, self._outside = view, outside
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
         view, pay, transaction = self._view, operation.order.quotation, operation.transaction
@@ -39,6 +40,8 @@ class QuotationKind(OrderKind):
         checks.require_right(key, pay)
         if pay.purpose == pb.PURPOSE_INTERNATIONAL:
             take_terms(draft, key, pay, transaction)
+        if self._outside.begin(key, pay, operation):
+            return
         is_own = checks.find_parties(view, key, pay, operation, has_consent=False)
         transaction.kind = checks.kind_of(pay, transaction, is_asked=not is_own)
         check_possible(view, transaction, draft.now_ns)
@@ -52,6 +55,12 @@ class QuotationKind(OrderKind):
             transaction.payee_amount_minor, operation.expire_time_ns = quote.payee_amount_minor, quote.expires_ns
             transaction.rate = order.promise.rate
         operation.state = pb.STATE_COMPLETED
+
+    def advance(self, draft: Draft, operation: pb.Operation) -> Next | None:
+        """Complete a quotation once the partner has named the payee. All other quotations end in `begin`."""
+        if (step := self._outside.look_up(operation)) is None:
+            operation.state = pb.STATE_COMPLETED
+        return step
 
 
 def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> None:
@@ -84,5 +93,5 @@ def use(draft: Draft, operation: pb.Operation) -> None:
 def release(draft: Draft, operation: pb.Operation) -> None:
     """Release the quotation of a failed payment, so that it can be used again."""
     quotation_id = operation.order.pay.quotation_id
-    if operation.transaction.quote and draft.read(USED, quotation_id) == operation.operation_id:
+    if quotation_id and operation.transaction.quote and draft.read(USED, quotation_id) == operation.operation_id:
         draft.put(USED, quotation_id, b"")

@@ -138,6 +138,12 @@ def is_taken_back(view: LedgerView, stored: StoredPayment) -> bool:
     return payment is not None and FOLLOW_UP.read(view.store, payment.key) is not None
 
 
+def is_refunded(view: LedgerView, payment_id: int) -> bool:
+    """Return whether the partner reversed this payment after settling it, and the refund has been booked."""
+    payment = find(view, payment_id)
+    return payment is not None and FOLLOW_UP.read_or_empty(view.store, payment.key).is_refunded
+
+
 def _is_outgoing(stored: StoredPayment) -> bool:
     """The simulated provider's purchases have the same status, but their reservations have a time-out."""
     record = stored.record

@@ -31,9 +31,21 @@ class Tokens(JsonRecord, frozen=True, kw_only=True):
 TOKENS = RecordType("outgoing-tokens", TEXT_KEY, versioned_json(Tokens))
 
 
+def _key_of(payment: Outgoing) -> str:
+    """Return a key that sorts a payer's newest purchase first."""
+    return f"{payment.payer_account}/{(1 << 64) - 1 - payment.reference:016x}"
+
+
+def tokens_of_payment(view: LedgerView, payment_id: int) -> tuple[Sequence[str], str]:
+    """Return a payment's tokens and what they buy. Both are empty if it has none."""
+    payment = states.find(view, payment_id)
+    kept = TOKENS.read_or_empty(view.store, _key_of(payment)) if payment is not None else Tokens()
+    return kept.tokens, kept.units
+
+
 def keep(transaction: Transaction, payment: Outgoing, tokens: Sequence[str], units: str) -> None:
-    """Write a settled payment's tokens, unless it has some already. The key sorts a payer's newest purchase first."""
-    key = f"{payment.payer_account}/{(1 << 64) - 1 - payment.reference:016x}"
+    """Write a settled payment's tokens, unless it has some already."""
+    key = _key_of(payment)
     if tokens and not transaction.version(TOKENS, key):
         transaction.put(TOKENS, key, Tokens(payment_id=f"{payment.payment_id:032x}", tokens=tuple(tokens), units=units))
 

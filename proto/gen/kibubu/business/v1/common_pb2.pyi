@@ -175,14 +175,21 @@ class Party(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
+    INSTITUTION_FIELD_NUMBER: _builtins.int
+    INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """msisdn, till, paybill, agent, walletid or short_code. A short_code matches the key's own accounts first, then any
     till, paybill or agent. Without kind and number, the party is the key's first account in the currency.
+    A payee at another institution is a bank_account, a biller_account, or an msisdn with `institution`.
     """
     number: _builtins.str
     """a phone number may be in any format"""
     name: _builtins.str
     account_number: _builtins.int
+    institution: _builtins.str
+    """The ID of a bank, a biller or another provider (kibubu.rails.v1.ListInstitutions). An order may give a bank's code."""
+    institution_name: _builtins.str
+    """only in responses"""
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___Party]:
         """further identifiers of the same account; if any of them differs, no account is found"""
@@ -195,10 +202,12 @@ class Party(_message.Message):
         name: _builtins.str = ...,
         account_number: _builtins.int = ...,
         also: _abc.Iterable[Global___Party] | None = ...,
+        institution: _builtins.str = ...,
+        institution_name: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "also", b"also", "kind", b"kind", "name", b"name", "number", b"number"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "also", b"also", "institution", b"institution", "institution_name", b"institution_name", "kind", b"kind", "name", b"name", "number", b"number"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

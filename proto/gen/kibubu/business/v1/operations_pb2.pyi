@@ -40,6 +40,8 @@ class _PurposeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Purpose.Value
     """from a phone to the key's agent"""
     PURPOSE_INTERNATIONAL: _Purpose.ValueType  # 5
     """to a phone in payee_currency"""
+    PURPOSE_SETTLEMENT: _Purpose.ValueType  # 6
+    """from the key's till, paybill or agent to its registered bank account; a payee, if given, must be that account"""
 
 class Purpose(_Purpose, metaclass=_PurposeEnumTypeWrapper):
     """The type of payment that a Pay order makes."""
@@ -56,6 +58,8 @@ PURPOSE_WITHDRAWAL: Purpose.ValueType  # 4
 """from a phone to the key's agent"""
 PURPOSE_INTERNATIONAL: Purpose.ValueType  # 5
 """to a phone in payee_currency"""
+PURPOSE_SETTLEMENT: Purpose.ValueType  # 6
+"""from the key's till, paybill or agent to its registered bank account; a payee, if given, must be that account"""
 Global___Purpose: _TypeAlias = Purpose  # noqa: Y015
 
 class _State:
@@ -70,7 +74,9 @@ class _StateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_State.ValueType
     STATE_FAILED: _State.ValueType  # 3
 
 class State(_State, metaclass=_StateEnumTypeWrapper):
-    """The state of an operation. COMPLETED and FAILED are final."""
+    """The state of an operation. COMPLETED and FAILED are final, with one exception: if a partner reverses a payment that
+    it had confirmed, the money is returned, the operation is shown as FAILED, and its callback is sent again.
+    """
 
 STATE_UNSPECIFIED: State.ValueType  # 0
 STATE_PENDING: State.ValueType  # 1
@@ -91,6 +97,8 @@ class _WaitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Wait.ValueType],
     """a second approver must decide"""
     WAIT_RESERVED: _Wait.ValueType  # 3
     """the money is reserved until an analyst, or the receiver of a reversed payment, decides"""
+    WAIT_PARTNER: _Wait.ValueType  # 4
+    """the money is reserved until a bank, a biller or another provider confirms or refuses delivery"""
 
 class Wait(_Wait, metaclass=_WaitEnumTypeWrapper):
     """What a pending operation waits for."""
@@ -102,6 +110,8 @@ WAIT_APPROVAL: Wait.ValueType  # 2
 """a second approver must decide"""
 WAIT_RESERVED: Wait.ValueType  # 3
 """the money is reserved until an analyst, or the receiver of a reversed payment, decides"""
+WAIT_PARTNER: Wait.ValueType  # 4
+"""the money is reserved until a bank, a biller or another provider confirms or refuses delivery"""
 Global___Wait: _TypeAlias = Wait  # noqa: Y015
 
 class _Decision:
@@ -201,7 +211,8 @@ class Pay(_message.Message):
     """An order to make a payment. If the payer is one of the key's accounts, the key authorises the payment in place of a
     PIN. Any other payer must confirm on their phone unless a consent covers the payment; the payee is then one of the
     key's accounts or a customer. A payer that is identified by phone number must confirm even if the account is the
-    key's own, except for a payout or deposit.
+    key's own, except for a payout or deposit. Only the key's own accounts can pay a payee at another institution, which
+    includes a phone number that has no account here but has a route.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -488,6 +499,8 @@ class Transaction(_message.Message):
     ORIGINAL_OPERATION_ID_FIELD_NUMBER: _builtins.int
     RETURNED_MINOR_FIELD_NUMBER: _builtins.int
     REQUESTER_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
+    UNITS_FIELD_NUMBER: _builtins.int
     kind: _builtins.int
     """kibubu.payments.v1.PaymentKind"""
     amount_minor: _builtins.int
@@ -513,6 +526,8 @@ class Transaction(_message.Message):
     original_operation_id: _builtins.bytes
     returned_minor: _builtins.int
     """the amount reversed or refunded so far; set only by GetOperations"""
+    units: _builtins.str
+    """what the tokens buy"""
     @_builtins.property
     def payer(self) -> _common_pb2.Party: ...
     @_builtins.property
@@ -520,6 +535,10 @@ class Transaction(_message.Message):
     @_builtins.property
     def requester(self) -> _common_pb2.Party:
         """for a transfer between customers: the business that the payer's phone shows as the requester"""
+
+    @_builtins.property
+    def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """for a utility: the prepaid tokens, in the order in which they must be entered"""
 
     def __init__(
         self,
@@ -545,10 +564,12 @@ class Transaction(_message.Message):
         original_operation_id: _builtins.bytes = ...,
         returned_minor: _builtins.int = ...,
         requester: _common_pb2.Party | None = ...,
+        tokens: _abc.Iterable[_builtins.str] | None = ...,
+        units: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "balance_minor", b"balance_minor", "payee", b"payee", "payer", b"payer", "requester", b"requester"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "original_operation_id", b"original_operation_id", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_time_ns", b"pay_time_ns", "payee", b"payee", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payer", b"payer", "payment_id", b"payment_id", "quote", b"quote", "rate", b"rate", "receipt", b"receipt", "reference", b"reference", "requester", b"requester", "returned_minor", b"returned_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "original_operation_id", b"original_operation_id", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_time_ns", b"pay_time_ns", "payee", b"payee", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payer", b"payer", "payment_id", b"payment_id", "quote", b"quote", "rate", b"rate", "receipt", b"receipt", "reference", b"reference", "requester", b"requester", "returned_minor", b"returned_minor", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__balance_minor: _TypeAlias = _typing.Literal["balance_minor"]  # noqa: Y015
     _WhichOneofArgType__balance_minor: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor"]  # noqa: Y015

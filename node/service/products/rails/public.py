@@ -1,0 +1,10 @@
+"""The only names of the rails product that other products and the outputs may import."""
+
+from node.service.products.rails.bank_accounts import registered
+from node.service.products.rails.plan import Plan
+from node.service.products.rails.quoting import OutgoingQuotes
+from node.service.products.rails.routes import routes_of
+from node.service.products.rails.states import FOLLOW_UP, is_refunded
+from node.service.products.rails.tokens import tokens_of_payment
+
+__all__ = ["FOLLOW_UP", "OutgoingQuotes", "Plan", "is_refunded", "registered", "routes_of", "tokens_of_payment"]
