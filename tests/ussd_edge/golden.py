@@ -15,6 +15,7 @@ import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from kibubu.rails.v1.rails_pb2 import OUTCOME_FAILED, OUTCOME_SETTLED
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES, Currency
@@ -29,7 +30,8 @@ PHONES = {
     "Wanjiku": "254712000001", "Otieno": "254712000002", "Zawadi": "254722000001", "the agent": "254711000001",
     "the shop": "254711000009",
 }  # fmt: skip
-_STOPPABLE = "@ sends can be stopped"
+_STOPPABLE, _PARTNERS = "@ sends can be stopped", "@ partners are connected"
+_REPORTS = {"@ the partner delivers": OUTCOME_SETTLED, "@ the partner fails": OUTCOME_FAILED}
 
 
 def town_journeys() -> list[Path]:
@@ -64,6 +66,8 @@ async def lived(
     town.offer_registration()
     if _STOPPABLE in text:
         town.lead(Leader(town.node, stop_s=30))
+    if _PARTNERS in text:
+        town.connect_partner()
     async with streets.edge(default_language=language) as edge:
         phone = wire()
         for number, line in enumerate(one for one in text.split("\n") if one.startswith(("> ", "@ "))):
@@ -74,17 +78,21 @@ async def lived(
                 phone = wire(PHONES[line[2:].removesuffix(" dials")], f"s{number}")
                 yield line, await phone.dial(edge)
             else:
-                _happens(line, streets)
+                await _happens(line, streets)
                 yield line, None
 
 
-def _happens(event: str, streets: Streets) -> None:
+async def _happens(event: str, streets: Streets) -> None:
     town = streets.town
     if event.endswith(" minutes later"):
         streets.pass_s(60 * int(event.split()[1]))
     elif event == "@ Wanjiku's PIN is temporary":
         town.give_temporary_pin("wanjiku")
-    elif event != _STOPPABLE:
+    elif event in _REPORTS:
+        await town.client.partner.report(_REPORTS[event])
+    elif event == "@ the agent has a bank account":
+        town.client.partner.register(town.people["agent"], name="Agent One Ltd")
+    elif event not in (_STOPPABLE, _PARTNERS):
         raise ValueError(f"no such event: {event}")
 
 

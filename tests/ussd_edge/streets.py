@@ -48,7 +48,7 @@ class Streets:
             store or EmbeddedStore(),
             EdgeSettings(currency, CODE, gateways, KEY, 10_000, customer_care="234", **more),
         )
-        app = UssdApp(
+        self.app = app = UssdApp(
             lambda: self.town.client, lambda: kept, settings, CollectorRegistry(),
             clock_ms=lambda: self.town.leader.now_ns // 1_000_000,
         )  # fmt: skip

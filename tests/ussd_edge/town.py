@@ -19,6 +19,7 @@ from node.payments.pin import verifier
 from node.service.api_keys.keys import Keys
 from node.service.operations.operations import Operations
 from node.service.payments.stop_window_job import StopWindowJob
+from node.service.product import NodeParts
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.mandates.servicer import ConsentsServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
@@ -29,6 +30,7 @@ from node.service.servicers.payments import PaymentsServicer
 from node.service.servicers.screens.servicer import ScreenReadsServicer
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, PIN_KEY, OneNode
+from tests.service.products.rails.partner import Partner
 
 # The client's methods that hand a request on as it is.
 _AS_THEY_ARE = {
@@ -95,6 +97,8 @@ class DirectClient:
         self.screens = ScreenReadsServicer(leader.view, node, guard, EdgeLimiter())
         self.screen_reads = DirectReads(lambda method, request: self._call(method, request))
         self.calls: list[str] = []
+        self.parts = NodeParts(leader.view, leader.pipeline, leader.admission, barrier, guard, keys, operations, {})
+        self.partner: Any = None
 
     async def _call(self, method: str, request: Any) -> Any:
         self.calls.append(method)
@@ -111,7 +115,16 @@ class DirectClient:
     async def close(self) -> None: ...
 
     async def institutions(self, currency: str) -> Any:
-        raise OlderReleaseError("this ledger has no rails")
+        if self.partner is None:
+            raise OlderReleaseError("this ledger has no rails")
+        return await self.partner.call("ListInstitutions", "edge/edge", currency=currency)
+
+    async def quote_outgoing(self, payment: p.Payment) -> Any:
+        async with self.partner.answering():
+            return (await self.partner.call("QuoteOutgoingPayment", "edge/edge", payment=payment)).quote
+
+    async def tokens(self, msisdn: str, currency: str) -> Any:
+        return (await self.partner.call("ListTokens", "edge/edge", msisdn=msisdn, currency=currency)).tokens
 
     async def language(self, msisdn: str, currency: str, *, deadline_s: float) -> Any:
         return (await self._call("GetLanguage", p.GetLanguageRequest(msisdn=msisdn, currency=currency))).language
@@ -164,6 +177,7 @@ class Town:
         self.node = OneNode(folder)
         self.people = self.node.people() | self.node.agents() | self.node.abroad()
         self.node.set_pin(self.people["till"], PIN)
+        self._partner: Partner | None = None
         self.lead(Leader(self.node))
 
     def lead(self, leader: Leader) -> None:
@@ -172,6 +186,14 @@ class Town:
             self.node, self.node.store, leader.admission, leader.view.time_ns, leader.view.time_ns
         )
         self.client: Any = DirectClient(self.node, leader)
+        if self._partner is not None:
+            self._partner.follow(self.client.parts)
+            self.client.partner = self._partner
+
+    def connect_partner(self) -> Partner:
+        self.node.put_rules()
+        self._partner = self.client.partner = Partner(self.node, self.client.parts)
+        return self._partner
 
     def offer_registration(self) -> None:
         """With the newest rules and the sample's tiers, kinds of ID and wait for a forgotten PIN."""
