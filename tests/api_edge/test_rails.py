@@ -81,7 +81,7 @@ async def test_a_transaction_is_pending_until_the_partner_delivers(
 
 
 async def test_a_bill_payment_returns_its_tokens(api: Api, gsma: Caller, partner: Partner) -> None:
-    path = "/accounts/serviceprovider@power$consumerno@12345678901/billpayments"
+    path = "/accounts/serviceprovider@power$consumerno@12345678901/bills/payments"
     first = await with_partner(gsma, path, {"amountPaid": "500.00", "currency": "KES"})
     await partner.report()
     assert (await gsma.end(first))["metadata"][0] == {"key": "token1", "value": TOKENS[0]}
@@ -244,5 +244,5 @@ async def test_incoming_money_names_its_sender_in_the_callback_and_the_statement
     await with_partner(gsma, "transfer", to(api, BANK))
     sent, deposit, incoming, *_ = await gsma.get(f"{gsma.path(api.shop)}/transactions")
     assert (sent["transactionStatus"], deposit["amount"]) == ("pending", "500.00")
-    assert "BANK" in deposit["descriptionText"]
+    assert deposit["descriptionText"] == "Money paid in"
     assert incoming["debitParty"][0]["key"] == "identityalias"

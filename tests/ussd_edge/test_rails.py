@@ -10,6 +10,7 @@ import httpx
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
+from node.ledger.columns import AccountFlag
 from node.service.outputs.feed.events import FeedReader
 from tests.service.leader import Leader
 from tests.service.one_node import PIN
@@ -228,6 +229,7 @@ async def test_incoming_money_is_announced_only_if_it_was_credited(streets: Stre
     before = len(texts_of(streets))
     await partner.pay_in("0712000002", payer_name="Ada.\nCall +1 555")
     await partner.pay_in("0712999999", reference="REF-2")
-    await partner.pay_in("0712000002", reference="REF-3", amount_minor=10**12)
+    streets.town.node.set_flags(streets.town.people["otieno"], AccountFlag.FROZEN)
+    await partner.pay_in("0712000002", reference="REF-3")
     (text,) = texts_of(streets)[before:]
     assert "You have received Ksh500.00 from Ada Call 1 555 0000014579" in text

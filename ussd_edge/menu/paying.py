@@ -143,14 +143,14 @@ def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
     answer = yield AskPay(order, pin, at.step, at.screen, at.offer)
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9))
+    if at.offer is None and (yield from quoting.may_go_on(at, answer.status)):
+        return at.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status in NEW_QUOTE:
         return StaleQuote(is_of_payee=answer.status == "quote_has_expired" and not order.needs_quote)
     if answer.status == "pin_wrong":
         return at.failed(answer)
     if answer.status in pins.MUST_CHANGE:
         return (yield from pins.change_here(at, pin)) or _ending(at, order, answer)
-    if at.offer is None and (yield from quoting.may_go_on(at, answer.status)):
-        return at.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status == "same_payment_was_just_made":
         return InputResult(refused(at.words, answer), at.filled_in)
     if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):

@@ -21,7 +21,8 @@ from ussd_edge.menu.texts import N_
 
 INSTEAD, DISPUTE = "1", "2"
 _OTHER_PROVIDER = "2"  # 1 is the released key for a voucher
-_NOT_OURS = ("payee_not_found", "currency_differs", "rate_missing", "tariff_missing", "operator_account_missing")
+# A remittance that this cluster cannot deliver. The last status is that of its PIN, for which no rate was stored.
+_NOT_OURS = ("payee_not_found", "currency_differs", "rate_missing", "operator_account_missing", "quote_malformed")
 OF_AMOUNT = frozenset({
     "amount_outside_tariff", "amount_under_tier_minimum", "amount_over_tier_maximum", "amount_too_small_to_convert",
     "day_limit_exceeded", "week_limit_exceeded", "month_limit_exceeded", "payee_balance_limit_exceeded",

@@ -31,6 +31,10 @@ _KINDS = {
     "redeem_voucher": PaymentKind.REDEEM_VOUCHER,
     "bulk_payout": PaymentKind.BULK_PAYOUT,
     "remittance": PaymentKind.REMITTANCE,
+    "pay_utility": PaymentKind.PAY_UTILITY,
+    "send_to_wallet": PaymentKind.SEND_TO_WALLET,
+    "send_to_bank": PaymentKind.SEND_TO_BANK,
+    "settle_to_bank": PaymentKind.SETTLE_TO_BANK,
 }
 KIND_NAMES = {kind: name for name, kind in _KINDS.items()}
 _OTHER_KEYS = frozenset(
