@@ -22,6 +22,7 @@ from tests.service.products.rails.partner import TOKENS, Partner
 BANK = named("bankaccountno", "0000014579") + named("sortcode", "000016")
 METER = named("serviceprovider", "power") + named("consumerno", "12345678901")
 OTHER, ABROAD = named("msisdn", "+254733999007"), named("msisdn", "+256772999007")
+UNROUTED = named("msisdn", "+254700999007")
 FUNDS_MINOR = 100_000_000
 
 
@@ -61,7 +62,7 @@ async def with_partner(gsma: Caller, kind: str, body: dict[str, Any], **options:
         ("disbursement", BANK, "bank", "0000014579", 1_300),
         ("transfer", named("iban", "0000014579") + named("bankname", "first"), "bank", "0000014579", 1_300),
         ("disbursement", OTHER, "wallet", "254733999007", 1_300),
-        ("transfer", named("msisdn", "+254700999007") + named("serviceprovider", "other"), "wallet", "254700999007", 1_300),
+        ("transfer", UNROUTED + named("serviceprovider", "other"), "wallet", "254700999007", 1_300),
         ("billpay", METER, "bill", "12345678901", 0),
         ("inttransfer", ABROAD, "wallet", "256772999007", 700),
     ],

@@ -27,6 +27,7 @@ from ussd_edge.menu.asks import AskProfile, AskRails
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.menu.session import run_menu
 from ussd_edge.menu.state import Phone
+from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.sms.formatting import SmsFormatters
 from ussd_edge.sms.messages import messages_of
 from ussd_edge.sms.shard_assignment import ShardAssignment
@@ -109,6 +110,17 @@ async def test_a_key_pays_the_bank_that_was_shown_although_the_list_has_changed(
     await typed(streets, edge, phone, *BANK[1:], PIN, dials=False)
     assert [one.bank.code for one in await partner.claim()] == ["000016"]
     assert "1 New" in (await typed(streets, edge, AfricasTalking(session="s2"), "20")).text
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+async def test_each_confirmation_fits_one_screen_with_a_long_name(
+    streets: Streets, partner: Partner, language: str
+) -> None:
+    partner.name = "Adaeze Chiamaka Okonkwo-Obi"
+    async with streets.edge(default_language=language) as edge:
+        for number, inputs in enumerate((BILL, BANK, ABROAD)):
+            text = (await typed(streets, edge, AfricasTalking(session=f"s{number}"), *inputs)).text
+            assert ("Adaeze Chiamaka" in text, "\n98 " in text) == (True, False), text
 
 
 async def test_the_eleventh_bank_can_be_chosen(streets: Streets, edge: httpx.AsyncClient, partner: Partner) -> None:
