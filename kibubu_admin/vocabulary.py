@@ -68,3 +68,6 @@ class AccountKind(IntEnum):
     LIQUIDITY = 9
     SUSPENSE = 10
     OTHER = 11
+    SAVINGS = 12
+    LOCKED_SAVINGS = 13
+    DEBT = 14

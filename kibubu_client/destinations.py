@@ -6,6 +6,7 @@ from collections import Counter
 from functools import cached_property
 
 from kibubu.payments.v1 import payments_pb2
+from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from kibubu.rails.v1 import rails_pb2
 from kibubu.rails.v1.rails_pb2_grpc import DestinationsServiceStub
 
@@ -25,6 +26,12 @@ class DestinationCalls(Calls):
             DestinationsServiceStub, "ListInstitutions", request, self._deadline_s
         )
         return response
+
+    async def products(self, currency: str) -> frozenset[str]:
+        """Return the optional products that are configured for this currency, such as "savings"."""
+        request = payments_pb2.ListProductsRequest(currency=currency)
+        response = await self._leader.call(PaymentsServiceStub, "ListProducts", request, self._deadline_s)
+        return frozenset(response.products)
 
     async def quote_outgoing(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
         """Return a quote with the recipient's name from the partner. Copy its `quote` into the payment."""

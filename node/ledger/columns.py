@@ -63,6 +63,14 @@ class AccountKind(IntEnum):
     LIQUIDITY = 9  # for cross-border payments
     SUSPENSE = 10
     OTHER = 11
+    # The remaining kinds need the rules version SAFEGUARDS. With an owner, such an account is a sub-account.
+    SAVINGS = 12  # held for a partner bank, so it is not e-money
+    LOCKED_SAVINGS = 13
+    DEBT = 14  # records what a customer owes a lender; the accounts of this kind add up to zero
+
+
+SUB_ACCOUNT_KINDS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS, AccountKind.DEBT)
+OWNER_COLUMN = int(Column.USED_1)  # A sub-account has no KYC tier, so this column holds its owner's account number.
 
 
 HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")

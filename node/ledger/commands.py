@@ -16,16 +16,17 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from node.ledger.columns import HANDLE_KEYS, AccountFlag, AccountKind, Column
+from node.ledger.columns import HANDLE_KEYS, OWNER_COLUMN, SUB_ACCOUNT_KINDS, AccountFlag, AccountKind, Column
 from node.ledger.documents import put_document
 from node.ledger.history import CommandOutcome, Facts, History, Profile, StoredCommand
-from node.ledger.ruleset import RETURNS_AND_NUMBERS, UnknownRulesError
+from node.ledger.ruleset import RETURNS_AND_NUMBERS, SAFEGUARDS, UnknownRulesError
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.tiers import Tiers
 from node.ledger.usage import BELOW_SIM, SIM_SHIFT, TIER_MASK
 
 HANDLES_MAX = 8  # the most handles that an account has at once
 PHONE = "msisdn"
+OWNER = "owner"  # the key of a sub-account's only handle, which the ledger itself adds
 FORMER = "former-"  # prefixes a removed handle's key in the account's profile
 NAME_BYTES_MAX = 64
 ACCOUNTS_MAX = 100_000_000
@@ -39,7 +40,7 @@ _SETTABLE_FLAGS = int(
     AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.FROZEN | AccountFlag.CLOSED | AccountFlag.PIN_LOCKED
 )
 _FLAGS_AT_FIRST = _SETTABLE_FLAGS & ~int(AccountFlag.CLOSED)
-_KINDS = frozenset(map(int, AccountKind))
+_KINDS, _OTHER = frozenset(map(int, AccountKind)), int(AccountKind.OTHER)
 # Plain ints, because enums would take a fifth of the time to create accounts, which every `verify` repeats.
 _LEDGER, _TIER, _FLAGS, _KIND = map(int, (Column.LEDGER, Column.TIER, Column.FLAGS, Column.KIND))
 _OVERDRAFT_LIMIT, _CREATED_NS, _OK = int(Column.OVERDRAFT_LIMIT), int(Column.CREATED_NS), C.OK
@@ -146,7 +147,7 @@ def _create(
     handles = tuple([(handle.key, handle.value) for handle in new.handles])
     if not 0 < ledger <= LEDGER_MAX:
         return C.LEDGER_UNKNOWN, 0
-    if new.kind not in _KINDS:
+    if new.kind not in _KINDS or (new.kind > _OTHER and accounts.tiers.rules < SAFEGUARDS):
         return C.KIND_UNKNOWN, 0
     if new.flags & ~_FLAGS_AT_FIRST:
         return C.FLAGS_UNKNOWN, 0
@@ -169,9 +170,15 @@ def _create(
             return problem, 0
         if handle in handles[:at]:
             return C.HANDLE_USED_BY_ANOTHER_ACCOUNT, 0
+    if owner := new.owner_account:
+        if (problem := _owner_problem(accounts, history, new)) is not _OK:
+            return problem, 0
+        handles = ((OWNER, _owner_handle(owner, new.kind)),)
     # Nothing may fail after this point.
     number = accounts.new_row()
     row = accounts.row(number)
+    if owner:
+        row[OWNER_COLUMN] = owner
     row[_LEDGER], row[_KIND], row[_FLAGS], row[_TIER] = ledger, new.kind, new.flags, new.tier
     row[_OVERDRAFT_LIMIT], row[_CREATED_NS] = new.overdraft_limit_minor, timestamp_ns
     if verifier:
@@ -180,6 +187,28 @@ def _create(
         facts.set_handle(ledger, key, value, number)
     facts.set_profile(number, Profile(name, handles))
     return _OK, number
+
+
+def _owner_handle(owner: int, kind: int) -> str:
+    return f"{owner}/{kind:d}"
+
+
+def _owner_problem(accounts: Accounts, history: History, new: raft_pb2.CreateAccount) -> C:
+    """Check that a wallet can get this sub-account."""
+    owner = new.owner_account
+    if new.kind not in SUB_ACCOUNT_KINDS or new.tier or new.handles:
+        return C.KIND_UNKNOWN
+    if owner > accounts.accounts_total or accounts.row(owner)[_LEDGER] != new.ledger:
+        return C.ACCOUNT_NOT_FOUND
+    if int(accounts.row(owner)[_FLAGS]) & AccountFlag.CLOSED:
+        return C.ACCOUNT_CLOSED
+    is_taken = history.account_by_handle(new.ledger, OWNER, _owner_handle(owner, new.kind))
+    return C.HANDLE_USED_BY_ANOTHER_ACCOUNT if is_taken else _OK
+
+
+def _has_balance(row: Any) -> bool:
+    is_reserved = row[Column.DEBITS_PENDING] or row[Column.CREDITS_PENDING]
+    return bool(is_reserved or row[Column.DEBITS_POSTED] != row[Column.CREDITS_POSTED])
 
 
 def _tier_problem(accounts: Accounts, number: int, ledger: int) -> C:
@@ -194,6 +223,8 @@ def _tier_problem(accounts: Accounts, number: int, ledger: int) -> C:
 def _set_tier(accounts: Accounts, _h: History, _f: Facts, action: raft_pb2.SetTier, _: int) -> C:
     """Change an account's KYC tier. Usage under the old tier's limits counts against the new tier's."""
     row = accounts.row(action.account_number)
+    if row[_KIND] > _OTHER:  # A tier's usage would overwrite the owner.
+        return C.KIND_UNKNOWN
     problem = _tier_problem(accounts, action.tier, int(row[Column.LEDGER]))
     if problem is C.OK:
         row[Column.TIER] = int(row[Column.TIER]) & ~TIER_MASK | action.tier
@@ -260,7 +291,9 @@ def _change_flags(accounts: Accounts, history: History, facts: Facts, action: ra
 
 
 def _write_flags(accounts: Accounts, history: History, facts: Facts, number: int, flags: int) -> C:
-    """Set an account's flags, and return the status. Closing requires a zero balance and releases the phone numbers.
+    """Set an account's flags, and return the status. Closing releases the phone numbers.
+
+    It requires a zero balance, also in the account's sub-accounts.
 
     The wrong-PIN count is reset only if this unlocks the account. Under the first rules version, it is reset whenever
     the account ends up unlocked, and closing keeps the phone numbers.
@@ -268,8 +301,11 @@ def _write_flags(accounts: Accounts, history: History, facts: Facts, number: int
     row = accounts.row(number)
     before, has_new_rules = int(row[Column.FLAGS]), accounts.tiers.rules >= RETURNS_AND_NUMBERS
     if flags & AccountFlag.CLOSED:
-        sums = (Column.DEBITS_PENDING, Column.CREDITS_PENDING)
-        if row[Column.DEBITS_POSTED] != row[Column.CREDITS_POSTED] or any(row[column] for column in sums):
+        own = (
+            history.account_by_handle(int(row[_LEDGER]), OWNER, _owner_handle(number, kind))
+            for kind in SUB_ACCOUNT_KINDS
+        )
+        if any(_has_balance(accounts.row(one)) for one in (number, *filter(None, own))):
             return C.ACCOUNT_HAS_BALANCE
         profile = history.profile(number)
         phones = [handle for handle in profile.handles if handle[0] == PHONE] if profile is not None else []

@@ -122,6 +122,7 @@ _MIDNIGHT_UTC_SLOT = 3  # part of the stored row format; never change it
 FEE, EXCISE, COMMISSION = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY), int(TransferCode.COMMISSION)
 PAYEE_FEE, REVERSAL = int(TransferCode.PAYEE_FEE), int(TransferCode.REVERSAL)
 FEE_BACK, EXCISE_BACK = int(TransferCode.FEE_RETURNED), int(TransferCode.EXCISE_RETURNED)
+_AUTOMATIC_FIRST, _AUTOMATIC_LAST = int(TransferCode.INTEREST), int(TransferCode.DEBT_FEE)
 ISSUE, AIRTIME = int(TransferCode.ISSUE), int(TransferCode.AIRTIME)
 LEDGER, KIND, FLAGS, CREATED = int(Column.LEDGER), int(Column.KIND), int(Column.FLAGS), int(Column.CREATED_NS)
 D_POSTED, C_POSTED = int(Column.DEBITS_POSTED), int(Column.CREDITS_POSTED)
@@ -217,7 +218,8 @@ def local_hour(ledger: int, now_ns: int) -> int:
 
 @inlined
 def is_bookkeeping(code: int) -> bool:
-    return code in (FEE, EXCISE, COMMISSION, PAYEE_FEE, REVERSAL, FEE_BACK, EXCISE_BACK)
+    is_automatic = _AUTOMATIC_FIRST <= code <= _AUTOMATIC_LAST
+    return is_automatic or code in (FEE, EXCISE, COMMISSION, PAYEE_FEE, REVERSAL, FEE_BACK, EXCISE_BACK)
 
 
 @njit

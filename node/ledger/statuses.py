@@ -238,6 +238,7 @@ class PaymentKind(IntEnum):
     SEND_TO_BANK = 19
     SETTLE_TO_BANK = 20
     RECEIVE_FROM_PARTNER = 21
+    # The numbers up to 29 belong to products, which declare their kinds themselves (node/payments/kinds.py).
 
 
 class TransferCode(IntEnum):
@@ -260,6 +261,15 @@ class TransferCode(IntEnum):
     PROVIDER_END = 15  # posts or voids a purchase's reservation, according to the provider's response
     CONVERTED = 16  # the leg of a remittance in the destination currency
     PARTNER_DISCOUNT = 17  # a prepaid partner's discount, booked as revenue or taken back after a reversal
+    SAVINGS = 39  # from a wallet to its savings, or between its savings accounts
+    # Codes 40 to 46 are automatic. They are no activity of the account's owner, and change no fraud feature.
+    INTEREST = 40
+    WITHHOLDING_TAX = 41
+    SAVINGS_RELEASED = 42  # locked savings whose term or waiting time has ended
+    OVERDRAFT_DRAW = 43  # from the lender to the wallet
+    OVERDRAFT_REPAYMENT = 44  # from the wallet to the lender
+    DEBT = 45  # records a draw or a repayment in the debt account
+    DEBT_FEE = 46  # records a fee there
     STOP_END = 50  # posts a send whose cancellation period has ended, or voids a cancelled one
 
 

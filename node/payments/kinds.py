@@ -20,7 +20,7 @@ AGENTS = frozenset({int(AccountKind.AGENT)})
 MERCHANTS = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
 # Customers, and merchants addressed by phone number. Money enters an agent's float only from another agent, or from a
 # customer who pays for a cash-out. Otherwise, money could circle through deposits to earn commissions.
-NOT_AGENTS = frozenset(map(int, AccountKind)) - AGENTS
+NOT_AGENTS = frozenset(int(kind) for kind in AccountKind if kind <= AccountKind.OTHER) - AGENTS
 
 
 class Signer(IntEnum):

@@ -39,6 +39,7 @@ def _install(product: Product) -> Product:
             PARTY_FINDERS[terms.kind] = payment.find_outside_party
     for setting in product.settings:
         _install_setting(setting)
+    lines.TRANSFER_WORDS.update(product.transfer_texts)
     roles.grant(product.permissions)
     extensions.PRODUCT_RULES.extend(product.payment_rules)
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)

@@ -112,3 +112,5 @@ class Product:
     reference_finders: Sequence[Callable[[LedgerStore, StoredPayment], str]] = ()
     reversal_finders: Sequence[ReversalFinder] = ()
     delegations: Sequence[Delegation] = ()
+    transfer_texts: Mapping[int, tuple[str, str]] = field(default_factory=dict)  # by code: out and in, for statements
+    is_offered: Callable[[LedgerView, str], bool] | None = None  # whether customers in this currency can use it now

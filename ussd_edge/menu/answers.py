@@ -102,6 +102,7 @@ class Rails(Struct, frozen=True, gc=False):
     billers: tuple[Institution, ...] = ()
     wallets: tuple[Institution, ...] = ()
     banks: tuple[Institution, ...] = ()
+    products: frozenset[str] = frozenset()  # the optional products that are configured, such as "savings"
 
     def wallet_of(self, msisdn: str) -> Institution | None:
         """Return the provider with the longest prefix of this number, or None."""

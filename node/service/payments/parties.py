@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
-from node.ledger.columns import AccountKind, Column
+from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountKind, Column
 from node.ledger.history import Profile
 from node.payments import billers
 from node.payments.kinds import BUSINESS_KEYS, KindTerms
@@ -16,7 +16,7 @@ from node.service.fraud.rules import Listed
 from node.service.limits import HANDLES_REMEMBERED_MAX, NAMES_REMEMBERED_MAX
 from node.storage.books.ledger_store import LedgerStore
 
-_INTERNAL = range(AccountKind.ISSUANCE, AccountKind.OTHER)
+_INTERNAL = frozenset({*range(AccountKind.ISSUANCE, AccountKind.OTHER), *SUB_ACCOUNT_KINDS})
 
 
 class PaymentParties:

@@ -16,6 +16,7 @@ from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.receipts import parse_receipt
 from node.service.accounts import blocks
 from node.service.accounts.customer_records import CUSTOMER
+from node.service.installed import PRODUCTS
 from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
 from node.service.payments import manual_debits, pin_orders
 from node.service.payments.calls import Reply, response_of, unpacked
@@ -111,6 +112,17 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 payment.original_payment_id = await asyncio.to_thread(
                     self._returns.numbered, payment.currency, payment.payer_msisdn, payment.original_number
                 )
+
+    async def ListProducts(
+        self, request: payments_pb2.ListProductsRequest, context: Any
+    ) -> payments_pb2.ListProductsResponse:
+        async with self._guard.call("ListProducts", context):
+            offered = (
+                name
+                for name, one in PRODUCTS.items()
+                if one.is_offered and one.is_offered(self._view, request.currency)
+            )
+            return payments_pb2.ListProductsResponse(products=offered)
 
     async def LookupPayment(
         self, request: payments_pb2.LookupPaymentRequest, context: Any

@@ -31,7 +31,10 @@ WORDS: dict[int, tuple[str, str]] = {  # for the payer and for the payee; produc
     PaymentKind.AGENT_FLOAT: ("Float sent", "Float received"),
     PaymentKind.MERCHANT_PAYOUT: ("Pay-out sent", "Pay-out received"),
 }
-_OF_TRANSFER, _OF_ISSUE = ("Transfer out", "Transfer in"), ("Money taken out", "Money paid in")
+TRANSFER_WORDS: dict[int, tuple[str, str]] = {  # for transfers without a payment, by code; products add theirs
+    TransferCode.ISSUE: ("Money taken out", "Money paid in"),
+}
+_OF_TRANSFER = "Transfer out", "Transfer in"
 _FEE_CODES = frozenset({
     TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.PAYEE_FEE, TransferCode.FEE_RETURNED,
     TransferCode.EXCISE_RETURNED,
@@ -97,7 +100,7 @@ class Lines:
     def _add_words(self, line: StatementLine, move: Move, *, pays: bool) -> None:
         payment = move.payment
         if payment is None:
-            words = _OF_ISSUE if move.code == TransferCode.ISSUE else _OF_TRANSFER
+            words = TRANSFER_WORDS.get(move.code, _OF_TRANSFER)
             line.receipt = self._manual.of(move.leg)
             other = self._names.of_account(int(move.leg.record["credit_account" if pays else "debit_account"]))
         else:

@@ -173,7 +173,7 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
     asked = {GetMessageClass(method.input_type) for service in services for method in service.methods}
     harmless = {
         payments_pb2.GetLanguageRequest, payments_pb2.GetLanguagesRequest, payments_pb2.GetPayRequestRequest,
-        payments_pb2.LookupPaymentRequest, rails_pb2.ListInstitutionsRequest,
+        payments_pb2.LookupPaymentRequest, payments_pb2.ListProductsRequest, rails_pb2.ListInstitutionsRequest,
         customers_pb2.SetPinRequest,  # it needs a permit, whose proof was counted
         # No edge may call these.
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest, customers_pb2.LookupIdNumberRequest,

@@ -77,7 +77,7 @@ class OutgoingEngine:
     async def _follow(self) -> None:
         async with self._following:
             # A cluster that has never had routes has no outgoing payments, so its leader need not read the log.
-            term = self._admission.ready_term if self.routes.were_ever_loaded() else 0
+            term = self._admission.ready_term if self.routes.currencies else 0
             if self._term != term:
                 self._term, self.schedule, self._overdue_check_ns = term, OutgoingSchedule(), 0
                 self._follower.forget()

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime
 from typing import Annotated
 
 import msgspec
 from msgspec import Meta, Struct
 
 from kibubu_client.currencies import CURRENCIES
-from node.payments.document_rules import parse_toml
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
+from node.service.settings.dated import Dated, DatedSetting
 
 NAME = re.compile(r"[a-z][a-z0-9-]{0,19}", re.ASCII)  # of a partner or an institution
 INSTITUTION_TABLES = ("billers", "wallets", "banks")
@@ -53,20 +54,14 @@ class Bank(Institution, frozen=True, kw_only=True):
     nuban_code: str = ""
 
 
-class Plan(Struct, frozen=True, forbid_unknown_fields=True):
+class Plan(Dated, frozen=True, kw_only=True):
     """One `rails` document: the partners and routes of a currency from a point in time."""
 
-    currency: str
-    effective: Annotated[datetime, Meta(tz=True)]
-    partners: dict[str, Partner] = {}
-    airtime: dict[str, str] = {}  # the partner's name by number prefix
-    billers: dict[str, Institution] = {}
-    wallets: dict[str, Wallet] = {}
-    banks: dict[str, Bank] = {}
-
-    @property
-    def effective_ns(self) -> int:
-        return int(self.effective.timestamp()) * 10**9
+    partners: dict[str, Partner] = msgspec.field(default_factory=dict)
+    airtime: dict[str, str] = msgspec.field(default_factory=dict)  # the partner's name by number prefix
+    billers: dict[str, Institution] = msgspec.field(default_factory=dict)
+    wallets: dict[str, Wallet] = msgspec.field(default_factory=dict)
+    banks: dict[str, Bank] = msgspec.field(default_factory=dict)
 
     @property
     def institutions(self) -> list[Institution]:
@@ -86,15 +81,7 @@ def _by_prefix(routes: dict[str, str], msisdn: str) -> str:
     return next(filter(None, map(routes.get, prefixes)), "")
 
 
-def parse_plan(body: bytes) -> Plan:
-    """Raises ValueError, naming the field and the rule."""
-    try:
-        plan = msgspec.convert(parse_toml(body), Plan)
-    except msgspec.ValidationError as error:
-        raise ValueError(str(error)) from error
-    _check_currency("currency", plan.currency)
-    if not 2000 <= plan.effective.year < 2200:
-        raise ValueError("effective: the year must be from 2000 to 2199")
+def _check(plan: Plan) -> None:
     for table in ("partners", *INSTITUTION_TABLES):
         for key, entry in getattr(plan, table).items():
             if not NAME.fullmatch(key):
@@ -106,7 +93,6 @@ def parse_plan(body: bytes) -> Plan:
     prefixes = [prefix for wallet in plan.wallets.values() for prefix in wallet.prefixes]
     if repeated := next((prefix for prefix in prefixes if prefixes.count(prefix) > 1), ""):
         raise ValueError(f"wallets: the prefix {repeated} must be listed only once")
-    return plan
 
 
 def _check_entry(plan: Plan, field: str, entry: Partner | Institution) -> None:
@@ -144,3 +130,7 @@ def _check_prefix(field: str, prefix: str) -> None:
 def _check_partner(plan: Plan, field: str, name: str) -> None:
     if name not in plan.partners:
         raise ValueError(f"{field}: must name one of the partners, is {name[:40]!r}")
+
+
+RAILS = RecordType("rails", TEXT_KEY, BYTES)
+PLANS = DatedSetting(RAILS, Plan, _check)

@@ -6,8 +6,6 @@ routes cannot send it to a second one.
 
 from __future__ import annotations
 
-from datetime import UTC
-
 import msgspec
 from kibubu.raft.v1 import raft_pb2
 
@@ -16,33 +14,26 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.ruleset import SAFEGUARDS
 from node.payments.tariff_changes import Changes
 from node.service.payments.view import LedgerView
-from node.service.products.rails.plan import INSTITUTION_TABLES, NAME, Institution, Partner, Plan, parse_plan
-from node.service.records.codecs import BYTES, TEXT_KEY
-from node.service.records.record_type import RecordType
+from node.service.products.rails.plan import INSTITUTION_TABLES, NAME, PLANS, Institution, Partner, Plan
 from node.service.settings.changes import DocumentChanges
+from node.service.settings.dated import Timeline
 from node.storage.books.ledger_store import LedgerStore
 
-RAILS = RecordType("rails", TEXT_KEY, BYTES)
+RAILS, check_document = PLANS.record, PLANS.check_document
 ACCOUNT_PREFIX = "partner-"  # the partner NAME has the system account KES/partner-NAME
 SUSPENSE = "suspense"  # the system account for incoming money that no customer could be credited with
 
 
-def check_document(key: str, body: bytes) -> str:
-    plan = parse_plan(body)
-    own_key = f"{plan.currency}/{plan.effective.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
-    if key and key != own_key:
-        raise ValueError(f"key: must be the document's currency and effective time, {own_key}, is {key}")
-    return own_key
-
-
 def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
     """Compare the routes with those that they replace. Raises ValueError if the cluster cannot use them yet."""
-    plan, store = parse_plan(put.body), present.store
+    plan, store = PLANS.parse(put.body), present.store
     if store.rules < SAFEGUARDS:  # With the simulated provider, an older leader would end these reservations.
         raise ValueError("kind: some node still runs an older release, which has no connectors; upgrade it first")
     for name in plan.partners:
         _check_accounts(store, plan, name)
-    before = Routes(store).in_force(plan.currency, plan.effective_ns) or Plan(plan.currency, plan.effective)
+    before = Routes(store).in_force(plan.currency, plan.effective_ns) or Plan(
+        currency=plan.currency, effective=plan.effective
+    )
     changes = Changes()
     for table in ("partners", "airtime", *INSTITUTION_TABLES):
         old, new = getattr(before, table), getattr(plan, table)
@@ -94,29 +85,9 @@ def prepaid_minor(store: LedgerStore, account: int) -> int:
     return int(row[Column.DEBITS_POSTED] - row[Column.CREDITS_POSTED] - row[Column.CREDITS_PENDING])
 
 
-class Routes:
-    """Caches the parsed documents until one of them changes."""
-
+class Routes(Timeline[Plan]):
     def __init__(self, store: LedgerStore) -> None:
-        self._store = store
-        self._cached: tuple[int, list[tuple[int, int, Plan]]] = -1, []
-
-    def _plans(self) -> list[tuple[int, int, Plan]]:
-        """Return each plan with the times at which it takes effect and was written, newest first."""
-        if self._cached[0] != (version := self._store.kind_version(RAILS.name)):
-            plans = [(one.timestamp_ns, parse_plan(one.body)) for page in RAILS.pages(self._store) for one in page]
-            self._cached = version, [(plan.effective_ns, written_ns, plan) for written_ns, plan in reversed(plans)]
-        return self._cached[1]
-
-    def were_ever_loaded(self) -> bool:
-        return bool(self._plans())
-
-    def in_force(self, currency: str, now_ns: int) -> Plan | None:
-        return next((plan for ns, _, plan in self._plans() if plan.currency == currency and ns <= now_ns), None)
-
-    def changed_ns(self, plan: Plan) -> int:
-        """Return when the plan was written or took effect, whichever is later."""
-        return next((max(ns, written_ns) for ns, written_ns, one in self._plans() if one is plan), 0)
+        super().__init__(store, PLANS)
 
     def partner(self, currency: str, name: str, now_ns: int) -> Partner:
         """Return a partner's settings, or the defaults if it is no longer listed."""

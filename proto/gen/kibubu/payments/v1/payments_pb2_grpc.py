@@ -96,6 +96,11 @@ class PaymentsServiceStub:
                 request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetLanguageRequest.SerializeToString,
                 response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetLanguageResponse.FromString,
                 _registered_method=True)
+        self.ListProducts = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/ListProducts',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ListProductsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ListProductsResponse.FromString,
+                _registered_method=True)
         self.GetLanguage = channel.unary_unary(
                 '/kibubu.payments.v1.PaymentsService/GetLanguage',
                 request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetLanguageRequest.SerializeToString,
@@ -229,6 +234,13 @@ class PaymentsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListProducts(self, request, context):
+        """Lists the optional products that are configured for a currency, such as "savings". Every node answers.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GetLanguage(self, request, context):
         """Returns a customer's language.
         """
@@ -350,6 +362,11 @@ def add_PaymentsServiceServicer_to_server(servicer, server):
                     servicer.SetLanguage,
                     request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetLanguageRequest.FromString,
                     response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetLanguageResponse.SerializeToString,
+            ),
+            'ListProducts': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListProducts,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ListProductsRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ListProductsResponse.SerializeToString,
             ),
             'GetLanguage': grpc.unary_unary_rpc_method_handler(
                     servicer.GetLanguage,
@@ -718,6 +735,33 @@ class PaymentsService:
             '/kibubu.payments.v1.PaymentsService/SetLanguage',
             kibubu_dot_payments_dot_v1_dot_payments__pb2.SetLanguageRequest.SerializeToString,
             kibubu_dot_payments_dot_v1_dot_payments__pb2.SetLanguageResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListProducts(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/ListProducts',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.ListProductsRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.ListProductsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -63,6 +63,8 @@ class PaymentsServiceStub:
     """Lets an owner block their account from any phone. No money can leave it until an operator resets the PIN."""
     SetLanguage: _grpc.UnaryUnaryMultiCallable[_payments_pb2.SetLanguageRequest, _payments_pb2.SetLanguageResponse]
     """Sets the language of a customer's USSD screens and SMS messages."""
+    ListProducts: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ListProductsRequest, _payments_pb2.ListProductsResponse]
+    """Lists the optional products that are configured for a currency, such as "savings". Every node answers."""
     GetLanguage: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetLanguageRequest, _payments_pb2.GetLanguageResponse]
     """Returns a customer's language."""
     GetLanguages: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]
@@ -121,6 +123,8 @@ class PaymentsServiceAsyncStub(PaymentsServiceStub):
     """Lets an owner block their account from any phone. No money can leave it until an operator resets the PIN."""
     SetLanguage: _aio.UnaryUnaryMultiCallable[_payments_pb2.SetLanguageRequest, _payments_pb2.SetLanguageResponse]  # type: ignore[assignment]
     """Sets the language of a customer's USSD screens and SMS messages."""
+    ListProducts: _aio.UnaryUnaryMultiCallable[_payments_pb2.ListProductsRequest, _payments_pb2.ListProductsResponse]  # type: ignore[assignment]
+    """Lists the optional products that are configured for a currency, such as "savings". Every node answers."""
     GetLanguage: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetLanguageRequest, _payments_pb2.GetLanguageResponse]  # type: ignore[assignment]
     """Returns a customer's language."""
     GetLanguages: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]  # type: ignore[assignment]
@@ -248,6 +252,14 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.SetLanguageResponse, _abc.Awaitable[_payments_pb2.SetLanguageResponse]]:
         """Sets the language of a customer's USSD screens and SMS messages."""
+
+    @_abc_1.abstractmethod
+    def ListProducts(
+        self,
+        request: _payments_pb2.ListProductsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.ListProductsResponse, _abc.Awaitable[_payments_pb2.ListProductsResponse]]:
+        """Lists the optional products that are configured for a currency, such as "savings". Every node answers."""
 
     @_abc_1.abstractmethod
     def GetLanguage(

@@ -261,6 +261,7 @@ class CreateAccount(_message.Message):
     HANDLES_FIELD_NUMBER: _builtins.int
     PIN_VERIFIER_FIELD_NUMBER: _builtins.int
     TIER_FIELD_NUMBER: _builtins.int
+    OWNER_ACCOUNT_FIELD_NUMBER: _builtins.int
     ledger: _builtins.int
     kind: _builtins.int
     flags: _builtins.int
@@ -270,6 +271,8 @@ class CreateAccount(_message.Message):
     """16 bytes or empty"""
     tier: _builtins.int
     """0 = no limits"""
+    owner_account: _builtins.int
+    """for savings or debt: the wallet that this account belongs to"""
     @_builtins.property
     def handles(self) -> _containers.RepeatedCompositeFieldContainer[Global___AccountHandle]: ...
     def __init__(
@@ -283,10 +286,11 @@ class CreateAccount(_message.Message):
         handles: _abc.Iterable[Global___AccountHandle] | None = ...,
         pin_verifier: _builtins.bytes = ...,
         tier: _builtins.int = ...,
+        owner_account: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["flags", b"flags", "handles", b"handles", "kind", b"kind", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "pin_verifier", b"pin_verifier", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["flags", b"flags", "handles", b"handles", "kind", b"kind", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "owner_account", b"owner_account", "pin_verifier", b"pin_verifier", "tier", b"tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

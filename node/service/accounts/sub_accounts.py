@@ -1,0 +1,74 @@
+"""Sub-accounts: further ledger accounts of a wallet's owner, which hold its savings or record its debt.
+
+A wallet has at most one of each kind. The ledger enforces that, and refuses to close a wallet while one of them has a
+balance (node/ledger/commands.py).
+"""
+
+from __future__ import annotations
+
+import threading
+
+import numpy as np
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import OWNER_COLUMN, AccountFlag, AccountKind, Column
+from node.ledger.history import Int64s
+from node.payments.plan import derived_id
+from node.storage.books.ledger_store import LedgerStore
+
+
+def opening(store: LedgerStore, owner: int, kind: AccountKind, name: str) -> raft_pb2.Command:
+    """Return the command that opens a sub-account. A repeat changes nothing. It needs the rules version SAFEGUARDS."""
+    new = raft_pb2.CreateAccount(
+        ledger=store.columns.item(owner, Column.LEDGER), kind=kind, name=name, owner_account=owner,
+        flags=AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS,
+    )  # fmt: skip
+    return raft_pb2.Command(request_id=derived_id(owner, "sub-account", kind).to_bytes(16, "big"), create_account=new)
+
+
+def owner_of(store: LedgerStore, account: int) -> int:
+    """Return the wallet that a sub-account belongs to, or 0 for any other account."""
+    return (
+        store.columns.item(account, OWNER_COLUMN) if store.columns.item(account, Column.KIND) > AccountKind.OTHER else 0
+    )
+
+
+class SubAccounts:
+    """An index of all sub-accounts, which reads only the rows of accounts that were opened since its last use.
+
+    Get it with `view.cached(SubAccounts)`. It may be used from any thread.
+    """
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._store, self._read_to, self._reading = store, 0, threading.Lock()
+        self._by_owner: dict[int, Int64s] = {}  # by kind: the sub-account of each wallet, or 0
+
+    def of(self, owner: int, kind: AccountKind) -> int:
+        """Return a wallet's sub-account of this kind, or 0. It is cheap enough for every payment."""
+        if self._read_to != self._store.accounts_total:
+            self._catch_up()
+        numbers = self._by_owner.get(kind)
+        return numbers.item(owner) if numbers is not None and owner < len(numbers) else 0
+
+    def all_of(self, kind: AccountKind, ledger: int) -> Int64s:
+        """Return all sub-accounts of a kind and currency, in the order of their owners."""
+        self._catch_up()
+        numbers = self._by_owner.get(kind, np.zeros(0, np.int64))
+        numbers = numbers[numbers > 0]
+        found: Int64s = numbers[self._store.columns[numbers, Column.LEDGER] == ledger]
+        return found
+
+    def _catch_up(self) -> None:
+        with self._reading:
+            total, columns = self._store.accounts_total, self._store.columns
+            first = self._read_to + 1
+            new = first + np.flatnonzero(columns[first : total + 1, Column.KIND] > AccountKind.OTHER)
+            new = new[columns[new, OWNER_COLUMN] > 0]
+            kinds = columns[new, Column.KIND]
+            for kind in np.unique(kinds).tolist():
+                accounts, numbers = new[kinds == kind], self._by_owner.get(kind, np.zeros(0, np.int64))
+                if len(numbers) <= total:
+                    numbers = np.pad(numbers, (0, total + total // 4 + 1 - len(numbers)))
+                numbers[columns[accounts, OWNER_COLUMN]] = accounts
+                self._by_owner[kind] = numbers
+            self._read_to = total

@@ -1,0 +1,58 @@
+"""Runs a product's work once for each currency and each day that has ended, on the leader."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+
+from kibubu_client.country_clock import clock_of
+from node.service.background import repeat
+from node.service.payments.view import LedgerView
+from node.service.records.codecs import DECIMAL, TEXT_KEY
+from node.service.records.record_type import RecordType
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError
+
+_log = logging.getLogger("kibubu.service")
+POLL_S = 1.0
+LAST_DAY = RecordType("daily-run", TEXT_KEY, DECIMAL)  # by job and currency: the last finished day, counted from 1970
+
+
+class DailyRun:
+    """Calls `work(currency, day)` for each local day in order, including the days that passed while no leader ran.
+
+    A day counts as finished only after `work` has returned, so a new leader may repeat it, and `work` must give each
+    posting an ID that depends only on its account and the day. A currency's first day is the one on which
+    `currencies` first names it. When `work` starts, every entry of its day has been applied.
+    """
+
+    def __init__(
+        self, name: str, view: LedgerView, admission: Admission, currencies: Callable[[], Iterable[str]],
+        work: Callable[[str, int], Awaitable[None]],
+    ) -> None:  # fmt: skip
+        self._name, self._view, self._admission, self._currencies, self._work = name, view, admission, currencies, work
+
+    def last_day(self, currency: str) -> int | None:
+        return LAST_DAY.read(self._view.store, f"{self._name}/{currency}")
+
+    async def run(self) -> None:
+        await repeat(self.look, POLL_S)
+
+    async def look(self) -> None:
+        for currency in self._currencies() if self._admission.ready_term else ():
+            try:
+                await self._catch_up(currency)
+            except ServiceError as error:
+                _log.warning("the daily run %s will be repeated: %s", self._name, type(error).__name__)
+
+    async def _catch_up(self, currency: str) -> None:
+        store, key, term = self._view.store, f"{self._name}/{currency}", self._admission.ready_term
+        yesterday = clock_of(currency).day_number(self._view.time_ns()) - 1
+        last = LAST_DAY.newest(store, key)
+        while last is None or last.value < yesterday:
+            if last is not None:
+                await self._admission.submit(term=term)  # Entries are ordered by time, so this one follows the day's.
+                await self._work(currency, last.value + 1)
+            day, version = (yesterday, 0) if last is None else (last.value + 1, last.version)
+            await self._admission.submit(commands=[LAST_DAY.put(key, day, replaces_version=version)], term=term)
+            last = LAST_DAY.newest(store, key)
