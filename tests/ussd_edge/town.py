@@ -119,6 +119,9 @@ class DirectClient:
             raise OlderReleaseError("this ledger has no rails")
         return await self.partner.call("ListInstitutions", "edge/edge", currency=currency)
 
+    async def products(self, currency: str) -> frozenset[str]:
+        return frozenset((await self._call("ListProducts", p.ListProductsRequest(currency=currency))).products)
+
     async def quote_outgoing(self, payment: p.Payment) -> Any:
         async with self.partner.answering():
             return (await self.partner.call("QuoteOutgoingPayment", "edge/edge", payment=payment)).quote
