@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from itertools import islice
 
@@ -18,7 +19,8 @@ from connectors.partner import Partner
 from kibubu_client.errors import KibubuError
 
 NAMED_MAX = 2_000  # payments that callbacks have named and the leader has not yet received
-POLL_S = 0.1
+POLL_S = 0.1  # after a call that found less than a batch of work; each call costs the leader a few log entries
+IDLE_CLAIMS = 6  # what a partner may get in one call if it had no work in the last one
 PAUSE_S = 1.0  # after the leader could not be reached
 STOP_GRACE_S = 30.0
 _log = logging.getLogger("kibubu.connectors")
@@ -35,6 +37,7 @@ class Connector:
         self._named: dict[bytes, pb.QueryRequest] = {}  # by content, so that repeated callbacks count once
         self._is_claiming = self._is_stopping = False
         self._with_lookups = [partner.name for partner in partners if partner.adapter.deliveries != {"airtime"}]
+        self._busy = set(self.partners)
         self._answers = Batcher(self._send_answers)
 
     async def run(self) -> None:
@@ -55,10 +58,10 @@ class Connector:
             await self._answers.close()
 
     async def claim(self) -> bool:
-        """Claim as much as can start at once, and start it. Return whether there was any work."""
+        """Claim as much as can start at once, and start it. Return whether a partner has a backlog."""
         if self._is_stopping:
             return False
-        capacities = [partner.capacity(BATCH_MAX // len(self.partners)) for partner in self.partners.values()]
+        capacities = [partner.capacity(self._share_of(name)) for name, partner in self.partners.items()]
         self._is_claiming, start_s = True, self._clock()
         try:
             response = await self._call_leader("ClaimPayments", pb.ClaimPaymentsRequest(capacities=capacities))
@@ -68,7 +71,20 @@ class Connector:
         for claim in claims:
             self.partners[claim.partner].in_flight[claim.action] += 1
             self._start(self._carry_out(claim, start_s + claim.lease_ms / 1_000))
-        return bool(claims)
+        counts = Counter((claim.partner, claim.action) for claim in claims)
+        has_backlog = any(
+            0 < count_max == counts[one.partner, action]
+            for one in capacities
+            for action, count_max in ((pb.ACTION_SEND, one.sends_max), (pb.ACTION_QUERY, one.queries_max))
+        )
+        self._busy = {name for name, _ in counts} or self._busy
+        return has_backlog
+
+    def _share_of(self, name: str) -> int:
+        """Return a partner's part of one call's limit. The partners that had work last time get most of it."""
+        if name not in self._busy:
+            return IDLE_CLAIMS
+        return (BATCH_MAX - IDLE_CLAIMS * (len(self.partners) - len(self._busy))) // len(self._busy)
 
     def _start(self, call: Coroutine[None, None, None]) -> None:
         task = asyncio.create_task(call)
@@ -101,14 +117,14 @@ class Connector:
         self._unreported.append((claim, report))
 
     async def report(self) -> bool:
-        """Report the oldest outcomes, and keep them if that fails. Return whether there were any."""
+        """Report the oldest outcomes, and keep them if that fails. Return whether the batch was full."""
         batch = self._unreported[:BATCH_MAX]
         if batch:
             await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(reports=[one for _, one in batch]))
             del self._unreported[: len(batch)]
             for claim, _ in batch:
                 self.partners[claim.partner].in_flight[claim.action] -= 1
-        return bool(batch)
+        return len(batch) == BATCH_MAX
 
     def note_callback(self, query: pb.QueryRequest) -> bool:
         """Remember to ask for a payment's status. Return False if too many requests are queued."""

@@ -166,6 +166,15 @@ async def test_a_hanging_provider_takes_only_its_own_capacity(rig: Rig) -> None:
     assert states == [pb.STATE_SENDING, pb.STATE_SENDING, pb.STATE_RESERVED, pb.STATE_ACCEPTED]
 
 
+async def test_a_busy_partner_gets_most_of_a_claim_and_starves_no_other(rig: Rig) -> None:
+    await rig.buy(RELOADLY, 1)
+    await rig.work()
+    for number in range(2, 46):
+        await rig.buy(RELOADLY if number < 42 else AFRICAS_TALKING, number)
+    await rig.work()
+    assert len(rig.network.orders) == 45
+
+
 @pytest.mark.parametrize(("excess", "state"), [(0, pb.STATE_ACCEPTED), (1, pb.STATE_SENDING)])
 async def test_an_oversized_answer_is_unknown(rig: Rig, excess: int, state: int) -> None:
     async def answer(request: web.Request) -> web.Response:
