@@ -14,7 +14,8 @@ BATCH_MAX = 200  # the leader's limit for one call
 QUEUED_MAX = 5_000
 
 CallLeader = Callable[[str, Any], Awaitable[Any]]  # takes a method of ConnectorService and its request
-Item, Reply = TypeVar("Item"), TypeVar("Reply")
+Item = TypeVar("Item")
+Reply = TypeVar("Reply")
 
 
 class Batcher(Generic[Item, Reply]):

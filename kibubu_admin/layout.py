@@ -28,7 +28,7 @@ SMS = "sms"
 REVIEW = "review"  # The console. Its service, certificate and metrics keep the name they had in release 0.1.0.
 API = "api"
 CONNECTORS = "connectors"
-SIMULATOR = "simulator"  # It plays the airtime providers of a demo.
+SIMULATOR = "simulator"  # It plays the outside partners of a demo.
 PROMETHEUS = "prometheus"
 GRAFANA = "grafana"  # Optional, so it is not in `Layout.services`.
 LOOPBACK = "127.0.0.1"
@@ -87,7 +87,7 @@ class Layout:
 
     @property
     def has_simulator(self) -> bool:
-        """Return whether this cluster sells airtime through a connector and the simulator of the providers."""
+        """Return whether this cluster has a connector and the simulator of outside partners."""
         return self.simulator_secret_file.exists()
 
     def _node_port(self, node_id: str, offset: int) -> int:
@@ -158,6 +158,14 @@ class Layout:
         return f"{LOOPBACK}:{self.port_base + 45}"
 
     @property
+    def switch_inbound_address(self) -> str:
+        return f"{LOOPBACK}:{self.port_base + 44}"
+
+    @property
+    def bank_inbound_address(self) -> str:
+        return f"{LOOPBACK}:{self.port_base + 49}"
+
+    @property
     def simulator_address(self) -> str:
         return f"{LOOPBACK}:{self.port_base + 47}"
 
@@ -190,6 +198,7 @@ class Layout:
         ]
         if self.has_simulator:
             addresses += self.connector_address, self.simulator_address
+            addresses += self.switch_inbound_address, self.bank_inbound_address
             addresses += map(self.metrics_address, (CONNECTORS, SIMULATOR))
         return tuple(host_and_port(address)[1] for address in addresses)
 

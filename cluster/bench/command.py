@@ -19,7 +19,7 @@ from kibubu_admin.vocabulary import BATCH_ROWS_MAX
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
 _WIDTH = 240
-_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth")
+_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth", "outgoing")
 GROWTH_ACCOUNTS = 100_000
 
 
@@ -70,6 +70,7 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
 @click.option(
     "--fraud-cost", is_flag=True, help="Compare payments with and without the fraud check, and time its call."
 )
+@click.option("--outgoing", is_flag=True, help="Measure outgoing payments through one connector process.")
 @click.option(
     "--growth", is_flag=True,
     help=f"Check that ten times the accounts (up to {GROWTH_ACCOUNTS:,}, or --accounts), batch size or callers "
@@ -126,6 +127,9 @@ def bench(
         return
     if options["fraud_cost"]:
         _fraud_cost(options)
+        return
+    if options["outgoing"]:
+        _outgoing(options)
         return
     rows = GRID if grid else QUICK if quick else TABLE
     _measure(
@@ -211,6 +215,23 @@ def _fraud_cost(options: dict[str, Any]) -> None:
         raise click.ClickException(str(error)) from error
     more = {"calls": [one.as_json() for one in calls], "fraud_cost": turns.as_json()}
     _report_files(report.write([], options["output"], **more))
+
+
+def _outgoing(options: dict[str, Any]) -> None:
+    from cluster.bench import report
+    from cluster.bench.outgoing import measure_outgoing
+    from cluster.bench.repeats import Timing
+    from cluster.harness.temporary_cluster import temporary_cluster
+    from cluster.setup.first_accounts import SeedError
+    from kibubu_admin.nodes.services import ClusterError
+
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
+    try:
+        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
+            rows = measure_outgoing(layout, Timing(options["seconds"], options["repeats"]), click.echo)
+    except (ClusterError, SeedError, RuntimeError) as error:
+        raise click.ClickException(str(error)) from error
+    _report_files(report.write([], options["output"], outgoing=[one.as_json() for one in rows]))
 
 
 def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:

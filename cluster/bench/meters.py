@@ -49,8 +49,12 @@ class Meter:
         found = ((role, processes.find_process(layout.pid_file(name))) for name, role in roles.items())
         return cls([(role, process) for role, process in (*found, (EDGE, api_edge)) if process is not None])
 
+    def watch(self, role: str, process: psutil.Process) -> None:
+        """Count a further process under a role of its own, even if the load generator started it."""
+        self._watched.append((role, process))
+
     def read(self) -> Reading:
-        cpu_s, written = dict.fromkeys(ROLES, 0.0), 0
+        cpu_s, written = dict.fromkeys((*ROLES, *(role for role, _ in self._watched)), 0.0), 0
         for role, process in [*self._watched, *((CLIENT, one) for one in self._generators())]:
             times = process.cpu_times()
             cpu_s[role] += times.user + times.system
@@ -59,7 +63,8 @@ class Meter:
 
     def _generators(self) -> list[psutil.Process]:
         session = os.getsid(0)
-        children = self._client.children(recursive=True)
+        watched = [process for _, process in self._watched]
+        children = (one for one in self._client.children(recursive=True) if one not in watched)
         return [self._client, *(one for one in children if _session(one.pid) == session)]
 
 

@@ -1,4 +1,4 @@
-"""Runs a mock SMS gateway on loopback, in its own process, for SMPP or Africa's Talking's HTTP API.
+"""Runs a mock gateway on loopback, in its own process: for SMS by SMPP or HTTP, or for VTpass's bill payments.
 
 It answers each message after a delay and records the order of arrival. It parses as little as possible, because it
 shares the cores with the system being measured.
@@ -24,7 +24,7 @@ import uvloop
 
 from kibubu_admin.layout import LOOPBACK
 
-SMPP, HTTP = "smpp", "http"
+SMPP, HTTP, BILLS = "smpp", "http", "bills"
 ANSWER_S, SLOW_ANSWER_S, SLOW_ONE_IN = 0.2, 3.0, 100
 _TICK_S = 0.005  # Answers due within one tick are sent together.
 _BACKLOG = 4_096
@@ -35,6 +35,8 @@ _BEFORE_THE_MESSAGE = 10  # octets between the destination and the text, where n
 _IS_A_PART, _PART_HEADER_OCTETS = 0x40, 6  # a bit of esm_class; the header ends with the part's number
 _TAKEN = b'{"SMSMessageData":{"Message":"Sent to 1/1","Recipients":[{"statusCode":101,"messageId":"ATPid_1"}]}}'
 _CREATED = b"HTTP/1.1 201 Created\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(_TAKEN)
+_PAID = b'{"code":"000","content":{"transactions":{"status":"delivered"}},"token":"11112222333344445555"}'
+_OK = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(_PAID)
 
 Arrival = tuple[bytes, bytes, float]  # The phone, the receipt, and the monotonic arrival time.
 
@@ -106,12 +108,21 @@ class _Http(_Wire):
         head, is_whole, body = self._unread.partition(b"\r\n\r\n")
         if is_whole and len(body) >= int(head.lower().partition(b"content-length:")[2].partition(b"\r")[0]):
             self._unread = b""
-            phone = body.partition(b"to=%2B")[2].partition(b"&")[0]
-            self._desk.take(phone, body.partition(b"message=")[2], self._transport, _CREATED + _TAKEN)
+            self._take(body)
+
+    def _take(self, body: bytes) -> None:
+        phone = body.partition(b"to=%2B")[2].partition(b"&")[0]
+        self._desk.take(phone, body.partition(b"message=")[2], self._transport, _CREATED + _TAKEN)
+
+
+class _Bills(_Http):
+    def _take(self, body: bytes) -> None:
+        """Record the whole purchase in place of a phone number, because its request ID makes it unique."""
+        self._desk.take(body, b"bill", self._transport, _OK + _PAID)
 
 
 async def _serve(kind: str, pipe: Connection, *, is_slow: bool) -> None:
-    desk, wire = _Desk(is_slow=is_slow), _Smpp if kind == SMPP else _Http
+    desk, wire = _Desk(is_slow=is_slow), {SMPP: _Smpp, HTTP: _Http, BILLS: _Bills}[kind]
     server = await asyncio.get_running_loop().create_server(lambda: wire(desk), LOOPBACK, 0, backlog=_BACKLOG)
     pipe.send(server.sockets[0].getsockname()[1])
     while True:

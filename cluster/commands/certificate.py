@@ -55,7 +55,7 @@ def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
 @certificate.command(short_help="Renew the CA's and all processes' certificates.")
 def renew() -> None:
     """Extend the validity of the certificate authority (CA) and of all processes' certificates, without downtime."""
-    from cluster.setup import airtime, api_edge
+    from cluster.setup import api_edge, simulator
     from cluster.setup.config_files import CERTIFIED
     from kibubu_admin.access.certificates import ensure_certificates, renew_authority
 
@@ -65,7 +65,7 @@ def renew() -> None:
         ends = renew_authority(folder)
         wanted = list(layout.certified)
         if layout.is_local:
-            wanted = [*CERTIFIED, *api_edge.certified(layout), *airtime.certified(layout)]
+            wanted = [*CERTIFIED, *api_edge.certified(layout), *simulator.certified(layout)]
         made = ensure_certificates(folder, wanted)
     lines = [
         f"the certificate authority expires on {ends:%Y-%m-%d}; renewed: "

@@ -22,22 +22,37 @@ def _checked_name(context: click.Context, parameter: click.Parameter, name: str)
 
 @click.group(short_help="Prepare a connector and its partners.")
 def connector() -> None:
-    """Prepare a connector, which sends airtime to providers."""
+    """Prepare a connector, which exchanges payments with outside partners."""
 
 
-@connector.command("open-account", short_help="Open a partner's prepaid account.")
+@connector.command("open-account", short_help="Open a partner's account.")
 @click.argument("name", callback=_checked_name)
+@click.option(
+    "--kind", type=click.Choice(["airtime", "settlement"]), default="airtime", show_default=True,
+    help="Use `settlement` for a partner that serves bills, banks or other wallets.",
+)  # fmt: skip
+@click.option("--prefunded", is_flag=True, help="The partner can send only what it has deposited or been paid.")
 @click.option("--currency", type=click.Choice(list(CURRENCIES)), help="The default is the cluster's currency.")
 @AS
-def open_account(name: str, currency: str | None, person: str) -> None:
-    """Open the prepaid account of the partner NAME. This is safe to repeat."""
-    from cluster.setup.airtime import partner_account
-    from cluster.setup.first_accounts import SeedError, create_accounts
+def open_account(name: str, kind: str, currency: str | None, person: str, *, prefunded: bool) -> None:
+    """Open the account of the partner NAME. This is safe to repeat.
 
+    With a settlement account, this also opens the currency's suspense account.
+    """
+    from cluster.setup import partners
+    from cluster.setup.first_accounts import SeedError
+
+    if prefunded and kind == "airtime":
+        raise click.UsageError("--prefunded: needs --kind settlement, because an airtime partner sends no money")
     with cluster_errors(SeedError), caller_as(person) as caller:
-        account = partner_account(name, currency or existing_layout().currency)
-        number = create_accounts(caller, [account])[account.value]
-    output.result(f"The account of {name} is system:{account.value}.", account_number=number, handle=account.value)
+        currency = currency or existing_layout().currency
+        accounts = [partners.airtime_account(name, currency)]
+        if kind == "settlement":
+            own = partners.settlement_account(name, currency, is_prefunded=prefunded)
+            accounts = [own, partners.suspense_account(currency)]
+        handle = accounts[0].value
+        number = partners.open_accounts(caller, accounts)[handle]
+    output.result(f"The account of {name} is system:{handle}.", account_number=number, handle=handle)
 
 
 @connector.command(short_help="Issue or renew a connector's certificate.")
@@ -46,7 +61,7 @@ def certificate(name: str) -> None:
     """Issue the certificate of the connector NAME.
 
     An existing one is renewed if it expires soon. This needs the CA's key."""
-    from cluster.setup.airtime import CONNECTOR_ROLE
+    from cluster.setup.simulator import CONNECTOR_ROLE
     from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 
     with cluster_errors():

@@ -73,7 +73,7 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     click.echo(f"  HTTP APIs   {f'http://{layout.api_edge_address}/docs' if has_api else 'left out'}")
     click.echo(f"  SMS         {layout.sms_file}   (and beside the phone in the browser)")
     if layout.has_simulator:
-        click.echo(f"  airtime     http://{layout.simulator_address}/   (a simulator; it delivers no real airtime)")
+        click.echo(f"  partners    http://{layout.simulator_address}/   (a simulator; it delivers and pays nothing)")
     has_prometheus = processes.find_process(layout.pid_file(PROMETHEUS)) is not None
     click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {SERVICE_CODE})")
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")
@@ -93,10 +93,21 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     if has_prometheus:
         url = f"http://{layout.prometheus_address}/api/v1/query"
         click.echo(f"  curl -s {url} --data-urlencode 'query=kibubu:transfers:rate1m'")
+    if has_demo and layout.has_simulator:
+        _print_rails(layout)
     if has_api and api_edge.has_sandbox(layout):
         click.echo(f"\nAs a business (key {sandbox.KEY_ID}, secret {sandbox.SECRET}; docs/integrate/README.md):")
         click.echo(f"open http://{layout.edge_address}/phone, paste this, and enter Wanjiku's PIN there.")
         click.echo(f"  {line_to_paste(layout)}")
+
+
+def _print_rails(layout: Layout) -> None:
+    url = f"http://{layout.simulator_address}"
+    click.echo("\nThe simulator plays airtime, bills, a bank and other wallets (docs/operate/connector.md).")
+    click.echo("Pay any of them from the phone, or let them pay Wanjiku and deposit an agent's float:")
+    click.echo(f"  curl -s {url}/bank/send -d to=254712000001 -d amount=700")
+    click.echo(f"  curl -s {url}/wallets/send -d to=254712000001 -d amount=300")
+    click.echo(f"  curl -s {url}/bank/deposit -d to='AGENT 20001' -d amount=5000")
 
 
 def _print_demo(layout: Layout) -> None:

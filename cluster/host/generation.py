@@ -84,7 +84,8 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
     if plan.file.authority == OWN:
         ensure_certificates(plan.certificates, [])
     record = replace(record, origin=record.origin or secrets.token_hex(8), cluster_id=plan.file.cluster_id, nodes=nodes)
-    record = replace(record, has_safe_defaults=record.has_safe_defaults or (is_new and is_first))
+    if is_new and is_first:
+        record = replace(record, has_safe_defaults=True, uses_connectors=True)
     write_record(plan.folder, record)
     return record
 

@@ -23,6 +23,7 @@ class PlanState(msgspec.Struct):
     tickets: dict[str, bytes] = msgspec.field(default_factory=dict)  # Each node's ticket, during initialisation.
     has_begun: bool = False
     has_safe_defaults: bool = False  # Created after release 0.2.0, so no program relies on that release's defaults.
+    uses_connectors: bool = False  # Created with airtime through connectors; older clusters keep `instant`.
 
 
 def read_record(folder: Path) -> PlanState:

@@ -100,8 +100,10 @@ def _of_node(plan: Plan, host: str) -> Values:
         if peer != host
     ]
     values: Values = {"node_id": host, "cluster_id": plan.file.cluster_id, "pin.key_file": PIN_KEY, "peers": peers}
-    if read_record(plan.folder).has_safe_defaults:
+    if (record := read_record(plan.folder)).has_safe_defaults:
         values["vouchers.needs_number"] = True
+    if record.uses_connectors:
+        values["airtime.provider"] = "connectors"
     if sidecars:
         sidecar = host if host in sidecars else sidecars[nodes.index(host) % len(sidecars)]
         values["fraud.address"] = plan.address(sidecar, "fraud", "grpc")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from cluster.operations import console_users, fraud_mode
 from cluster.packages import ensure_packages
-from cluster.setup import airtime, api_edge, demo, sandbox, system_accounts
+from cluster.setup import api_edge, demo, partners, sandbox, simulator, system_accounts
 from cluster.setup.config_files import prepare
 from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
@@ -45,7 +45,7 @@ def up(
 
     `with_sms` also starts the SMS outbox and the console, which payments do not depend on. `with_api` starts the API
     edge and a demo's sandbox; None means the same as `with_sms`. For `empty`, see `begin_ledger`. With
-    `with_simulator`, a new demo sells airtime through a connector and simulated providers, also on later starts.
+    `with_simulator`, a new demo gets a connector and a simulator of all outside partners, also on later starts.
     """
     if advice := extras.lacking(*extras.OF_LOCAL_CLUSTER):
         raise ClusterError(advice)
@@ -57,10 +57,10 @@ def up(
     if not any(layout.data_dir(node_id).exists() for node_id in NODE_IDS):
         layout.simulator_secret_file.unlink(missing_ok=True)
         if is_new_demo and with_simulator:
-            airtime.switch_on(layout)
+            simulator.switch_on(layout)
     prepare(layout)
     if layout.has_simulator:
-        airtime.prepare(layout)
+        simulator.prepare(layout)
     prometheus = with_prometheus and _prometheus_program(say) is not None
     left_out = ({PROMETHEUS} if not prometheus else set()) | ({SMS, REVIEW} if not with_sms else set())
     # Only the ledger records whether it has a sandbox. The edge starts together with the nodes, using a best guess.
@@ -82,7 +82,7 @@ def up(
         if API in names:
             _finish_api_edge(layout, caller, say, seed=seed)
         if seed and layout.has_simulator and demo.is_there(caller):
-            airtime.seed(caller)
+            partners.seed(layout, caller)
         for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
             say(str(ailment))
     _demand_roles_once_proved(layout, say)

@@ -371,36 +371,50 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "A connector is down. Without another one, airtime is not delivered."
-          runbook: "Read the connector's log and start it. Purchases stay reserved meanwhile. See docs/operate/airtime.md"
+          summary: "A connector is down. Without another one, no payment reaches or leaves its partners."
+          runbook: "Read the connector's log and start it. Outgoing payments stay reserved meanwhile. See docs/operate/connector.md"
       - alert: KibubuPartnerBreakerOpen
         expr: kibubu_connector_breaker_open == 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Sends to the partner {{ $labels.partner }} keep failing, so its airtime purchases are not delivered."
-          runbook: "Read the reason in the connector's log. Check the credentials, the balance with the provider, and its status page. See docs/operate/airtime.md"
+          summary: "Sends to the partner {{ $labels.partner }} keep failing, so its payments are not delivered."
+          runbook: "Read the reason in the connector's log. Check the credentials, the balance with the provider, and its status page. See docs/operate/connector.md"
       - alert: KibubuPartnerBalanceLow
         expr: max by (partner, currency) (kibubu_partner_prepaid_minor < kibubu_partner_prepaid_low_minor)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The prepaid {{ $labels.currency }} balance with the partner {{ $labels.partner }} is low."
-          runbook: "Pay the provider, and book the prepayment with `kibubu transfer`. See docs/operate/airtime.md"
+          runbook: "Pay the provider, and book the prepayment with `kibubu transfer`. See docs/operate/connector.md"
       - alert: KibubuOutgoingPaymentsNeedReview
         expr: max by (partner) (kibubu_outgoing_payments{state="needs_review"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Payments through the partner {{ $labels.partner }} have an unknown outcome and need review."
-          runbook: "Find each payment in the provider's statement, and resolve it in the console. See docs/operate/airtime.md"
+          runbook: "Find each payment in the provider's statement, and resolve it in the console. See docs/operate/connector.md"
       - alert: KibubuOutgoingPaymentIsOld
         expr: max by (partner) (kibubu_outgoing_oldest_seconds) > 86400
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "A payment through the partner {{ $labels.partner }} has kept a customer's money reserved for over a day."
-          runbook: "Check that a connector serves this partner, and resolve the payments in review. See docs/operate/airtime.md"
+          runbook: "Check that a connector serves this partner, and resolve the payments in review. See docs/operate/connector.md"
+      - alert: KibubuMoneyInSuspense
+        expr: max by (currency) (kibubu_suspense_minor) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Incoming {{ $labels.currency }} could not be credited, and is in the suspense account."
+          runbook: "Find out whom each payment is for, and allocate or return it in the console. See docs/operate/connector.md"
+      - alert: KibubuMoneyInSuspenseIsOld
+        expr: max by (currency) (kibubu_suspense_minor) > 0
+        for: 1d
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.currency }} suspense account has not been empty for a day."
+          runbook: "Allocate or return the oldest payments in the console, because their senders or recipients are missing the money. See docs/operate/connector.md"
   - name: kibubu-days  # These rules cover days, so once a minute is often enough.
     interval: 1m
     rules:

@@ -42,9 +42,9 @@ class FirstAccount:
     wallet_id: str = ""
 
 
-def look_up(caller: Caller, handles: Sequence[tuple[str, str]]) -> Sequence[ledger_pb2.Account]:
+def look_up(caller: Caller, handles: Sequence[tuple[str, str]], ledger: int = 0) -> Sequence[ledger_pb2.Account]:
     """Return the account for each (key, value) handle. An account number of 0 means that none exists."""
-    wanted = [ledger_pb2.Handle(key=key, value=value) for key, value in handles]
+    wanted = [ledger_pb2.Handle(key=key, value=value, ledger=ledger) for key, value in handles]
     request = ledger_pb2.LookupAccountsRequest(handles=wanted)
     return caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
 

@@ -33,7 +33,7 @@ LIQUIDITY = (
 
 def are_there(caller: Caller, currency: str = CURRENCY) -> bool:
     """Return whether the system accounts exist. They do not in a new ledger."""
-    return look_up(caller, [("system", f"{currency}/issuance")])[0].account_number != 0
+    return look_up(caller, [("system", f"{currency}/issuance")], CURRENCIES[currency].number)[0].account_number != 0
 
 
 def seed(caller: Caller) -> None:

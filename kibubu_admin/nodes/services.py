@@ -64,7 +64,8 @@ def addresses(layout: Layout, name: str) -> tuple[str, ...]:
     if name == API:
         return (layout.api_edge_address, layout.metrics_address(API))
     if name == CONNECTORS:
-        return (layout.connector_address, layout.metrics_address(CONNECTORS))
+        inbound = layout.switch_inbound_address, layout.bank_inbound_address
+        return (layout.connector_address, layout.metrics_address(CONNECTORS), *inbound)
     if name == SIMULATOR:
         return (layout.simulator_address, layout.metrics_address(SIMULATOR))
     return (layout.prometheus_address,)

@@ -123,8 +123,8 @@ def questions_of(expression: str, *, is_alert: bool) -> set[str]:
 
 
 def needs_a_connector(rule: dict) -> bool:
-    """This cluster has none, so test_airtime.py checks these rules."""
-    return bool(re.search(r'job="connectors"|kibubu_(connector|partner|outgoing)_', rule["expr"]))
+    """This cluster has none, so test_rails.py checks these rules."""
+    return bool(re.search(r'job="connectors"|kibubu_(connector|partner|outgoing|suspense)_', rule["expr"]))
 
 
 def use_the_rarer_parts(cluster: Layout, operator: Caller) -> None:

@@ -6,27 +6,31 @@ from pathlib import Path
 
 import pytest
 
-from cluster.setup import airtime, config_files
+from cluster.setup import config_files
+from cluster.setup import simulator as simulator_files
+from cluster.setup.partners import ROUTES_FILE
 from connectors.config import load_config
 from connectors.simulator import __main__ as simulator
 from kibubu_admin.layout import CONNECTORS, SIMULATOR, Layout
 from kibubu_admin.nodes import services
 from kibubu_process.config import ConfigError
+from node.service.products.rails.plan import parse_plan
 from tests.cluster.command import kibubu
 
 
 @pytest.fixture
 def layout(tmp_path: Path) -> Layout:
     made = Layout(home=tmp_path / 'a "home" of Ngũgĩ', port_base=23_000)
-    airtime.switch_on(made)
+    simulator_files.switch_on(made)
     config_files.prepare(made)
-    airtime.prepare(made)
+    simulator_files.prepare(made)
     return made
 
 
 def test_the_demo_calls_only_its_simulator(layout: Layout) -> None:
     partners = load_config(layout.config_file(CONNECTORS)).partners
-    assert [one.table.url for one in partners.values()] == [f"http://127.0.0.1:23047/{name}" for name in partners]
+    assert all(one.table.url.startswith("http://127.0.0.1:23047/") for one in partners.values())
+    assert partners.keys() == parse_plan(ROUTES_FILE.read_bytes()).partners.keys()
     assert simulator.load_config(layout.config_file(SIMULATOR)).file.listen.http == "127.0.0.1:23047"
     every = [address for name in layout.services for address in services.addresses(layout, name)]
     assert len(set(every)) == len(every) == len(layout.ports)
@@ -47,6 +51,8 @@ def test_other_clusters_keep_the_instant_provider(tmp_path: Path) -> None:
         ('kind = "reloadly"', 'kind = "other"', "partners.reloadly.kind: must be one of"),
         ('username = "demo"', 'username = "demo"\ntimeout_s = 46', "africastalking.timeout_s: must be 1 to 45"),
         ('username = "demo"', 'username = "demo"\napi_key = "hidden"', "africastalking.api_key: unknown"),
+        ('client_names = ["connector/bank"]', "", "bank.inbound: needs listen, cert, key, client_ca and client_names"),
+        ("node-inbound.key", "connector-bank.key", "bank.inbound: the files must be PEM"),
         ("[partners.reloadly]", "[partners.Reloadly]", "partners: a name must match"),
     ],
 )

@@ -6,6 +6,7 @@ import importlib
 import itertools
 import re
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -41,6 +42,23 @@ def test_only_a_new_cluster_asks_agents_for_a_voucher_s_number(tmp_path: Path) -
         files = configuration(planned, planned.hosts_of("node")[0], NODE)
         assert (b"\nvouchers.needs_number = true" in files[NODE.config_file.name]) == is_new
         write_record(tmp_path, replace(read_record(tmp_path), has_safe_defaults=False))
+
+
+@pytest.mark.parametrize(
+    ("is_new", "settings", "provider"),
+    [(True, "", "connectors"), (False, "", None), (True, '[settings.node.airtime]\nprovider = "instant"', "instant")],
+)
+def test_only_a_new_cluster_sells_airtime_through_connectors(
+    tmp_path: Path, settings: str, provider: str | None, *, is_new: bool
+) -> None:
+    plan = made(tmp_path)
+    plan.write_text(f"{plan.read_text(encoding='utf-8')}\n{settings}\n", encoding="utf-8")
+    if not is_new:
+        write_record(tmp_path, replace(read_record(tmp_path), uses_connectors=False))
+    run("host", "make", plan)
+    planned = read_plan(plan)
+    node_file = configuration(planned, planned.hosts_of("node")[0], NODE)[NODE.config_file.name]
+    assert tomllib.loads(node_file.decode()).get("airtime", {}).get("provider") == provider
 
 
 def test_a_plan_that_was_copied_without_its_folder_gets_no_keys(tmp_path: Path) -> None:

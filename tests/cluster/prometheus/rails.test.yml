@@ -14,7 +14,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: connectors}
             exp_annotations:
-              summary: "A connector is down. Without another one, airtime is not delivered."
+              summary: "A connector is down. Without another one, no payment reaches or leaves its partners."
   - name: KibubuPartnerBreakerOpen fires only after the change
     interval: 1m
     input_series:
@@ -26,7 +26,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, partner: a}
             exp_annotations:
-              summary: "Sends to the partner a keep failing, so its airtime purchases are not delivered."
+              summary: "Sends to the partner a keep failing, so its payments are not delivered."
   - name: KibubuPartnerBalanceLow fires only after the change
     interval: 1m
     input_series:
@@ -65,3 +65,27 @@ tests:
           - exp_labels: {severity: critical, partner: a}
             exp_annotations:
               summary: "A payment through the partner a has kept a customer's money reserved for over a day."
+  - name: KibubuMoneyInSuspense fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_suspense_minor{currency="KES",node="n1"}', values: '0x4 1x15'}
+    alert_rule_test:
+      - {eval_time: 9m30s, alertname: KibubuMoneyInSuspense, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuMoneyInSuspense
+        exp_alerts:
+          - exp_labels: {severity: warning, currency: KES}
+            exp_annotations:
+              summary: "Incoming KES could not be credited, and is in the suspense account."
+  - name: KibubuMoneyInSuspenseIsOld fires only after a day
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_suspense_minor{currency="KES",node="n1"}', values: '1x1450'}
+    alert_rule_test:
+      - {eval_time: 23h59m, alertname: KibubuMoneyInSuspenseIsOld, exp_alerts: []}
+      - eval_time: 24h5m
+        alertname: KibubuMoneyInSuspenseIsOld
+        exp_alerts:
+          - exp_labels: {severity: critical, currency: KES}
+            exp_annotations:
+              summary: "The KES suspense account has not been empty for a day."

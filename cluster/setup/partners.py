@@ -1,0 +1,125 @@
+"""Opens partners' accounts, and gives the demo its partners, routes and a registered bank account."""
+
+from __future__ import annotations
+
+import time
+
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
+
+from cluster.setup.demo import MERCHANTS
+from cluster.setup.first_accounts import ISSUANCE, FirstAccount, SeedError, create_accounts, look_up
+from cluster.setup.system_accounts import TIERS_FILE
+from kibubu_admin.access.certificates import ensure_certificates
+from kibubu_admin.calls import Caller, operator_caller
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.layout import CURRENCY, OPERATOR, Layout
+from kibubu_admin.vocabulary import (
+    CODE_OPERATOR,
+    COMMAND_EXISTS,
+    COMMAND_OK,
+    DEBITS_MUST_NOT_EXCEED_CREDITS,
+    LEDGER_KES,
+    STATUS_OK,
+    AccountKind,
+)
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.errors import InvalidRequestError
+
+ROUTES_FILE = TIERS_FILE.with_name("rails.toml")
+PREPAID_MINOR = 5_000_000  # KES 50,000.00 with each prepaid partner
+ROUTES_WAIT_S = 30.0
+TILL_BANK_ACCOUNT = "0100123456"
+_APPROVER = "demo-approver"
+
+
+def airtime_account(name: str, currency: str = CURRENCY) -> FirstAccount:
+    """Return an airtime partner's account. Prepayments debit it, so it has no limit on debits."""
+    handle, ledger = f"{currency}/partner-{name}", CURRENCIES[currency].number
+    return FirstAccount(f"Airtime: {name}", "system", handle, AccountKind.AIRTIME, flags=0, ledger=ledger)
+
+
+def settlement_account(name: str, currency: str = CURRENCY, *, is_prefunded: bool = False) -> FirstAccount:
+    """Return the account of a partner for bills, banks or wallets. A prefunded partner can never owe money."""
+    handle, flags = f"{currency}/partner-{name}", DEBITS_MUST_NOT_EXCEED_CREDITS if is_prefunded else 0
+    ledger = CURRENCIES[currency].number
+    return FirstAccount(f"Partner: {name}", "system", handle, AccountKind.LIQUIDITY, flags=flags, ledger=ledger)
+
+
+def suspense_account(currency: str = CURRENCY) -> FirstAccount:
+    ledger = CURRENCIES[currency].number
+    return FirstAccount("Suspense", "system", f"{currency}/suspense", AccountKind.SUSPENSE, ledger=ledger)
+
+
+def open_accounts(caller: Caller, accounts: list[FirstAccount]) -> dict[str, int]:
+    """Open the missing accounts of one currency, and return all numbers by handle. Raises SeedError if one differs."""
+    numbers: dict[str, int] = {}
+    existing = look_up(caller, [(one.key, one.value) for one in accounts], accounts[0].ledger)
+    for wanted, found in zip(accounts, existing, strict=True):
+        if found.account_number:
+            if (found.kind, found.flags & DEBITS_MUST_NOT_EXCEED_CREDITS) != (wanted.kind, wanted.flags):
+                raise SeedError(f"system:{wanted.value} already exists with another kind or prefunding")
+            numbers[wanted.value] = found.account_number
+    missing = [one for one in accounts if one.value not in numbers]
+    return numbers | (create_accounts(caller, missing) if missing else {})
+
+
+def seed(layout: Layout, caller: Caller) -> None:
+    """Set up the demo's rails, unless the ledger has routes. Raises SeedError."""
+    wanted = config_pb2.ListDocumentsRequest(kind="rails", page_size=1)
+    if caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).ListDocuments, wanted).documents:
+        return
+    prepaid = [airtime_account("africastalking"), airtime_account("reloadly"), settlement_account("vtpass")]
+    numbers = open_accounts(caller, [*prepaid, *map(settlement_account, ("bank", "switch")), suspense_account()])
+    issuance, till = look_up(caller, [("system", ISSUANCE), (MERCHANTS[0].key, MERCHANTS[0].value)])
+    transfers = [
+        ledger_pb2.Transfer(
+            id=fixed_id(f"prepay {one.value}"), debit_account=numbers[one.value],
+            credit_account=issuance.account_number, amount_minor=PREPAID_MINOR, ledger=LEDGER_KES,
+            code=CODE_OPERATOR, narrative="prepayment",
+        )
+        for one in prepaid
+    ]  # fmt: skip
+    request = ledger_pb2.CreateTransfersRequest(transfers=transfers)
+    for result in caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request).results:
+        if result.status != STATUS_OK:
+            raise SeedError(f"prepayment of a partner: {result.status_name}")
+    put_routes(caller, ROUTES_FILE.read_bytes())
+    _register_bank_account(layout, caller, till)
+
+
+def put_routes(caller: Caller, body: bytes) -> None:
+    """Store a ledger's first `rails` document. Raises SeedError.
+
+    A new cluster refuses routes until its leader has activated the newest ledger rules, which takes a moment.
+    """
+    request = config_pb2.PutDocumentRequest(
+        request_id=fixed_id("rails"), kind="rails", body=body, author="demo", replaces_version=0
+    )
+    end_s = time.monotonic() + ROUTES_WAIT_S
+    while True:
+        try:
+            answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
+            break
+        except InvalidRequestError as error:
+            if time.monotonic() > end_s:
+                raise SeedError(f"routes: {error}") from error
+            time.sleep(0.2)
+    if answer.status not in (COMMAND_OK, COMMAND_EXISTS):
+        raise SeedError(f"routes: {answer.status_name}")
+
+
+def _register_bank_account(layout: Layout, caller: Caller, till: ledger_pb2.Account) -> None:
+    """A bank account always needs a second approver, so the demo has an operator for this purpose."""
+    account = rails_pb2.BankAccount(institution="bank", account=TILL_BANK_ACCOUNT, name=till.name)
+    request = rails_pb2.ProposeBankAccountRequest(account_number=till.account_number, bank_account=account)
+    proposal_id = caller.leader(lambda c: rails_pb2_grpc.RailsServiceStub(c).ProposeBankAccount, request).proposal_id
+    named = config_pb2.GetProposalRequest(proposal_id=proposal_id)
+    digest = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetProposal, named).proposal.digest
+    approval = config_pb2.DecideProposalRequest(proposal_id=proposal_id, digest=digest, approve=True)
+    ensure_certificates(layout.certificates, [(OPERATOR, _APPROVER)])
+    with operator_caller(layout, _APPROVER) as approver:
+        decided = approver.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).DecideProposal, approval).proposal
+    if decided.outcome != "ok":
+        raise SeedError(f"the till's bank account: {decided.outcome}")
