@@ -28,7 +28,8 @@ from console.index.follower import Follower
 from console.limits import LOGIN_S
 from console.login import login_pages, profile_pages, sso
 from console.navigation import BY_TOKEN, EVERYBODY, MENUS
-from console.operations import batches, keys, nodes, outlets, uploads
+from console.operations import batches, keys, nodes, outlets, overview, uploads, users
+from console.payments import listing
 from console.rails import bank_accounts, outgoing, partners, suspense
 from console.state import AppState
 from console.web import guards
@@ -41,7 +42,7 @@ _MODULES = (
     login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
     suspense, partners, bank_accounts,
-    statements, findings,
+    statements, findings, listing, overview, users,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()

@@ -81,6 +81,11 @@ class ConsoleFile(Table, frozen=True):
     listen: ConsoleListen
     tls: TlsPaths
     people_file: Annotated[OptionalPath, "All other users. `kibubu console invite` writes this file."] = None
+    authority_dir: Annotated[
+        OptionalPath,
+        "The folder with the certificate authority's key, if the console itself is to invite approved users. "
+        "Whoever controls the console's host can then issue any certificate.",
+    ] = None
     data_dir: Annotated[
         OptionalPath, "The folder for the SQLite files. `people_file` requires it or `database.url`."
     ] = None
@@ -123,6 +128,8 @@ def load_config(path: Path) -> ConsoleConfig:
             )
         if file.people_file is not None and file.data_dir is None and not file.database.url:
             raise ConfigError("data_dir: missing, and people_file needs it")
+        if file.authority_dir is not None and not (file.people_file and (file.authority_dir / "ca.crt").is_file()):
+            raise ConfigError("authority_dir: must be the folder with ca.crt and its key, and needs people_file")
         own_names = [f"{host}:{port}", *([] if file.behind_tls else [f"localhost:{port}"])]  # passkeys need a host name
         return ConsoleConfig(
             file=file,

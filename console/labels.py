@@ -11,7 +11,7 @@ from kibubu.rails.v1 import rails_pb2
 
 from console.languages import N_
 from kibubu_admin.vocabulary import AccountKind
-from node.ledger.statuses import PaymentKind
+from node.ledger.statuses import PaymentKind, PaymentStatus
 
 ROLES = {
     "care": N_("Customer care"), "analyst": N_("Fraud analyst"), "finance": N_("Finance"),
@@ -62,6 +62,7 @@ STATES: dict[int, tuple[str, str]] = {
     feed_pb2.PAYMENT_STATE_EXPIRED: (N_("Expired"), ""),
     feed_pb2.PAYMENT_STATE_CHALLENGED: (N_("Step-up challenge"), "wait"),
 }
+_FAILURES = {int(one): one.name.lower().replace("_", " ") for one in PaymentStatus}
 RIGHTS = {1: N_("Collect"), 2: N_("Pay out"), 3: N_("Read"), 4: N_("Reverse"), 5: N_("Approve")}
 DELIVERIES = {
     1: (N_("Pending"), "wait"), 2: (N_("Delivered"), "good"), 3: (N_("Failed"), "bad"), 4: (N_("Disabled"), "bad"),
@@ -100,6 +101,8 @@ ACTIONS = {
     "marked_fraud": N_("marked a payment as fraud"),
     "marked_honest": N_("marked a payment as not fraud"),
     "changed_list": N_("changed a fraud list"),
+    "requested_user": N_("requested an invitation"),
+    "disabled_user": N_("disabled a user"),
     "texted_again": N_("resent an SMS"),
     "proposed": N_("requested approval"),
     "approved": N_("approved"),
@@ -117,6 +120,15 @@ ACTIONS = {
 
 def kind(number: int) -> str:
     return _KINDS.get(number, N_("Transfer by the operator"))
+
+
+def kinds() -> dict[int, str]:
+    return {int(number): label for number, label in _KINDS.items()}
+
+
+def failure(status: int) -> str:
+    """Return a failed payment's status in the words of docs/reference/statuses.md, which are not translated."""
+    return _FAILURES.get(status, f"status {status}")
 
 
 def account_kind(number: int) -> str:

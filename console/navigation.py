@@ -12,22 +12,24 @@ BY_TOKEN = "analyst by token"  # has no second factor, so it may see only held p
 _SEARCH, _HELD = ("/search", N_("Search")), ("/payments", N_("Held payments"))
 _APPROVALS, _BULK = ("/approvals", N_("Approvals")), ("/bulk", N_("Bulk payments"))
 _OUTGOING = "/outgoing", N_("Partners")
+_PAYMENTS, _USERS, _TRAIL = ("/transactions", N_("Payments")), ("/users", N_("Users")), ("/trail", N_("Audit log"))
+_OUTLETS = "/outlets", N_("Agents and tills")
 MENUS = {
-    CARE: (_SEARCH, ("/complaints", N_("Complaints")), _APPROVALS, _OUTGOING),
-    ANALYST: (_HELD, ("/lists", N_("Fraud lists")), _APPROVALS, _SEARCH),
-    AUDITOR: (("/trail", N_("Audit log")), _SEARCH),
+    CARE: (_SEARCH, _PAYMENTS, ("/complaints", N_("Complaints")), _APPROVALS, _OUTGOING),
+    ANALYST: (_HELD, ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH),
+    AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
     BY_TOKEN: (_HELD,),
     FINANCE: (
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),
         ("/float", N_("Float")), ("/interest", N_("Interest")), ("/prices", N_("Prices and limits")), _BULK, _APPROVALS,
-        _OUTGOING, _SEARCH,
+        _OUTGOING, _PAYMENTS, _OUTLETS, _USERS, _SEARCH,
     ),
     OPERATIONS: (
-        ("/nodes", N_("Nodes and gateways")), _BULK, ("/keys", N_("API keys")), ("/outlets", N_("New outlet")),
-        _APPROVALS, _OUTGOING, ("/trail", N_("Audit log")), _SEARCH,
+        ("/overview", N_("Overview")), ("/nodes", N_("Nodes and gateways")), _PAYMENTS, _OUTLETS, _BULK,
+        ("/keys", N_("API keys")), _USERS, _APPROVALS, _OUTGOING, _TRAIL, _SEARCH,
     ),
     BUSINESS: (
         ("/business/today", N_("Today")), ("/business/pay", N_("Pay-outs")), ("/business/keys", N_("API keys")),
-        ("/business/callbacks", N_("Callbacks")),
+        ("/business/callbacks", N_("Callbacks")), ("/business/users", N_("Users")),
     ),
 }  # fmt: skip

@@ -29,6 +29,7 @@ TIER_MAX = 63
 BATCH_ROWS_MAX = 100_000
 SANDBOX_BUSINESS = "sandbox"
 CONSOLE_ROLES = ("care", "analyst", "finance", "operations", "business", "auditor")
+INVITATION_DAYS = 7  # How long a console invitation is valid by default.
 CONSOLE_KEY_PREFIX = "console-"  # Starts the ID of the API key behind a business user's console login.
 RIGHT_NAMES = ("collect", "pay-out", "read", "reverse", "approve")
 DELIVERY_STATES = ("pending", "delivered", "failed", "switched_off", "skipped")

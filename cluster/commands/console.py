@@ -11,14 +11,14 @@ from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, cluster_
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
 from kibubu_admin.layout import Layout
-from kibubu_admin.vocabulary import CONSOLE_ROLES, RIGHT_NAMES
+from kibubu_admin.vocabulary import CONSOLE_ROLES, INVITATION_DAYS, RIGHT_NAMES
 
 
 @click.group()
 def console() -> None:
     """Manage the users of the web console.
 
-    Users are customer care, analysts, finance, operations and the staff of businesses.
+    Users are customer care, analysts, finance, operations, auditors and the staff of businesses.
     """
 
 
@@ -36,10 +36,24 @@ def console() -> None:
     type=click.Choice(RIGHT_NAMES),
     help="With --role business: a right. The default is all.",
 )
+@click.option(
+    "--valid-days",
+    type=click.IntRange(1, 3_650),
+    default=INVITATION_DAYS,
+    show_default=True,
+    help="How long the invitation can be used.",
+)
 @IN_CURRENCY
 @AS
 def invite(
-    name: str, role: str, business: str, accounts: Sequence[str], rights: Sequence[str], currency: str, person: str
+    name: str,
+    role: str,
+    business: str,
+    accounts: Sequence[str],
+    rights: Sequence[str],
+    valid_days: int,
+    currency: str,
+    person: str,
 ) -> None:
     """Print an invitation code, with which NAME chooses a password and a second factor.
 
@@ -60,9 +74,9 @@ def invite(
             granted = [api_keys.RIGHTS[right] for right in {"read", *(rights or RIGHT_NAMES)}]
             key = Key(business=business, accounts=[key_account(one, currency) for one in accounts], rights=granted)
             with caller_as(person) as caller:
-                proposal_id = console_users.invite_to_business(layout, caller, name, token, key)
+                proposal_id = console_users.invite_to_business(layout, caller, name, token, key, valid_days=valid_days)
         else:
-            console_users.invite(layout, name, role, token)
+            console_users.invite(layout, name, role, token, valid_days=valid_days)
     output.result(token, name=name, role=role, invitation=token)
     if proposal_id:
         output.result(proposals.pending_report(f"the key of {name}", proposal_id))

@@ -22,7 +22,7 @@ ALL = "all"  # Used instead of a service's name, for settings of all services.
 NODE_COUNTS = (3, 5)
 _FROM_THE_PLAN = (
     "node_id", "cluster_id", "data_dir", "peers", "nodes", "tls", "pin.key_file", "sessions.key_file", "analysts_file",
-    "people_file", "book_file", "standby",
+    "people_file", "authority_dir", "book_file", "standby",
 )  # fmt: skip
 _FOR_DEVELOPMENT = ("development", "sandbox")
 _Machine = Annotated[

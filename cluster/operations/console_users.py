@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+import time
 
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 
@@ -12,22 +13,37 @@ from kibubu_admin.access.certificates import write_secret
 from kibubu_admin.access.console_users import BUSINESS, ConsoleUser, ConsoleUserError
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import CURRENCY, OPERATOR, Layout
-from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES
+from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES, INVITATION_DAYS
 
 DEMO_BUSINESS = "mama-mboga"
 
 
-def invite(layout: Layout, name: str, role: str, token: str, *, is_demo: bool = False) -> None:
+def invite(
+    layout: Layout, name: str, role: str, token: str, *, is_demo: bool = False, valid_days: int = INVITATION_DAYS
+) -> None:
     """Add or re-invite a member of the operator's staff. Raises ConsoleUserError or CertificateError."""
     former = console_users.read_people(layout.people_file).get(name)
     if former is not None and former.role != role:
         raise ConsoleUserError(f"NAME: {name} has the role {former.role}; remove them first")
-    person = ConsoleUser(role, console_users.hash_of(token), is_demo=is_demo)
+    person = ConsoleUser(
+        role, console_users.hash_of(token), is_demo=is_demo, invitation_expire_time_ns=_expiry_ns(valid_days)
+    )
     console_users.add(layout.people_file, layout.certificates, name, person, token)
 
 
+def _expiry_ns(valid_days: int) -> int:
+    return time.time_ns() + valid_days * 86_400 * 10**9
+
+
 def invite_to_business(
-    layout: Layout, caller: Caller, name: str, token: str, key: Key, *, is_demo: bool = False
+    layout: Layout,
+    caller: Caller,
+    name: str,
+    token: str,
+    key: Key,
+    *,
+    is_demo: bool = False,
+    valid_days: int = INVITATION_DAYS,
 ) -> str:
     """Add or re-invite a business's user, with the business, accounts and rights in `key`.
 
@@ -44,7 +60,7 @@ def invite_to_business(
         path,
         layout.certificates,
         name,
-        ConsoleUser(BUSINESS, console_users.hash_of(token), key.business, key.key_id, is_demo),
+        ConsoleUser(BUSINESS, console_users.hash_of(token), key.business, key.key_id, is_demo, _expiry_ns(valid_days)),
         token,
     )
     try:

@@ -193,6 +193,7 @@ def review_config(layout: Layout) -> str:
     return f"""nodes = [{nodes}]
 analysts_file = {_quoted(layout.analysts_file)}
 people_file = {_quoted(layout.people_file)}
+authority_dir = {_quoted(layout.certificates)}
 data_dir = {_quoted(layout.data_dir(REVIEW))}
 
 [watch]

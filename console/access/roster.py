@@ -69,6 +69,9 @@ class Roster:
     def named(self, name: str) -> Member | None:
         return self._people.members()[0].get(name)
 
+    def members(self) -> list[Member]:
+        return [*self._people.members()[0].values()]
+
     def with_token(self, token: str) -> Member | None:
         hashed = console_users.hash_of(token)
         return self._analysts.members()[1].get(hashed) or self._people.members()[1].get(hashed)

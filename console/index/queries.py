@@ -176,11 +176,6 @@ def payments_of(
     return payments(db, wanted, count=count) if accounts else []
 
 
-def payments_with(db: sa.Connection, ledger: int, amount_minor: int, span: Span) -> Rows:
-    wanted = PaymentFilter(span, ledger, amount_min_minor=amount_minor, amount_max_minor=amount_minor)
-    return payments(db, wanted, count=ROWS_SHOWN_MAX + 1)
-
-
 def not_made_lately(db: sa.Connection, account: int, count: int = 5) -> Rows:
     """Return the account's recent refused or challenged payments, which no statement shows."""
     lately = _newest(_p.payer == account).limit(_LATELY).subquery()

@@ -13,6 +13,7 @@ import pyotp
 import segno
 from starlette.responses import Response
 
+from console.access.disabled_users import is_disabled
 from console.access.factors import Secrets
 from console.access.logins import Login
 from console.access.roster import Member
@@ -41,7 +42,7 @@ def login_form(ctx: RequestContext) -> Response:
 @pages.post("/login", ANYBODY, back=login_form)
 def _log_in(ctx: RequestContext) -> Response:
     if "name" not in ctx.form:
-        return _by_token(ctx, ctx.text("token"))
+        return _by_token(ctx, "".join(ctx.text("token").split()))  # an invitation may come in two halves
     member, password = ctx.parts.roster.named(ctx.text("name").lower()), ctx.form.get("password", "")
     if not _PLACES.acquire(blocking=False):
         raise RefusedError(_WRONG, status=429)
@@ -49,7 +50,7 @@ def _log_in(ctx: RequestContext) -> Response:
         held = _opened(ctx, member, password)
     finally:
         _PLACES.release()
-    if member is None or held is None:
+    if member is None or held is None or is_disabled(ctx.parts.records, member):
         raise RefusedError(_WRONG, status=401)
     if member.person.is_demo:
         return finish(ctx, member, held)
@@ -86,6 +87,8 @@ def _by_token(ctx: RequestContext, token: str) -> Response:
         return finish(ctx, member, Secrets(token))
     if member is None or ctx.parts.factors.has_begun(member):
         raise RefusedError(N_("Invalid invitation or token."), field="token", status=401)
+    if member.person.invitation_has_expired(ctx.parts.time_ns()):
+        raise RefusedError(N_("This invitation has expired. Ask for a new one."), field="token", status=401)
     _begin(ctx, member, Secrets(token, pyotp.random_base32())).is_invited = True
     return ctx.done("/welcome")
 

@@ -28,12 +28,13 @@ pages = Pages()
 _OVERLAP_S = 86_400
 
 
-def _keys(ctx: RequestContext) -> list[Key]:
+def active_keys(ctx: RequestContext, business: str = "") -> list[Key]:
+    """Return the keys that the user may manage. Staff can restrict them to one business."""
     request, found = keys_pb2.ListKeysRequest(), []
     if ctx.role == BUSINESS:
         request.credential.CopyFrom(credential_of(ctx))
     else:
-        request.business = ctx.text("of")
+        request.business = business
     while True:
         page = ctx.ask(request)
         found += [key for key in page.keys if not key.withdrawn]
@@ -49,7 +50,7 @@ def _here(ctx: RequestContext) -> str:
 @pages.get("/keys", (OPERATIONS,))
 @pages.get("/business/keys", (BUSINESS,))
 def _listed(ctx: RequestContext) -> Response:
-    own, keys = own_key(ctx) if ctx.role == BUSINESS else None, _keys(ctx)
+    own, keys = own_key(ctx) if ctx.role == BUSINESS else None, active_keys(ctx, ctx.text("of"))
     return ctx.page(
         "operations/keys.html", keys=paging.by_offset(ctx, keys), count=len(keys), own=own, here=_here(ctx),
         kinds=OUTLETS, currencies=currencies_in_use(ctx), PREFIX=CONSOLE_KEY_PREFIX,
@@ -87,7 +88,7 @@ def _create(ctx: RequestContext) -> Response:
 @pages.post("/keys/{key}", (OPERATIONS,), back=_listed)
 @pages.post("/business/keys/{key}", (BUSINESS,), back=_listed)
 def _change(ctx: RequestContext) -> Response:
-    key = next((one for one in _keys(ctx) if one.key_id == ctx.in_path("key")), None)
+    key = next((one for one in active_keys(ctx) if one.key_id == ctx.in_path("key")), None)
     if key is None:
         raise not_found()
     facts = [(N_("Key"), key.key_id), (N_("Business"), key.business), (N_("Holder"), key.holder)]
@@ -105,7 +106,7 @@ def _change(ctx: RequestContext) -> Response:
         asks_reason=True,
     )
     key.withdrawn = True
-    _put(ctx, keys_pb2.PutKeyRequest(key=key))
+    put_key(ctx, keys_pb2.PutKeyRequest(key=key))
     ctx.record("withdrew", "/keys", f"{key.holder}, {key.business}, {key.key_id}")
     return ctx.done(_here(ctx), N_("The key was revoked."))
 
@@ -113,13 +114,13 @@ def _change(ctx: RequestContext) -> Response:
 def _put_with_secret(ctx: RequestContext, key: Key, overlap_s: int) -> Response:
     """Submit a key with a new secret. A resent form gives the same secret."""
     secret = secret_of(ctx.login.key, ctx.request_id)
-    answer = _put(ctx, keys_pb2.PutKeyRequest(key=key, secret=secret, former_secret_lifetime_s=overlap_s))
+    answer = put_key(ctx, keys_pb2.PutKeyRequest(key=key, secret=secret, former_secret_lifetime_s=overlap_s))
     ctx.record("proposed", f"/proposals/{answer.proposal_id}", ctx.reason)
     notice = N_("The secret of key {key} is shown only once. It works after another user approves the key:")
     return ctx.done(_here(ctx), notice, secret=secret, key=key.key_id)
 
 
-def _put(ctx: RequestContext, request: keys_pb2.PutKeyRequest) -> keys_pb2.PutKeyResponse:
+def put_key(ctx: RequestContext, request: keys_pb2.PutKeyRequest) -> keys_pb2.PutKeyResponse:
     if ctx.role == BUSINESS:
         request.credential.CopyFrom(credential_of(ctx))
     answer: keys_pb2.PutKeyResponse = ctx.ask(request)

@@ -1,9 +1,11 @@
-"""This module serves the form that proposes a new till, paybill or agent.
+"""This module lists the agents, tills and paybills with their float, and serves the form that proposes one.
 
-The account opens after approval, and customer care issues its first PIN.
+A new account opens after approval, and customer care issues its first PIN.
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterator
 
 from kibubu.ledger.v1 import ledger_pb2
 from starlette.responses import Response
@@ -11,22 +13,67 @@ from starlette.responses import Response
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
 from console.finance.floats import OUTLETS
+from console.index import queries
+from console.index.writer import handle_of
 from console.languages import N_
+from console.limits import PAGE_ROWS
+from console.web import paging
 from console.web.context import RequestContext
+from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import OPERATIONS
+from kibubu_admin.access.console_users import FINANCE, OPERATIONS
 from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from node.ledger.columns import AccountFlag
 
 pages = Pages()
 _NAME_BYTES_MAX, _DIGITS_MAX = 64, 8
+_EXPORT_PAGE_ROWS = 500
 
 
-@pages.get("/outlets", (OPERATIONS,))
-def _form(ctx: RequestContext) -> Response:
-    return ctx.page("operations/outlets.html", kinds=OUTLETS, currencies=currencies_in_use(ctx))
+@pages.get("/outlets", (OPERATIONS, FINANCE))
+def _listed(ctx: RequestContext) -> Response:
+    kind = ctx.text("of") if ctx.text("of") in OUTLETS else "agent"
+    if ending := ctx.text("as"):
+        titles = [*map(ctx.say, (N_("Name"), N_("Number"), N_("Status"), N_("On hold"), N_("Available")))]
+        heading = f"{ctx.say(OUTLETS[kind])}: {ctx.say(N_('Float'))}, {ctx.currency.letters}, {ctx.today}"
+        response = download(Sheet(f"{kind}-float-{ctx.today}", heading, titles, _exported(ctx, kind)), ending)
+        ctx.record("downloaded", "/outlets", heading)
+        return response
+    found = _outlets(ctx, kind, paging.position(ctx), PAGE_ROWS + 1)
+    ctx.record("looked", "/outlets")
+    return ctx.page(
+        "operations/outlets.html", kinds=OUTLETS, shown=kind, currencies=currencies_in_use(ctx), handle_of=handle_of,
+        outlets=paging.by_key(found, lambda one: one.account_number), state_of=_state_of,
+    )  # fmt: skip
 
 
-@pages.post("/outlets", (OPERATIONS,), back=_form)
+def _outlets(ctx: RequestContext, kind: str, after: int, count: int) -> list[ledger_pb2.Account]:
+    """Return the next outlets in the search index, with their current balances from the ledger."""
+    with ctx.parts.index.reading() as db:
+        rows = queries.accounts_of_kind(db, ctx.currency.number, AccountKind[kind.upper()], after=after, count=count)
+    request = ledger_pb2.LookupAccountsRequest(account_numbers=[row["number"] for row in rows])
+    return [*ctx.ask(request).accounts] if rows else []
+
+
+def _state_of(account: ledger_pb2.Account) -> tuple[str, str]:
+    if account.flags & AccountFlag.CLOSED:
+        return N_("Closed"), ""
+    if account.flags & AccountFlag.FROZEN:
+        return N_("Frozen"), "bad"
+    is_dry = account.kind == AccountKind.AGENT and account.available_minor <= 0
+    return (N_("No float"), "wait") if is_dry else (N_("Active"), "good")
+
+
+def _exported(ctx: RequestContext, kind: str) -> Iterator[list[Cell]]:
+    after = 0
+    while found := _outlets(ctx, kind, after, _EXPORT_PAGE_ROWS):
+        for one in found:
+            amounts = (Amount(minor, ctx.currency) for minor in (one.debits_pending_minor, one.available_minor))
+            yield [one.name, handle_of(one), ctx.say(_state_of(one)[0]), *amounts]
+        after = found[-1].account_number
+
+
+@pages.post("/outlets", (OPERATIONS,), back=_listed)
 def _propose(ctx: RequestContext) -> Response:
     currency, kind, number = ctx.currency, ctx.text("kind"), ctx.needed("number").replace(" ", "")
     if kind not in OUTLETS:

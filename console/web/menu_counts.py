@@ -18,11 +18,11 @@ from console.database.tables.care import account_notes, user_requests
 from console.errors import RefusedError
 from console.limits import COUNT_DEADLINE_S, COUNT_FRESH_S, USER_REQUEST_DAYS
 from console.web.context import RequestContext
-from kibubu_admin.access.console_users import AUDITOR, BUSINESS, CARE, OPERATIONS, secret_of
+from kibubu_admin.access.console_users import AUDITOR, BUSINESS, CARE, FINANCE, OPERATIONS, secret_of
 from kibubu_admin.calls import method_for
 from kibubu_client.errors import KibubuError
 
-_PAGES = {"fraud": "/payments", "payout": ""}  # by approval policy; the others are listed under /approvals
+_PAGES = {"fraud": "/payments"}  # by approval policy; the others are listed under /approvals
 
 
 def menu_counts(ctx: RequestContext) -> dict[str, int]:
@@ -57,7 +57,7 @@ def _of_business(ctx: RequestContext) -> dict[str, int]:
 def _in_database(ctx: RequestContext) -> dict[str, int]:
     if ctx.role == CARE:
         path, wanted = "/complaints", account_notes.c.status == "open"
-    elif ctx.role == OPERATIONS:
+    elif ctx.role in (OPERATIONS, FINANCE):
         since_ns = ctx.parts.time_ns() - USER_REQUEST_DAYS * 86_400 * 10**9
         path, wanted = "/users", (user_requests.c.status == "pending") & (user_requests.c.time_ns > since_ns)
     else:

@@ -17,6 +17,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
+from console.access.disabled_users import is_disabled
 from console.errors import RefusedError
 from console.languages import N_
 from console.state import AppState
@@ -130,10 +131,12 @@ def check_own_form(ctx: RequestContext) -> None:
 
 
 def _recognise(ctx: RequestContext) -> None:
-    """Find the request's session. A session ends when its user is removed or invited again."""
+    """Find the request's session. A session ends when its user is removed, disabled or invited again."""
     logins, session = ctx.parts.logins, ctx.request.session.get("login", "")
     login = logins.find(session, is_use=not ctx.is_refresh)
-    if login is not None and not ctx.parts.roster.still_has(login.member):
+    if login is not None and (
+        not ctx.parts.roster.still_has(login.member) or is_disabled(ctx.parts.records, login.member)
+    ):
         logins.end(session)
     else:
         ctx.found = login

@@ -36,6 +36,10 @@ class ConsoleUser(msgspec.Struct, frozen=True, omit_defaults=True):
     business: str = ""
     key_id: str = ""  # For a business's user: the API key that defines their accounts and rights.
     is_demo: bool = False  # A demo user's invitation is the password, and no second factor is required.
+    invitation_expire_time_ns: int = 0  # 0 if it never expires, as those of release 0.2.0
+
+    def invitation_has_expired(self, now_ns: int) -> bool:
+        return 0 < self.invitation_expire_time_ns <= now_ns
 
 
 def read_people(path: Path) -> dict[str, ConsoleUser]:

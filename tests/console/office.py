@@ -4,8 +4,10 @@ import asyncio
 import threading
 
 from console.access.roster import Roster
+from console.index import writer
 from kibubu_client.errors import InvalidRequestError
 from kibubu_client.reasons import METADATA
+from tests.console.index.watched import take
 from tests.service.outputs.audit.bank import Bank
 from tests.service.street import AbortedError
 
@@ -30,10 +32,24 @@ class Office:
     def run(self, work):
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def user(self, name, role):
+    def user(self, name, role, now_ns=0):
+        """Log a new user in, and set the console's clock to `now_ns` or else to the ledger's."""
         client = self._invite(self.served, name, role).begin().client
-        self.served.now_ns = self.bank.leader.view.time_ns()
+        self.served.now_ns = now_ns or self.bank.leader.view.time_ns()
         return client
+
+    def index(self):
+        """Put everything that has happened into the empty search index."""
+        store, position, offset, events = self.bank.store, 1, 0, []
+        while position <= store.applied_position:
+            wanted = {"payments": True, "transfers": True, "notices": True, "brief": True}
+            page = self.bank.feed.read(position, offset, store.applied_position, **wanted)
+            position, offset, events = page.position, page.offset, [*events, *page.events]
+        numbers = range(1, store.accounts_total + 1)
+        accounts = self.run(self.bank.call("LookupAccounts", "review/review", account_numbers=numbers)).accounts
+        with self.served.parts.index.writing() as db:
+            writer.take_accounts(db, accounts)
+            take(db, events)
 
     def close(self):
         async def stop():

@@ -41,7 +41,11 @@ async def test_wallet_has_one_sub_account_of_each_kind(node, people):
         CommandStatus.OK, CommandStatus.EXISTS, CommandStatus.OK, CommandStatus.HANDLE_USED_BY_ANOTHER_ACCOUNT,
     ]  # fmt: skip
     savings = index.of(owner, SAVINGS)
-    assert (owner_of(node.store, savings), owner_of(node.store, owner), index.of(people["achieng"], SAVINGS)) == (owner, 0, 0)
+    assert (owner_of(node.store, savings), owner_of(node.store, owner), index.of(people["achieng"], SAVINGS)) == (
+        owner,
+        0,
+        0,
+    )
     assert (index.all_of(SAVINGS, 404).tolist(), index.all_of(SAVINGS, 800).tolist()) == ([savings], [])
     assert SubAccounts(node.store).of(owner, DEBT) == savings + 1
     assert await status_of(node, raft_pb2.Command(set_tier={"account_number": savings})) is CommandStatus.KIND_UNKNOWN

@@ -1,4 +1,4 @@
-"""This module declares the tables of account notes, fraud cases and requests for new users."""
+"""This module declares the tables of account notes, fraud cases and the management of users."""
 
 import sqlalchemy as sa
 
@@ -44,4 +44,10 @@ user_requests = sa.Table(
     sa.Column("time_ns", Int64, nullable=False),
     sa.Column("checker", Text, nullable=False, server_default=""),
     sa.Index("user_requests_by_status", "status", "time_ns"),
+)
+disabled_users = sa.Table(
+    "disabled_users",
+    metadata,
+    sa.Column("name", Text, primary_key=True),
+    sa.Column("invitation_hash", Text, nullable=False),
 )

@@ -18,6 +18,7 @@ def test_nodes_live_restart_and_hand_over(desk, town):
     follower, other = (node for node in layout.node_ids if node != leader)
     dial(layout, "254712000001", "")
     desk.log_in("operations")
+    desk.follow("Nodes and gateways")
     desk.shows("USSD africastalking")
     assert re.search(rf"{leader} \S+ Leader", desk.see("operations-nodes"))
     desk.send("#hand-over", node=follower)
@@ -97,7 +98,7 @@ def _digest(client, batch):
 def test_a_new_till_and_its_key_need_two(desk, town, at_desk):
     finance = at_desk("finance")
     desk.log_in("operations")
-    desk.follow("New outlet")
+    desk.follow("Agents and tills")
     desk.send("#outlet", kind="till", number="123456", name="Duka Jipya")
     assert "This number already belongs to Mama Mboga" in desk.see("operations-outlet")
     desk.send("#outlet", number="654321")
@@ -112,7 +113,8 @@ def test_a_new_till_and_its_key_need_two(desk, town, at_desk):
     desk.see("operations-keys")
     assert town.kibubu("api", "key", "list", "duka-jipya").strip() == "no keys"
     desk.follow("Approvals")
-    desk.follow("API key ")
+    desk.follow("API key: Rehema")
+    assert "Daily limit No daily limit" in desk.see("approvals-key")
     assert "Rehema" in finance.get(desk.path)
     finance.approve(desk.path)
     assert "Rehema" in town.kibubu("api", "key", "list", "duka-jipya")

@@ -49,6 +49,12 @@ def history(played, db):
     return db, case
 
 
+def with_amount(db, ledger, amount_minor, span):
+    return queries.payments(
+        db, queries.PaymentFilter(span, ledger, amount_min_minor=amount_minor, amount_max_minor=amount_minor)
+    )
+
+
 def numbers(rows):
     return [int.from_bytes(row["id"], "big") for row in rows]
 
@@ -65,12 +71,12 @@ def test_an_account_s_payments_come_newest_first_with_one_more_than_is_shown(his
 
 def test_an_amount_is_found_in_its_currency_and_span(history):
     db, case = history
-    rows = queries.payments_with(db, KES, 500, Span())
+    rows = with_amount(db, KES, 500, Span())
     span = Span(rows[2]["time_ns"], rows[0]["time_ns"])
     assert len(rows) == ROWS_SHOWN_MAX + 1
-    assert numbers(queries.payments_with(db, KES, 500, span)) == numbers(rows[1:3])
+    assert numbers(with_amount(db, KES, 500, span)) == numbers(rows[1:3])
     assert numbers(queries.payments_of(db, [case.payer.account], span)) == numbers(rows[1:3])
-    assert (queries.payments_with(db, UGX, 500, Span()), queries.ledgers(db)) == ([], [KES, UGX])
+    assert (with_amount(db, UGX, 500, Span()), queries.ledgers(db)) == ([], [KES, UGX])
 
 
 def test_what_was_refused_is_told_to_the_payer_alone(history):

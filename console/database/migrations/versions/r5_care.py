@@ -1,4 +1,4 @@
-"""Add the tables of account notes, fraud cases and requests for new users."""
+"""Add the tables of account notes, fraud cases and the management of users."""
 
 import sqlalchemy as sa
 from alembic import op
@@ -46,4 +46,9 @@ def upgrade() -> None:
         sa.Column("time_ns", Int64, nullable=False),
         sa.Column("checker", Text, nullable=False, server_default=""),
         sa.Index("user_requests_by_status", "status", "time_ns"),
+    )
+    op.create_table(
+        "disabled_users",
+        sa.Column("name", Text, primary_key=True),
+        sa.Column("invitation_hash", Text, nullable=False),
     )

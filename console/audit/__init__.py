@@ -1,0 +1,1 @@
+"""The pages that read the console's audit log."""

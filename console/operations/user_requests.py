@@ -1,0 +1,192 @@
+"""This module stores requests for new console users, and carries out the approved ones.
+
+A login can be somebody's second approver, so no single person may create one. One user requests it, and a user of the
+operator approves. Each of them is shown half of the invitation code, so neither can use it alone.
+"""
+
+from __future__ import annotations
+
+import shlex
+
+import sqlalchemy as sa
+from kibubu.business.v1 import keys_pb2
+from kibubu.business.v1.keys_pb2 import Key
+
+from console.database.columns import insert_new
+from console.database.tables.care import user_requests
+from console.errors import RefusedError, not_found
+from console.languages import N_
+from console.limits import USER_REQUEST_DAYS
+from console.operations.keys import active_keys, put_key
+from console.web.context import RequestContext
+from kibubu_admin.access import console_users
+from kibubu_admin.access.certificate_authority import CertificateError
+from kibubu_admin.access.console_users import BUSINESS, FINANCE, OPERATIONS, ConsoleUser, ConsoleUserError, secret_of
+from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, INVITATION_DAYS, RIGHT_NAMES
+from kibubu_client.errors import InvalidRequestError
+
+PENDING, APPROVED, REJECTED = "pending", "approved", "rejected"
+_DAY_NS, _LOCK = 86_400 * 10**9, "user requests"
+_c = user_requests.c
+
+
+def submit(ctx: RequestContext, name: str, role: str, key: Key) -> str:
+    """Store a request, and return the first half of its invitation code, or "" if this console cannot invite.
+
+    `key` has the business, accounts and rights of a business user, and is empty for staff. Raises RefusedError.
+    """
+    if not console_users.NAME_FORM.fullmatch(name):
+        raise RefusedError(N_("Enter up to 20 lowercase letters, digits and hyphens."), field="name")
+    if name == ctx.login.name:
+        raise RefusedError(N_("You cannot change your own login."), field="name")
+    _check_name_is_free(ctx, name, role, key.business)
+    code_start = secret_of(ctx.login.key, ctx.request_id) if ctx.parts.config.file.authority_dir else ""
+    row = {
+        "request_id": ctx.request_id, "name": name, "role": role, "business": key.business, "code_start": code_start,
+        "api_key": key.SerializeToString(), "status": PENDING, "maker": ctx.login.name, "reason": ctx.reason,
+        "time_ns": ctx.parts.time_ns(),
+    }  # fmt: skip
+    with ctx.parts.records.transaction(_LOCK) as db:
+        others = user_requests.select().where(_is_pending(ctx), _c.name == name, _c.request_id != ctx.request_id)
+        if db.execute(others).first() is not None:
+            raise RefusedError(N_("A request for this name is already pending."), field="name")
+        if insert_new(db, user_requests, row):
+            ctx.record("requested_user", "/users", f"{name} {role} {key.business}".strip())
+    return code_start
+
+
+def _check_name_is_free(ctx: RequestContext, name: str, role: str, business: str) -> None:
+    """An existing user may be invited again, which resets the login, but never with another role or business."""
+    member = ctx.parts.roster.named(name)
+    if member is not None and (member.person.role, member.person.business) != (role, business):
+        raise RefusedError(N_("This name belongs to another user."), field="name")
+
+
+def _is_pending(ctx: RequestContext) -> sa.ColumnElement[bool]:
+    return (_c.status == PENDING) & (_c.time_ns > ctx.parts.time_ns() - USER_REQUEST_DAYS * _DAY_NS)
+
+
+def recent(ctx: RequestContext, business: str) -> list[sa.RowMapping]:
+    """Return the requests that could still be pending, with the pending ones first. An empty `business` means all."""
+    wanted = [
+        _c.time_ns > ctx.parts.time_ns() - USER_REQUEST_DAYS * _DAY_NS,
+        *[_c.business == business] * bool(business),
+    ]
+    query = user_requests.select().where(*wanted).order_by(_c.status != PENDING, _c.time_ns.desc())
+    with ctx.parts.records.reading() as db:
+        return [*db.execute(query).mappings()]
+
+
+def may_approve(ctx: RequestContext, request: sa.RowMapping) -> bool:
+    """Only operations staff can submit the API key that a business user needs."""
+    roles = (OPERATIONS,) if request["role"] == BUSINESS else (OPERATIONS, FINANCE)
+    return ctx.role in roles and ctx.login.name not in (request["maker"], request["name"])
+
+
+def _pending(ctx: RequestContext, db: sa.Connection, request_id: bytes) -> sa.RowMapping:
+    own = user_requests.select().where(_c.request_id == request_id)
+    if (request := db.execute(own.where(_is_pending(ctx))).mappings().first()) is not None:
+        return request
+    if db.execute(own).first() is None:
+        raise not_found()
+    raise RefusedError(N_("This has already been decided. Nothing was changed."))
+
+
+def reject(ctx: RequestContext, request_id: bytes) -> None:
+    """Reject a request, or cancel the user's own. Raises RefusedError."""
+    with ctx.parts.records.transaction(_LOCK) as db:
+        request = _pending(ctx, db, request_id)
+        if request["maker"] != ctx.login.name:
+            if ctx.role == BUSINESS:
+                raise not_found()
+            ctx.require_reason()
+        _decide(ctx, db, request, REJECTED)
+
+
+def approve(ctx: RequestContext, request_id: bytes) -> sa.RowMapping:
+    """Approve a request and, if this console has the certificate authority, invite the user.
+
+    The request stays pending until the last step, and every step can be repeated. Raises RefusedError and KibubuError.
+    """
+    with ctx.parts.records.transaction(_LOCK) as db:
+        request = _pending(ctx, db, request_id)
+        if not may_approve(ctx, request):
+            raise RefusedError(N_("Another person must approve this request."), status=403)
+        _check_name_is_free(ctx, request["name"], request["role"], request["business"])
+        if not (request["code_start"] and request["role"] == BUSINESS):
+            if request["code_start"]:
+                _invite(ctx, request, "")
+            _decide(ctx, db, request, APPROVED)
+            return request
+    _invite_to_business(ctx, request)  # outside the transaction, because it calls the ledger
+    with ctx.parts.records.transaction(_LOCK) as db:
+        _decide(ctx, db, request, APPROVED)
+    return request
+
+
+def code_end(ctx: RequestContext, request: sa.RowMapping) -> str:
+    """Return the approver's half of the invitation code."""
+    return secret_of(ctx.login.key, request["request_id"])
+
+
+def _invite(ctx: RequestContext, request: sa.RowMapping, key_id: str) -> bytes:
+    """Add the user unless an earlier attempt did, and return the user's private key."""
+    config, name, code = ctx.parts.config.file, request["name"], request["code_start"] + code_end(ctx, request)
+    if config.people_file is None or config.authority_dir is None:
+        raise ConsoleUserError("authority_dir: every console needs this setting if one has it")
+    member = ctx.parts.roster.named(name)
+    if member is None or member.person.invitation_hash != console_users.hash_of(code):
+        person = ConsoleUser(
+            request["role"], console_users.hash_of(code), request["business"], key_id,
+            invitation_expire_time_ns=ctx.parts.time_ns() + INVITATION_DAYS * _DAY_NS,
+        )  # fmt: skip
+        try:
+            console_users.add(config.people_file, config.authority_dir, name, person, code)
+        except (CertificateError, OSError) as error:
+            raise ConsoleUserError(str(error)) from error
+    return console_users.own_key(config.people_file, name, code)
+
+
+def _invite_to_business(ctx: RequestContext, request: sa.RowMapping) -> None:
+    """Invite the user, and submit the user's API key, which needs its own approval."""
+    key, former = Key.FromString(request["api_key"]), ctx.parts.roster.named(request["name"])
+    key.key_id = CONSOLE_KEY_PREFIX + secret_of(ctx.login.key, b"key ID" + request["request_id"])[:16]
+    key.holder = request["name"]
+    if former is not None and former.person.key_id != key.key_id:
+        revoke_key(ctx, former.person)
+    secret = secret_of(_invite(ctx, request, key.key_id))
+    try:
+        proposal_id = ctx.ask(keys_pb2.PutKeyRequest(key=key, secret=secret)).proposal_id
+    except InvalidRequestError:
+        console_users.remove(ctx.login.member.file, request["name"])
+        raise
+    ctx.record("proposed", f"/proposals/{proposal_id}", request["reason"])
+
+
+def revoke_key(ctx: RequestContext, person: ConsoleUser) -> bool:
+    """Revoke a business user's API key. Return False if it is not among the keys that the caller may manage."""
+    key = next((one for one in active_keys(ctx, person.business) if one.key_id == person.key_id), None)
+    if key is not None:
+        key.withdrawn = True
+        put_key(ctx, keys_pb2.PutKeyRequest(key=key))
+    return key is not None
+
+
+def _decide(ctx: RequestContext, db: sa.Connection, request: sa.RowMapping, status: str) -> None:
+    own = user_requests.update().where(_c.request_id == request["request_id"])
+    db.execute(own.values(status=status, checker=ctx.login.name, code_start=""))
+    detail = f"{request['name']} {request['role']} {request['business']}".strip() + f"; {ctx.reason}" * bool(ctx.reason)
+    ctx.record("approved" if status == APPROVED else "refused", "/users", detail)
+
+
+def command_for(request: sa.RowMapping) -> str:
+    """Return the command with which the holder of the certificate authority carries out an approved request."""
+    key, words = (
+        Key.FromString(request["api_key"]),
+        ["kibubu console invite", request["name"], "--role", request["role"]],
+    )
+    if key.business:
+        words += ["--business", shlex.quote(key.business), "--currency", key.accounts[0].currency]
+        words += [f"--account {shlex.quote(f'{one.kind}:{one.number}')}" for one in key.accounts]
+        words += [f"--right {RIGHT_NAMES[right - 1]}" for right in key.rights]
+    return " ".join(words)

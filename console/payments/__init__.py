@@ -1,0 +1,1 @@
+"""The list of all payments, which every role of the operator shares."""
