@@ -22,8 +22,9 @@ class DestinationCalls(Calls):
     async def institutions(self, currency: str) -> rails_pb2.ListInstitutionsResponse:
         """Return the billers, banks and other providers that can be paid now, and whether airtime is sold."""
         request = rails_pb2.ListInstitutionsRequest(currency=currency)
+        # Every node answers this call, so a hedged attempt would make the client take a follower for the leader.
         response: rails_pb2.ListInstitutionsResponse = await self._leader.call(
-            DestinationsServiceStub, "ListInstitutions", request, self._deadline_s
+            DestinationsServiceStub, "ListInstitutions", request, self._deadline_s, waits=True
         )
         return response
 

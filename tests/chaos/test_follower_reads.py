@@ -71,7 +71,7 @@ class Cluster:
             page = self._http.get(f"http://{self.layout.metrics_address(node)}/metrics").text
             for metric in text_string_to_metric_families(page):
                 for one in metric.samples:
-                    if one.name == "kibubu_calls_total":
+                    if one.name == "kibubu_calls_total" and one.labels["method"] != "ListInstitutions":  # on a timer
                         found[node, one.labels["method"]] += int(one.value)
         return found
 

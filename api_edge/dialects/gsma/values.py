@@ -104,7 +104,7 @@ def payee_of(identifiers: Identifiers, field: str) -> Party:
         return Party(kind="bank_account", number=account, institution=bank)
     provider = value_of(identifiers, "serviceprovider")
     if provider[:1].isalpha() and len(identifiers) == 2:
-        for key, kind in (("consumerno", "biller_account"), ("msisdn", "msisdn")):
+        for key, kind in (("consumerno", "biller_account"), ("msisdn", "wallet_account")):
             if key in keys:
                 return Party(kind=kind, number=value_of(identifiers, key), institution=provider)
     return party_of(identifiers, field)

@@ -34,16 +34,19 @@ from node.service.products.rails import public as rails
 
 ANSWERS_KEPT_MAX = 10_000  # Answers remain only if their operations moved to another leader.
 _NAME_CHECK_UNITS = 100  # A partner's look-up needs an amount, although a name check has none.
+_WALLET_ACCOUNT = "wallet_account"  # With `msisdn`, an older node would pay its own customer who has that number.
 _TO_A_PHONE = (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_PAY_OUT, pb.PURPOSE_INTERNATIONAL)
 _PURPOSES = {
     BANK_ACCOUNT: (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_PAY_OUT, pb.PURPOSE_SETTLEMENT),
     BILLER_ACCOUNT: (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_MERCHANT_PAYMENT),
     "msisdn": _TO_A_PHONE,
+    _WALLET_ACCOUNT: _TO_A_PHONE,
 }
 _KINDS = {
     BANK_ACCOUNT: PaymentKind.SEND_TO_BANK,
     BILLER_ACCOUNT: PaymentKind.PAY_UTILITY,
     "msisdn": PaymentKind.SEND_TO_WALLET,
+    _WALLET_ACCOUNT: PaymentKind.SEND_TO_WALLET,
 }
 
 
@@ -180,7 +183,7 @@ class OutsidePayees:
 
 
 def is_outside(party: common.Party) -> bool:
-    return party.kind in (BANK_ACCOUNT, BILLER_ACCOUNT) or bool(party.institution)
+    return party.kind in (BANK_ACCOUNT, BILLER_ACCOUNT, _WALLET_ACCOUNT) or bool(party.institution)
 
 
 def _plan(view: LedgerView, currency: str) -> rails.Plan | None:

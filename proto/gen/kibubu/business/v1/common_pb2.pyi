@@ -180,7 +180,8 @@ class Party(_message.Message):
     kind: _builtins.str
     """msisdn, till, paybill, agent, walletid or short_code. A short_code matches the key's own accounts first, then any
     till, paybill or agent. Without kind and number, the party is the key's first account in the currency.
-    A payee at another institution is a bank_account, a biller_account, or an msisdn with `institution`.
+    A payee at another institution is a bank_account, a biller_account or a wallet_account, with `institution`.
+    Responses give a wallet_account as an msisdn, and a sender at a partner as an outside_sender.
     """
     number: _builtins.str
     """a phone number may be in any format"""
