@@ -36,7 +36,7 @@ class DestinationCalls(Calls):
 
     async def quote_outgoing(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
         """Return a quote with the recipient's name from the partner. Copy its `quote` into the payment."""
-        waiting, institution = self._lookups, payment.institution
+        waiting, institution = self._partner_lookups, payment.institution
         if waiting[institution] >= LOOKUPS_OF_INSTITUTION_MAX or waiting.total() >= LOOKUPS_MAX:
             raise NotAppliedError("too many look-ups are waiting for a partner; try again later")
         waiting[institution] += 1
@@ -51,7 +51,7 @@ class DestinationCalls(Calls):
         return response.quote
 
     @cached_property
-    def _lookups(self) -> Counter[str]:
+    def _partner_lookups(self) -> Counter[str]:
         """Count the look-ups in flight, by institution."""
         return Counter()
 

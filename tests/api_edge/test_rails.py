@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
 from kibubu.business.v1.operations_pb2 import WAIT_APPROVAL, WAIT_PARTNER
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_UTILITY, MakePaymentRequest, Payment
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
@@ -17,6 +18,7 @@ from tests.api_edge.callbacks.receiver import receiving
 from tests.api_edge.dialects.gsma.caller import Caller, ids, named
 from tests.api_edge.running import Api, auth_of
 from tests.api_edge.shop import open_shop
+from tests.service.one_node import PIN
 from tests.service.products.rails.partner import TOKENS, Partner
 
 BANK = named("bankaccountno", "0000014579") + named("sortcode", "000016")
@@ -213,6 +215,20 @@ async def test_a_large_transfer_waits_for_approval_before_the_partner_is_asked(
 async def test_institutions_are_listed(api: Api, partner: Partner) -> None:
     listed = (await api.http.get("/kibubu/v1/institutions?currency=KES", auth=api.auth)).json()
     assert listed["billers"] == [{"id": "power", "name": "Power prepaid", "currency": "KES"}]
+
+
+async def test_the_python_client_quotes_pays_and_lists_tokens(api: Api, partner: Partner) -> None:
+    phone = api.customer.phone
+    (biller,) = (await api.phone.institutions("KES")).billers
+    payment = Payment(
+        payment_id=b"p" * 16, kind=PAYMENT_KIND_PAY_UTILITY, payer_msisdn=phone, institution=biller.institution,
+        payee="12345678901", amount_minor=50_000, currency="KES",
+    )  # fmt: skip
+    payment.quote = (await api.phone.quote_outgoing(payment)).quote
+    outcome = await api.phone.pay(MakePaymentRequest(payment=payment, pin=PIN))
+    assert (outcome.status_name, outcome.payee_name) == ("provider_has_not_answered", "Ada Obi")
+    await partner.report()
+    assert [one.tokens for one in await api.phone.tokens(phone, "KES")] == [TOKENS]
 
 
 async def test_daraja_pays_a_number_at_another_provider(api: Api, partner: Partner) -> None:

@@ -196,7 +196,7 @@ class PaymentAnswers:
         outcome = await (self._pay_with_trail(request) if TRACER.is_on else self._client.pay(request))
         if outcome.status_name != "payment_id_used_for_another_payment":
             return outcome
-        if not request.payment.payee_currency and request.payment.kind not in OUTGOING:
+        if not request.payment.payee_currency and int(request.payment.kind) not in OUTGOING:
             return outcome
         found = await self._client.lookup_payment(request.payment.payment_id, self._msisdn)
         if not found.found:

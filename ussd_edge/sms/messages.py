@@ -166,7 +166,7 @@ def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -
         "gets": money(details.payee_amount_minor, details.payee_currency or payment.currency),
         "help": writer.where_to_get_help,
     }
-    if payment.kind in OUTGOING:
+    if int(payment.kind) in OUTGOING:
         fields |= _of_outgoing(details, side, writer)
     elif payment.kind == INCOMING_KIND:
         fields |= _of_incoming(details, writer)

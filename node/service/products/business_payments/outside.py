@@ -193,7 +193,7 @@ def _plan(view: LedgerView, currency: str) -> rails.Plan | None:
 def _institution(plan: rails.Plan | None, kind: str, named: str) -> str:
     """Return the ID of the institution that has this ID or, for a bank, this code. Raises RefusedError."""
     if plan is not None:
-        if named in {BANK_ACCOUNT: plan.banks, BILLER_ACCOUNT: plan.billers}.get(kind, plan.wallets):
+        if named in (plan.banks if kind == BANK_ACCOUNT else plan.billers if kind == BILLER_ACCOUNT else plan.wallets):
             return named
         by_code = [key for key, bank in plan.banks.items() if kind == BANK_ACCOUNT and bank.code == named]
         if len(by_code) == 1:
