@@ -12,6 +12,7 @@ from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeErr
 
 BATCH_MAX = 200  # the leader's limit for one call
 QUEUED_MAX = 5_000
+READS_MAX = 32  # concurrent calls that cannot be batched; one message of a bank may ask about a thousand payments
 
 CallLeader = Callable[[str, Any], Awaitable[Any]]  # takes a method of ConnectorService and its request
 Item = TypeVar("Item")
@@ -68,6 +69,7 @@ class LeaderLink:
 
     def __init__(self, partner: str, call_leader: CallLeader) -> None:
         self._partner, self._call_leader = partner, call_leader
+        self._reads = asyncio.Semaphore(READS_MAX)
         self._reports = Batcher(self._send_reports)
         self._incoming = Batcher(self._send_incoming)
 
@@ -85,13 +87,17 @@ class LeaderLink:
         request = pb.GetReceivedPaymentRequest(
             partner=self._partner, reference=reference, is_trust_deposit=is_trust_deposit
         )
-        received: pb.Received = (await self._call_leader("GetReceivedPayment", request)).result
+        received: pb.Received = (await self._read("GetReceivedPayment", request)).result
         return received
 
     async def find_customer(self, msisdn: str, currency: str = "") -> pb.FindCustomerResponse:
         request = pb.FindCustomerRequest(partner=self._partner, currency=currency, msisdn=msisdn)
-        customer: pb.FindCustomerResponse = await self._call_leader("FindCustomer", request)
+        customer: pb.FindCustomerResponse = await self._read("FindCustomer", request)
         return customer
+
+    async def _read(self, method: str, request: Any) -> Any:
+        async with self._reads:
+            return await self._call_leader(method, request)
 
     async def _send_reports(self, reports: list[pb.Report]) -> list[pb.State.ValueType]:
         return [*(await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(reports=reports))).states]

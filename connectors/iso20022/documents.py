@@ -106,7 +106,7 @@ def money_at(element: Element, path: str) -> tuple[int, str]:
 
 
 def tag(path: str, *children: str) -> str:
-    """Return nested elements around serialised children, or "" if there are none."""
+    """Return nested elements around serialised children, or "" without children."""
     content = "".join(children)
     for name in reversed(path.split("/")) if content else ():
         content = f"<{name}>{content}</{name}>"
@@ -114,7 +114,7 @@ def tag(path: str, *children: str) -> str:
 
 
 def leaf(path: str, text: str, length_max: int = 35) -> str:
-    """Return an element with as much of the printable text as fits, or "" if there is none."""
+    """Return an element with as much of the printable text as fits, or "" for an empty text."""
     return tag(path, escape("".join(filter(str.isprintable, text)).strip()[:length_max]))
 
 

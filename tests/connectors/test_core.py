@@ -17,7 +17,7 @@ from yarl import URL
 from connectors.adapter import Adapter, PartnerConfig, PartnerTable, Result
 from connectors.connector import Connector
 from connectors.inbound import inbound_app
-from connectors.leader_link import BATCH_MAX, QUEUED_MAX, LeaderLink
+from connectors.leader_link import BATCH_MAX, QUEUED_MAX, READS_MAX, LeaderLink
 from connectors.metrics import Metrics
 from connectors.partner import Partner
 from connectors.partner_tls import Inbound, OutboundTls
@@ -132,6 +132,21 @@ async def test_incoming_payments_are_batched_up_to_a_limit(bench: Bench) -> None
     assert [one.receipt for one in results] == [str(number) for number in range(QUEUED_MAX)]
     assert isinstance(excess, NotAppliedError)
     assert {len(request.payments) for request in bench.requests} == {BATCH_MAX}
+
+
+async def test_only_a_few_reads_reach_the_leader_at_once() -> None:
+    running: list[Any] = []
+
+    async def call_leader(method: str, request: Any) -> pb.FindCustomerResponse:
+        running.append(request)
+        await asyncio.sleep(0)
+        response = pb.FindCustomerResponse(status=len(running))
+        running.remove(request)
+        return response
+
+    link = LeaderLink("one", call_leader)
+    responses = await asyncio.gather(*(link.find_customer(str(number)) for number in range(READS_MAX + 1)))
+    assert max(one.status for one in responses) == READS_MAX
 
 
 async def test_only_the_partners_certificate_reaches_a_route(bench: Bench, tmp_path: Path) -> None:
