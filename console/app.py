@@ -22,7 +22,7 @@ from console.approvals import proposals, reversals
 from console.business import callbacks, payouts, today
 from console.care import accounts, payment_pages, search, statements
 from console.errors import not_found
-from console.finance import books, floats, interest_pages, prices, trust
+from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, trust
 from console.fraud import findings, held
 from console.index.follower import Follower
 from console.limits import LOGIN_S
@@ -40,6 +40,7 @@ from kibubu_client.leader import LeaderCaller
 
 _MODULES = (
     login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
+    match_pages, report_pages,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
     suspense, partners, bank_accounts,
     statements, findings, listing, overview, users,

@@ -110,6 +110,7 @@ ACTIONS = {
     "paid": N_("paid"),
     "uploaded": N_("uploaded"),
     "settled": N_("matched"),
+    "signed": N_("signed off"),
     "reopened": N_("unmatched"),
     "restarted": N_("restarted"),
     "handed_over": N_("transferred leadership"),

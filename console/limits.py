@@ -37,4 +37,7 @@ JOB_WAIT_S = 0.2  # a page waits this long for a job before it shows the job's p
 
 BANK_LINES_MAX = 100_000  # in one file
 MATCH_DAYS_MAX = 3  # between a bank line and the ledger's entry
+SUGGESTION_DAYS_MAX = 31  # between a bank line and a ledger entry that has a similar reference
+STATEMENT_AGE_DAYS_MAX = 3  # long enough for a weekend; after that, the coverage figure is marked as incomplete
+ADJUSTMENT_DAYS_MAX = 7  # a write-off or removal that is not decided in this time expires
 INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX = 8_000, 1_600  # this many page hashes fit into a document

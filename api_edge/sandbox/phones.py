@@ -113,12 +113,14 @@ class Phone:
         return self._pin[:-1] + str(9 - int(self._pin[-1]))
 
     async def _empty_account(self) -> None:
-        """Transfer the phone's available balance to the issuance account, so that its next payment lacks funds."""
+        """Transfer the phone's available balance back to the sandbox's funds, so that its next payment fails."""
         handles = [
             ledger_pb2.Handle(key="msisdn", value=self.msisdn),
-            ledger_pb2.Handle(key="system", value=f"{self.currency}/issuance"),
+            ledger_pb2.Handle(key="system", value=f"{self.currency}/sandbox"),
+            ledger_pb2.Handle(key="system", value=f"{self.currency}/issuance"),  # funded an earlier release's sandbox
         ]
-        own, issuer = (await self._client.lookup_accounts(ledger_pb2.LookupAccountsRequest(handles=handles))).accounts
+        own, *sources = (await self._client.lookup_accounts(ledger_pb2.LookupAccountsRequest(handles=handles))).accounts
+        issuer = sources[0] if sources[0].account_number else sources[1]
         if own.available_minor > 0:
             transfer = pack_transfer(
                 new_id(), own.account_number, issuer.account_number, own.available_minor,

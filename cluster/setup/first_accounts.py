@@ -49,10 +49,10 @@ def look_up(caller: Caller, handles: Sequence[tuple[str, str]], ledger: int = 0)
     return caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
 
 
-def create_accounts(caller: Caller, accounts: list[FirstAccount]) -> dict[str, int]:
+def create_accounts(caller: Caller, accounts: list[FirstAccount], *, source: str = ISSUANCE) -> dict[str, int]:
     """Create the accounts with PINs and opening balances, and return their numbers by handle value.
 
-    Raises SeedError.
+    Balances in KES come from `source`: the issuance account, or one of `accounts`. Raises SeedError.
     """
     created = caller.leader(
         lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts,
@@ -64,7 +64,7 @@ def create_accounts(caller: Caller, accounts: list[FirstAccount]) -> dict[str, i
             raise SeedError(f"account {account.key}:{account.value}: {result.status_name}")
         numbers[account.value] = result.account_number
     _set_missing_pins(caller, accounts, numbers)
-    _issue(caller, [account for account in accounts if account.opening_minor], numbers)
+    _issue(caller, [account for account in accounts if account.opening_minor], numbers, source)
     return numbers
 
 
@@ -115,12 +115,12 @@ def _set_missing_pins(caller: Caller, accounts: list[FirstAccount], numbers: dic
             raise SeedError(f"PIN: {result.status_name}")
 
 
-def _issue(caller: Caller, accounts: list[FirstAccount], numbers: dict[str, int]) -> None:
+def _issue(caller: Caller, accounts: list[FirstAccount], numbers: dict[str, int], source: str) -> None:
     if not accounts:
         return
     issuances = {LEDGER_UGX: numbers.get("UGX/issuance", 0)}
     if any(account.ledger == LEDGER_KES for account in accounts):
-        issuances[LEDGER_KES] = numbers.get(ISSUANCE) or _issuance_account(caller)
+        issuances[LEDGER_KES] = numbers.get(source) or _issuance_account(caller)
     transfers = [
         ledger_pb2.Transfer(
             id=fixed_id(f"opening {account.key}:{account.value}"),

@@ -21,7 +21,7 @@ from cluster.setup.first_accounts import FirstAccount, SeedError, create_account
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES, SANDBOX_BUSINESS, STATUS_OK, AccountKind
+from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES, SANDBOX_BUSINESS, SANDBOX_FUNDS, STATUS_OK, AccountKind
 from kibubu_client.records import pack_transfer, replies_from_bytes
 from node.ledger.statuses import Status
 
@@ -71,6 +71,8 @@ BUSINESS_ACCOUNTS = (
     *EXAMPLE_ACCOUNTS,
 )
 ACCOUNTS = (*BUSINESS_ACCOUNTS, *(_customer(*phone) for phone in PHONES.items()))
+# The test money is not issued e-money, so that its billions stay out of the demo's float and trust account.
+FUNDS = FirstAccount("Sandbox test money", "system", f"{CURRENCY}/{SANDBOX_FUNDS}", AccountKind.OTHER, flags=0)
 KEYS = (
     (KEY_ID, SECRET, "developer", keys_pb2.Right.values()[1:]),
     (APPROVER_KEY_ID, APPROVER_SECRET, "approver", [keys_pb2.RIGHT_READ, keys_pb2.RIGHT_APPROVE]),
@@ -85,7 +87,7 @@ def seed(caller: Caller, say: Say) -> None:
     missing = [key for key in KEYS if not _has_key(caller, key[0])]
     if missing:
         _check_room(caller)
-        numbers = create_accounts(caller, list(ACCOUNTS))
+        numbers = _create_accounts(caller)
         trade(caller, [numbers[account.value] for account in EXAMPLE_ACCOUNTS])
     rules = _document(caller, "fraud_rules")
     if not rules.found:
@@ -96,6 +98,13 @@ def seed(caller: Caller, say: Say) -> None:
         _put_key(caller, *key)
     if missing:
         present_bill(caller, SECRET, EXAMPLE_ACCOUNTS[0].value, PAYS, EXAMPLE_BILL)
+
+
+def _create_accounts(caller: Caller) -> dict[str, int]:
+    funds, shop = look_up(caller, [(one.key, one.value) for one in (FUNDS, ACCOUNTS[0])])
+    if shop.account_number and not funds.account_number:  # An earlier release began, with issued e-money.
+        return create_accounts(caller, list(ACCOUNTS))
+    return create_accounts(caller, [*ACCOUNTS, FUNDS], source=FUNDS.value)
 
 
 def fraud_rules() -> bytes:

@@ -11,7 +11,8 @@ from starlette.responses import Response
 
 from console.approvals.summaries import document_of, facts_of, title_of
 from console.errors import RefusedError, not_found
-from console.finance import interest_pages
+from console.finance import floats, interest_pages, match_pages
+from console.finance.bank import adjustments
 from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
@@ -44,11 +45,15 @@ def _approvals(ctx: RequestContext) -> Response:
         reversals = ctx.ask(review_pb2.ListReversalsRequest(page_size=PAGE_ROWS, skip=paging.skip(ctx, "reversals")))
     if not decided and ctx.role in _APPROVERS:
         batches = [one for one in bulk.all_batches(ctx.caller) if one.state == bulk_pb2.BATCH_STATE_SUBMITTED]
+    of_bank = (
+        adjustments.pending(ctx.parts.records, ctx.parts.time_ns()) if not decided and ctx.role in _APPROVERS else []
+    )
     return ctx.page(
         "approvals/list.html", decided=decided, STATES=STATES, title_of=title_of,
         proposals=paging.by_offset(ctx, sorted(wanted, key=lambda one: one.propose_time_ns, reverse=decided)),
         reversals=paging.by_skip(ctx, reversals.reversals, reversals.waiting_total, "reversals"),
         reversals_total=reversals.waiting_total, batches=paging.by_offset(ctx, batches, "batches"),
+        adjustments=paging.by_offset(ctx, of_bank, "adjustments"), ADJUSTMENTS=match_pages.KINDS,
     )  # fmt: skip
 
 
@@ -73,6 +78,7 @@ def _proposal(ctx: RequestContext) -> Response:
     reasons = ctx.parts.audit_log.newest(subject=f"/proposals/{proposal.proposal_id}", action="proposed", count=1)
     return ctx.page(
         "approvals/proposal.html", proposal=proposal, title=title_of(ctx, proposal), state=STATES[proposal.state],
+        evidence=floats.evidence_for(ctx, proposal) if waits else None,
         waits=waits, check=check, facts=facts_of(ctx, proposal),
         lines=_difference(proposal.now, proposal.asked), effects=_effects(ctx, proposal) if waits else None,
         reason=reasons[0]["detail"] if reasons else "", is_own=proposal.maker == ctx.login.name,
@@ -110,6 +116,8 @@ def _decide(ctx: RequestContext) -> Response:
     kind, key = document_of(proposal)
     if approve and kind == "interest" and proposal.state == config_pb2.PROPOSAL_STATE_WAITS:
         interest_pages.require_checked(ctx, key, proposal.asked)
+    if approve and proposal.state == config_pb2.PROPOSAL_STATE_WAITS:
+        floats.require_unused(ctx, proposal)
     request = config_pb2.DecideProposalRequest(
         proposal_id=proposal.proposal_id, digest=ctx.text("digest"), approve=approve
     )
@@ -119,6 +127,8 @@ def _decide(ctx: RequestContext) -> Response:
     here = f"/proposals/{proposal.proposal_id}"
     if approve and decided.outcome != "ok":
         raise RefusedError(N_("The ledger rejected the request: {rule}."), rule=decided.outcome.replace("_", " "))
+    if approve and kind == "interest":
+        interest_pages.reserve_evidence(ctx, key, proposal.asked)
     ctx.record(
         "approved" if approve else "refused", here, "; ".join(filter(None, (title_of(ctx, proposal), ctx.reason)))
     )

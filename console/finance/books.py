@@ -1,24 +1,30 @@
-"""This module serves a day's trial balance from the ledger, and the revenue report from the search index."""
+"""This module serves the accounting reports: the trial balance, the journal, revenue and agents' commission."""
 
 from __future__ import annotations
 
-from datetime import timedelta
+from collections.abc import Sequence
+from datetime import date, timedelta
+from typing import NamedTuple
 
 from starlette.responses import Response
 
 from console import labels
 from console.care.search import currencies_in_use
 from console.errors import RefusedError
+from console.finance.balances import SHOWN_BY_NAME, account_name, balance_rows, day_number
 from console.finance.bank.matching import EPOCH
+from console.finance.bank.scope import Scope
 from console.index import queries
 from console.languages import N_
-from console.limits import INDEX_FRESH_S, REPORT_DAYS_MAX
+from console.limits import PAGE_ROWS, REPORT_DAYS_MAX, SHEET_ROWS_MAX
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from console.web.templates import time_text
 from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.reports import books
+from kibubu_admin.vocabulary import CODE_INTEREST, CODE_OPERATOR
+from kibubu_client.currencies import Currency
+from node.ledger.statuses import TransferCode
 
 pages = Pages()
 _ROLES = (FINANCE,)
@@ -33,32 +39,152 @@ _REVENUE_TITLES = (
     N_("Commission"),
 )
 _SUMS = ("amount_minor", "fee_minor", "duty_minor", "commission_minor")
+_ACCOUNT_TITLES = (N_("Day"), N_("Type"), N_("Transfers"), N_("Debits"), N_("Credits"))
+_JOURNAL_TITLES = (
+    N_("Journal entry"), N_("Day"), N_("Type"), N_("Account code"), N_("Account"), N_("Currency"), N_("Debits"),
+    N_("Credits"),
+)  # fmt: skip
+_COMMISSION_TITLES = (N_("Agent"), N_("Number"), N_("Payments"), N_("Commission"))
+_TYPES: dict[int, str] = {
+    TransferCode.ISSUE: N_("Float"), TransferCode.PRINCIPAL: N_("Payments"), TransferCode.FEE: N_("Fees"),
+    TransferCode.EXCISE_DUTY: N_("Excise duty"), TransferCode.COMMISSION: N_("Commission"),
+    TransferCode.AIRTIME: N_("Airtime"), TransferCode.VERDICT: N_("Released after fraud review"),
+    TransferCode.PAYEE_FEE: N_("Merchant fees"), TransferCode.REVERSAL: N_("Reversals"),
+    TransferCode.FEE_RETURNED: N_("Refunded fees"), TransferCode.EXCISE_RETURNED: N_("Refunded excise duty"),
+    TransferCode.VOUCHER: N_("Vouchers"), TransferCode.VOUCHER_END: N_("Voucher redeemed"),
+    TransferCode.REVERSAL_END: N_("Approved reversals"), TransferCode.PROVIDER_END: N_("Outgoing payments"),
+    TransferCode.CONVERTED: N_("Remittances"), TransferCode.PARTNER_DISCOUNT: N_("Partner discounts"),
+    TransferCode.STOP_END: N_("Delayed payments"), CODE_OPERATOR: N_("Transfer by the operator"),
+    CODE_INTEREST: N_("Interest"),
+}  # fmt: skip
+_READ_S_MAX = 20.0
+
+
+class _Posting(NamedTuple):
+    day: date
+    code: int
+    kind: int
+    account: int
+    name: str
+    transfers: int
+    debits_minor: int
+    credits_minor: int
+
+    def amounts(self, currency: Currency) -> tuple[Amount, Amount]:
+        return Amount(self.debits_minor, currency), Amount(self.credits_minor, currency)
+
+
+def _period(ctx: RequestContext, days: int) -> tuple[date, date]:
+    """Return the first and the last day in the query. By default, the period has `days` days and ends today."""
+    last = ctx.day("to", ctx.day("day", ctx.today))
+    first = ctx.day("from", min(last, ctx.today) - timedelta(days=days - 1))
+    if not 0 <= (last - first).days < REPORT_DAYS_MAX:
+        raise RefusedError(N_("Choose 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
+    return first, last
+
+
+def _sheet(
+    ctx: RequestContext, name: str, title: str, period: tuple[date, date], titles: Sequence[str],
+    rows: Sequence[Sequence[Cell]],
+) -> Sheet:  # fmt: skip
+    is_one_day = period[0] == period[1] and name == "trial-balance"  # that file's released name has one date
+    days, letters = [str(day) for day in period[is_one_day:]], ctx.currency.letters
+    heading = f"{title}, {letters}, {' – '.join(days)}"
+    return Sheet("-".join([name, letters, *days]), heading, [*map(ctx.say, titles)], rows)
 
 
 @pages.get("/books", _ROLES)
 def _trial_balance(ctx: RequestContext) -> Response:
-    currency, day = ctx.currency, min(ctx.day("day", ctx.today), ctx.today)
-    found = books.trial_balance(ctx.caller, day if day < ctx.today else None, {currency.number})
-    figures = [
-        (
-            one.balance_minor + one.span_debits_minor - one.span_credits_minor,
-            one.span_debits_minor,
-            one.span_credits_minor,
-            one.balance_minor,
-        )
-        for one in found
-    ]
+    first, last = (min(day, ctx.today) for day in _period(ctx, 1))
+    found = balance_rows(ctx, first, last)
+    figures = [(one.opening_minor, one.debits_minor, one.credits_minor, one.closing_minor) for one in found]
     totals = [sum(row[column] for row in figures) for column in range(4)]
-    names = [*(labels.account_kind(one.kind) for one in found), N_("Total")]
     rows: list[list[Cell]] = [
-        [ctx.say(name), *(Amount(minor, currency) for minor in row)]
-        for name, row in zip(names, [*figures, totals], strict=True)
+        [name, *(Amount(minor, ctx.currency) for minor in row)]
+        for name, row in zip([*(one.name for one in found), ctx.say(N_("Total"))], [*figures, totals], strict=True)
     ]
-    heading = f"{ctx.say(N_('Trial balance'))}, {currency.letters}, {day}"
-    sheet = Sheet(f"trial-balance-{currency.letters}-{day}", heading, [*map(ctx.say, _TRIAL_TITLES)], rows)
+    sheet = _sheet(ctx, "trial-balance", ctx.say(N_("Trial balance")), (first, last), _TRIAL_TITLES, rows)
     return _downloaded(ctx, sheet) or ctx.page(
-        "finance/books.html", sheet=sheet, day=day, currencies=currencies_in_use(ctx),
+        "finance/books.html", sheet=sheet, accounts=found, first=first, last=last, currencies=currencies_in_use(ctx),
         is_balanced=totals[3] == 0 and totals[1] == totals[2],
+    )  # fmt: skip
+
+
+def _postings(ctx: RequestContext, first: date, last: date) -> list[_Posting]:
+    """Return the period's totals by day, type of transfer and row of the trial balance."""
+    with ctx.parts.index.reading(_READ_S_MAX) as db:
+        by = ("day", "code", "kind", "account")
+        found = queries.postings(db, ctx.currency.number, day_number(first), day_number(last), by=by)
+        accounts = queries.accounts_numbered(db, list({row["account"] for row in found}))
+    return [
+        _Posting(
+            EPOCH + timedelta(days=row["day"]), row["code"], row["kind"],
+            row["account"] if row["kind"] in SHOWN_BY_NAME else 0,
+            account_name(ctx, row["kind"], accounts.get(row["account"])), row["transfers"], row["debits_minor"],
+            row["credits_minor"],
+        )
+        for row in found
+    ]  # fmt: skip
+
+
+def _type_name(ctx: RequestContext, code: int) -> str:
+    return ctx.say(_TYPES[code]) if code in _TYPES else ctx.say(N_("Transfer with code {code}"), code=code)
+
+
+@pages.get("/books/account", _ROLES)
+def _account(ctx: RequestContext) -> Response:
+    """Serve one row of the trial balance by day and type of transfer."""
+    (first, last), row, currency = _period(ctx, 1), (ctx.number("kind"), ctx.number("account")), ctx.currency
+    _require_index(ctx, last)
+    own = [one for one in _postings(ctx, first, last) if (one.kind, one.account) == row]
+    name = own[0].name if own else account_name(ctx, row[0], None)
+    rows: list[list[Cell]] = [
+        [str(one.day), _type_name(ctx, one.code), one.transfers, *one.amounts(currency)] for one in own
+    ]
+    totals = [Amount(sum(one.amounts(currency)[side].minor for one in own), currency) for side in (0, 1)]
+    rows.append([ctx.say(N_("Total")), "", "", *totals])
+    sheet = _sheet(ctx, "account", name, (first, last), _ACCOUNT_TITLES, rows)
+    query = {"from": first, "to": last, "currency": currency.letters, "kind": row[0], "account": row[1]}
+    return _downloaded(ctx, sheet) or ctx.page(
+        "finance/account.html", name=name, query=query, titles=sheet.titles, rows=paging.by_offset(ctx, rows[:-1]),
+        totals=totals,
+    )  # fmt: skip
+
+
+@pages.get("/books/journal", _ROLES)
+def _journal(ctx: RequestContext) -> Response:
+    """Export a summary journal for the general ledger, with one balanced entry for each day and type of transfer."""
+    (first, last), currency = _period(ctx, 1), ctx.currency
+    _require_index(ctx, last, is_download=True)
+    rows: list[list[Cell]] = [
+        [
+            f"{currency.letters}-{one.day:%Y%m%d}-{one.code}", str(one.day), _type_name(ctx, one.code),
+            f"{one.kind}-{one.account}", one.name, currency.letters, *one.amounts(currency),
+        ]
+        for one in _postings(ctx, first, last)
+    ]  # fmt: skip
+    sheet = _sheet(ctx, "journal", ctx.say(N_("Journal")), (first, last), _JOURNAL_TITLES, rows)
+    ctx.record("downloaded", ctx.request.url.path, sheet.heading)
+    return download(sheet, ctx.text("as"))
+
+
+@pages.get("/commission", _ROLES)
+def _commission(ctx: RequestContext) -> Response:
+    """Serve each agent's commission, less what reversals took back."""
+    (first, last), currency = _period(ctx, ctx.today.day), ctx.currency
+    _require_index(ctx, last)
+    period = currency.number, day_number(first), day_number(last)
+    after, count = (0, SHEET_ROWS_MAX + 1) if ctx.text("as") else (paging.position(ctx), PAGE_ROWS + 1)
+    with ctx.parts.index.reading(_READ_S_MAX) as db:
+        agents = queries.commissions(db, *period, after=after, count=count)
+        total_minor = sum(row["commission_minor"] for row in queries.revenue(db, *period))
+    rows: list[list[Cell]] = [
+        [one["name"], one["handle"], one["payments"], Amount(one["commission_minor"], currency)] for one in agents
+    ]
+    sheet = _sheet(ctx, "commission", ctx.say(N_("Commission by agent")), (first, last), _COMMISSION_TITLES, rows)
+    return _downloaded(ctx, sheet) or ctx.page(
+        "finance/commission.html", agents=paging.by_key(agents, lambda one: one["account"]), first=first, last=last,
+        total_minor=total_minor, currencies=currencies_in_use(ctx),
     )  # fmt: skip
 
 
@@ -68,13 +194,10 @@ def _revenue(ctx: RequestContext) -> Response:
 
     A fee counts on the day on which it is posted, and a refunded fee counts against its reversal.
     """
-    currency, last = ctx.currency, ctx.day("to", ctx.today)
-    first = ctx.day("from", last - timedelta(days=6))
-    if not 0 <= (last - first).days < REPORT_DAYS_MAX:
-        raise RefusedError(N_("Choose 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
-    as_of_ns = ctx.parts.index.as_of_ns
+    (first, last), currency = _period(ctx, 7), ctx.currency
+    _require_index(ctx, last)
     with ctx.parts.index.reading() as db:
-        found = queries.revenue(db, currency.number, (first - EPOCH).days, (last - EPOCH).days)
+        found = queries.revenue(db, currency.number, day_number(first), day_number(last))
     rows: list[list[Cell]] = [
         [
             str(EPOCH + timedelta(days=row["day"])), ctx.say(labels.kind(row["kind"])), row["payments"],
@@ -84,17 +207,16 @@ def _revenue(ctx: RequestContext) -> Response:
     ]  # fmt: skip
     totals = {name: sum(row[name] for row in found) for name in ("payments", *_SUMS)}
     rows.append([ctx.say(N_("Total")), "", totals["payments"], *(Amount(totals[name], currency) for name in _SUMS)])
-    heading = f"{ctx.say(N_('Revenue'))}, {currency.letters}, {first} – {last}"
-    is_behind = as_of_ns < min(currency.clock.end_ns(last), ctx.parts.time_ns() - INDEX_FRESH_S * 1e9)
-    if is_behind and ctx.text("as"):  # a download cannot show that it is incomplete
-        raise RefusedError(
-            N_("The search index has only reached {time}. Try again when it covers this period."),
-            time=time_text(as_of_ns, currency.letters),
-        )
-    sheet = Sheet(f"revenue-{currency.letters}-{first}-{last}", heading, [*map(ctx.say, _REVENUE_TITLES)], rows)
+    sheet = _sheet(ctx, "revenue", ctx.say(N_("Revenue")), (first, last), _REVENUE_TITLES, rows)
     return _downloaded(ctx, sheet) or ctx.page(
         "finance/revenue.html", sheet=sheet, first=first, last=last, totals=totals, currencies=currencies_in_use(ctx)
     )
+
+
+def _require_index(ctx: RequestContext, last: date, *, is_download: bool = False) -> None:
+    """Refuse a download while the search index lags, because a file cannot show that it is incomplete."""
+    if is_download or ctx.text("as"):
+        Scope.of(ctx).require_index(last)
 
 
 def _downloaded(ctx: RequestContext, sheet: Sheet) -> Response | None:

@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
+from kibubu.config.v1 import config_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
+from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, TAKEN, BankEvidence, Evidence, Shown
+from console.finance.bank.matches import Matches
+from console.finance.bank.scope import Scope
 from console.index import queries
 from console.languages import N_
+from console.limits import PAGE_ROWS
+from console.web import paging
 from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.money import money
+from kibubu_admin.proposals import all_proposals
+from kibubu_client.bank_references import normalise
+from kibubu_client.currencies import BY_NUMBER
 
 pages = Pages()
 OUTLETS = {"agent": N_("Agent"), "till": N_("Till"), "paybill": N_("Paybill")}
@@ -25,7 +33,20 @@ _OWN = {
     "liquidity": N_("Liquidity"),
     "commissions": N_("Commission"),
 }
-_REFERENCE_BYTES_MAX = 32
+_REFERENCE_BYTES_MAX = 140
+_LINES_SHOWN = 10
+_CONFLICTS = {
+    "bank_reference_already_used": N_("The bank reference {reference} has already been used. Nothing was changed."),
+    "bank_reference_is_pending": N_(
+        "Another request with the bank reference {reference} is pending. Nothing was changed."
+    ),
+}
+FLOAT_VERDICTS = {
+    FOUND: (N_("The bank statement has an unmatched line with this reference and amount."), "good"),
+    DIFFERS: (N_("Warning: the bank statement has this reference, but with another amount."), "bad"),
+    TAKEN: (N_("Warning: the bank line with this reference has already been used."), "bad"),
+    MISSING: (N_("Warning: no imported bank statement has this reference. Check with the bank first."), "bad"),
+}
 
 
 def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
@@ -49,41 +70,112 @@ def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
 
 @pages.get("/float", (FINANCE,))
 def _form(ctx: RequestContext) -> Response:
+    scope = Scope.of(ctx)
+    matches = Matches(scope)
+    matches.match_requested_float()
+    line = BankEvidence(scope).unmatched_line(_line_number(ctx)) if ctx.text("line") else None
+    skipped = paging.position(ctx, "bank_after")
+    lines = matches.open_lines(skip=skipped, count=_LINES_SHOWN + 1)
+    issued = paging.position(ctx)
     with ctx.parts.index.reading() as db:
-        lately = queries.issues_lately(db, ctx.currency.number)
+        lately = queries.issues_lately(db, ctx.currency.number, skip=issued, count=PAGE_ROWS + 1)
     return ctx.page(
-        "finance/float.html", kinds=OUTLETS | _OWN, currencies=currencies_in_use(ctx), lately=lately,
-        alone_minor=allowances_minor(ctx, ctx.currency)["float"], REFERENCE_BYTES_MAX=_REFERENCE_BYTES_MAX,
+        "finance/float.html", kinds=OUTLETS | _OWN, currencies=currencies_in_use(ctx), line=line,
+        lines=paging.by_key(lines, lambda _: skipped + _LINES_SHOWN, "bank_after", _LINES_SHOWN),
+        lately=paging.by_key(lately, lambda _: issued + PAGE_ROWS),
+        alone_minor=allowances_minor(ctx, ctx.currency)["float"],
     )  # fmt: skip
+
+
+def _line_number(ctx: RequestContext) -> int:
+    return ctx.number("line", high=(1 << 63) - 1)
+
+
+def _terms(ctx: RequestContext, bank: BankEvidence) -> tuple[int, str, Evidence]:
+    """Return the form's signed amount, its bank reference and the bank's evidence. A bank line fixes all three."""
+    if ctx.text("line"):
+        line = bank.line(_line_number(ctx))
+        return line.amount_minor, bank.reference_of(line), Evidence(FOUND, [line])
+    amount_minor = ctx.amount_minor("amount", ctx.currency) * (-1 if ctx.text("direction") == "out" else 1)
+    reference = ctx.needed("reference", _REFERENCE_BYTES_MAX)
+    if not normalise(reference):
+        raise RefusedError(N_("A bank reference must contain a letter or a digit."), field="reference")
+    return amount_minor, reference, bank.of_float(amount_minor, reference)
 
 
 @pages.post("/float", (FINANCE,), back=_form)
 def _move(ctx: RequestContext) -> Response:
-    currency, kind, is_out = ctx.currency, ctx.text("kind"), ctx.text("direction") == "out"
-    account, amount_minor = outlet_in_form(ctx, kind), ctx.amount_minor("amount", currency)
-    reference, here = ctx.needed("reference", _REFERENCE_BYTES_MAX), f"/float?currency={currency.letters}"
-    who, amount = (
-        f"{account.name} {ctx.text('number') if kind in OUTLETS else ''}".strip(),
-        money(currency.letters, amount_minor),
-    )
-    with ctx.parts.index.reading() as db:
-        is_repeat = queries.has_issue(db, currency.number, -amount_minor if is_out else amount_minor, reference)
+    scope, kind = Scope.of(ctx), ctx.text("kind")
+    bank, account = BankEvidence(scope), outlet_in_form(ctx, kind)
+    amount_minor, reference, evidence = _terms(ctx, bank)
+    # If the line was used under this very reference, the ledger either repeats its answer or refuses.
+    is_repeat = any(one.used_for == normalise(reference) for one in evidence.lines)
+    if evidence.verdict == TAKEN and not is_repeat:
+        raise RefusedError(N_("This bank line has already been used. Nothing was changed."), field="reference")
+    who = f"{account.name} {ctx.text('number') if kind in OUTLETS else ''}".strip()
+    here, is_out, amount = f"/float?currency={scope.letters}", amount_minor < 0, scope.money(abs(amount_minor))
+    facts = [
+        (N_("Amount"), amount),
+        (N_("Debited from") if is_out else N_("Pay to"), who),
+        (N_("Reference"), reference),
+    ]
+    if evidence.verdict in (FOUND, TAKEN):
+        facts.append((N_("Bank line"), f"{evidence.lines[0].day} {evidence.lines[0].text}"))
     ctx.confirm(
-        N_("Redeem this e-money?") if is_out else N_("Issue this e-money?"),
-        [(N_("Amount"), amount), (N_("Debited from") if is_out else N_("Pay to"), who), (N_("Reference"), reference)],
-        here,
-        remark=N_("Warning: the same amount has already been moved with this reference.") if is_repeat
-        else N_("If this exceeds your daily allowance, it needs approval by another user."),
+        N_("Redeem this e-money?") if is_out else N_("Issue this e-money?"), facts, here,
+        remark=_remark(bank, evidence),
     )  # fmt: skip
+    if evidence.verdict == FOUND and not (is_repeat and evidence.lines[0].settlement):
+        scope.require_index(scope.today)  # It must show any float for this line under another reference.
+        bank.reserve(evidence.lines[0].number, reference, _recent_float(ctx))
     request = staff_pb2.MoveFloatRequest(
-        transfer_id=ctx.request_id, account_number=account.account_number,
-        amount_minor=-amount_minor if is_out else amount_minor, reference=reference,
+        transfer_id=ctx.request_id, account_number=account.account_number, amount_minor=amount_minor,
+        reference=reference,
     )  # fmt: skip
     answer = ctx.ask(request)
+    if answer.status_name in _CONFLICTS:
+        raise RefusedError(_CONFLICTS[answer.status_name], field="reference", reference=reference)
+    detail = f"{amount} {'redeemed from' if is_out else 'issued to'} {who}, bank reference {reference}"
     if answer.status_name == "waits_for_another_person":
-        ctx.record("proposed", f"/proposals/{answer.proposal_id}", reference)
+        ctx.record("proposed", f"/proposals/{answer.proposal_id}", f"{detail}: {ctx.reason}".removesuffix(": "))
         return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
     if answer.status_name != "ok":
         raise refused_by_ledger(answer.status_name)
-    ctx.record("paid", f"/accounts/{account.account_number}", f"{amount} {reference}")
+    ctx.record("paid", f"/accounts/{account.account_number}", detail)
     return ctx.done(here, N_("The change has been applied."))
+
+
+def _remark(bank: BankEvidence, evidence: Evidence) -> str:
+    if evidence.verdict != FOUND:
+        return FLOAT_VERDICTS[evidence.verdict][0]
+    if bank.similar_entries(evidence.lines):
+        return N_("Warning: an unmatched ledger entry has the same amount. It may already be the float for this line.")
+    return N_("If this exceeds your daily allowance, it needs approval by another user.")
+
+
+def _recent_float(ctx: RequestContext) -> list[tuple[int, str]]:
+    """Return the amount and the reference of the float that is pending, or that may not be in the search index yet."""
+    proposals = all_proposals(ctx.caller, decided=True)
+    movements = (
+        one.float_movement for one in proposals if one.state == config_pb2.PROPOSAL_STATE_WAITS or one.outcome == "ok"
+    )
+    return [(one.amount_minor, one.bank_reference) for one in movements if one.ledger == ctx.currency.number]
+
+
+def evidence_for(ctx: RequestContext, proposal: config_pb2.Proposal) -> Shown | None:
+    """Return what the bank's statements say about a proposal, or None if it does not move float."""
+    movement = proposal.float_movement
+    if movement.ledger not in BY_NUMBER:
+        return None
+    scope = Scope.of(ctx, BY_NUMBER[movement.ledger])
+    bank = BankEvidence(scope)
+    evidence = bank.of_float(movement.amount_minor, movement.bank_reference)
+    similar = bank.similar_entries(evidence.lines) if evidence.verdict == FOUND else []
+    return Shown(scope.letters, evidence, FLOAT_VERDICTS[evidence.verdict], similar)
+
+
+def require_unused(ctx: RequestContext, proposal: config_pb2.Proposal) -> None:
+    """Raise RefusedError if the proposal's bank line has become float under another reference."""
+    shown = evidence_for(ctx, proposal)
+    if shown is not None and shown.evidence.verdict == TAKEN:
+        raise RefusedError(N_("This bank line has already been used. Nothing was changed."))

@@ -17,6 +17,8 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found
+from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, BankEvidence, Shown
+from console.finance.bank.scope import Scope
 from console.finance.interest import Shares, Terms, shares_of
 from console.finance.prices import propose_document
 from console.index import queries
@@ -24,6 +26,7 @@ from console.index.search_index import SearchIndex
 from console.jobs import Job
 from console.languages import N_
 from console.limits import REPORT_DAYS_MAX, ROWS_SHOWN_MAX
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.templates import time_text
@@ -35,6 +38,11 @@ pages = Pages()
 KIND, _ROLES = "interest", (FINANCE,)
 HOLDERS_PERCENT = 90  # the default share, as Ghana's law requires
 _CALCULATE_S_MAX, _KEPT_S = 3_600.0, 3_600.0
+_VERDICTS = {
+    FOUND: (N_("The bank statements show this amount of interest."), "good"),
+    DIFFERS: (N_("Warning: the interest on the bank statements differs from this amount."), "bad"),
+    MISSING: (N_("Warning: no imported bank statement shows this interest. Check with the bank first."), "bad"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +53,7 @@ class Check:
     job: Job
     claimed: str
     largest: list[tuple[int, str, int]]
+    evidence: Shown
 
     @property
     def fits(self) -> bool:
@@ -68,7 +77,7 @@ def _check(ctx: RequestContext, terms: Terms, claimed: str = "") -> Check:
     with index.reading() as db:
         accounts = queries.accounts_numbered(db, [number for number, _ in largest])
     named = [(number, f"{accounts[number]['name']} {accounts[number]['handle']}", minor) for number, minor in largest]
-    return Check(terms, job, claimed, named)
+    return Check(terms, job, claimed, named, evidence_for(ctx, terms))
 
 
 def _terms_in(key: str, body: str) -> Terms:
@@ -85,6 +94,19 @@ def _terms_in(key: str, body: str) -> Terms:
 
 def check_of(ctx: RequestContext, key: str, body: str) -> Check:
     return _check(ctx, _terms_in(key, body), body)
+
+
+def evidence_for(ctx: RequestContext, terms: Terms) -> Shown:
+    """Return what the bank's statements say about the interest that the period shares out."""
+    bank = BankEvidence(Scope.of(ctx, terms.currency))
+    evidence = bank.of_interest(terms.key, terms.first_day, terms.last_day, terms.earned_minor)
+    return Shown(terms.currency.letters, evidence, _VERDICTS[evidence.verdict])
+
+
+def reserve_evidence(ctx: RequestContext, key: str, body: str) -> None:
+    """Mark the bank lines of an approved period as used. A repeat changes nothing."""
+    terms = _terms_in(key, body)
+    BankEvidence(Scope.of(ctx, terms.currency)).reserve_interest(key, evidence_for(ctx, terms).evidence)
 
 
 def require_checked(ctx: RequestContext, key: str, body: str) -> None:
@@ -104,12 +126,25 @@ def _agreed(ctx: RequestContext, key: str) -> config_pb2.Document:
 
 @pages.get("/interest", _ROLES)
 def _periods(ctx: RequestContext) -> Response:
-    listed = ctx.ask(config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000))
-    own = [one for one in listed.documents if one.key.startswith(ctx.currency.letters)][::-1][:ROWS_SHOWN_MAX]
-    periods = [(_terms_in(one.key, _agreed(ctx, one.key).body.decode()), one.author) for one in own]
+    periods = _approved_periods(ctx)
+    paying: list[Terms] = []  # As in the ledger, the first approved of two overlapping periods is the one that pays.
+    for terms, _ in sorted(periods, key=lambda one: (one[1].position, one[1].key)):
+        if not any(one.first_day <= terms.last_day and terms.first_day <= one.last_day for one in paying):
+            paying.append(terms)
     return ctx.page(
-        "finance/interest.html", periods=periods, currencies=currencies_in_use(ctx), PERCENT=HOLDERS_PERCENT
-    )
+        "finance/interest.html", periods=paging.by_offset(ctx, reversed(periods)), paying=paying,
+        currencies=currencies_in_use(ctx), PERCENT=HOLDERS_PERCENT,
+    )  # fmt: skip
+
+
+def _approved_periods(ctx: RequestContext) -> list[tuple[Terms, config_pb2.Document]]:
+    request, keys = config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000), list[str]()
+    while True:
+        listed = ctx.ask(request)
+        keys += [one.key for one in listed.documents if one.key.startswith(ctx.currency.letters)]
+        if not listed.next_page_token:
+            return [(_terms_in(one.key, one.body.decode()), one) for one in (_agreed(ctx, key) for key in keys)]
+        request.page_token = listed.next_page_token
 
 
 def _typed_terms(ctx: RequestContext) -> Terms:
@@ -150,14 +185,15 @@ def _key_in_path(ctx: RequestContext) -> str:
 def _period(ctx: RequestContext) -> Response:
     agreed = _agreed(ctx, _key_in_path(ctx))
     paying = ctx.parts.jobs.find(f"interest {agreed.key}")
-    refused = list(paying.result.refused)[:ROWS_SHOWN_MAX] if paying is not None and paying.result else []
+    refused = paging.by_offset(ctx, sorted(paying.result.refused) if paying is not None and paying.result else [])
     with ctx.parts.index.reading() as db:
-        names = queries.accounts_numbered(db, refused)
+        names = queries.accounts_numbered(db, refused.rows)
         paid_minor = queries.issued_minor(db, currency_of(ctx.in_path("currency")).number, _narrative(agreed))
     check = check_of(ctx, agreed.key, agreed.body.decode())
     return ctx.page(
-        "finance/shares.html", check=check, agreed=agreed, paying=paying, names=names, paid_minor=paid_minor
-    )
+        "finance/shares.html", check=check, agreed=agreed, paying=paying, names=names, paid_minor=paid_minor,
+        refused=refused,
+    )  # fmt: skip
 
 
 def _narrative(agreed: config_pb2.Document) -> str:
@@ -169,6 +205,7 @@ def _pay(ctx: RequestContext) -> Response:
     agreed = _agreed(ctx, _key_in_path(ctx))
     require_checked(ctx, agreed.key, agreed.body.decode())
     shares = check_of(ctx, agreed.key, agreed.body.decode()).job.result
+    reserve_evidence(ctx, agreed.key, agreed.body.decode())
     ctx.record("paid", f"/interest/{agreed.key}")
     ctx.start_job(f"interest {agreed.key}", partial(_pay_pages, shares))
     return ctx.done(f"/interest/{agreed.key}")

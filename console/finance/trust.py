@@ -2,30 +2,57 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import sqlalchemy as sa
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
-from console.errors import RefusedError
+from console.database.tables.bank import bank_files
+from console.errors import RefusedError, not_found
+from console.finance.balances import balance_rows, obligation_of
+from console.finance.bank import matching
+from console.finance.bank.accounts import BankAccounts
+from console.finance.bank.adjustments import Adjustments
 from console.finance.bank.camt import is_xml, read_camt
-from console.finance.bank.matching import Reconciliation
+from console.finance.bank.coverage import latest_position
+from console.finance.bank.matches import EVERYTHING, Matches
+from console.finance.bank.matching import Item
+from console.finance.bank.merging import BankAccount
+from console.finance.bank.scope import Scope
 from console.finance.bank.statement import Statement, account_form
 from console.finance.bank.table import read_bank_table
+from console.finance.match_pages import APPROVERS, filter_in_query, number_in_path
 from console.languages import N_
-from console.limits import ROWS_SHOWN_MAX
+from console.limits import PAGE_ROWS, SHEET_ROWS_MAX
+from console.web import paging
 from console.web.context import RequestContext
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell, Sheet, attachment, download
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.reports import books
-from kibubu_admin.vocabulary import AccountKind
 
 pages = Pages()
 _ROLES = (FINANCE,)
 
 
-def _reconciliation(ctx: RequestContext) -> Reconciliation:
-    return Reconciliation(ctx.parts.records, ctx.parts.index, ctx.currency.letters, ctx.parts.time_ns)
+class Imported(NamedTuple):
+    new: int  # bank lines
+    matched: int
+
+
+def import_statements(ctx: RequestContext, statements: Sequence[Statement], file_name: str, content: bytes) -> Imported:
+    """Store a file and its statements in one transaction, and then match what is certain. Raises TableError.
+
+    A repeat adds no lines, and finishes the matching if the console stopped before it.
+    """
+    scope = Scope.of(ctx)
+    return Imported(BankAccounts(scope).import_file(statements, file_name, content), Matches(scope).auto_match())
+
+
+def bank_accounts(ctx: RequestContext) -> list[BankAccount]:
+    return BankAccounts(Scope.of(ctx)).listed()
 
 
 def _here(ctx: RequestContext) -> str:
@@ -34,50 +61,52 @@ def _here(ctx: RequestContext) -> str:
 
 @pages.get("/trust", _ROLES)
 def _trust(ctx: RequestContext) -> Response:
-    """Serve the reconciliation as of the last day that the statements of every bank account cover."""
-    currency, reconciliation = ctx.currency, _reconciliation(ctx)
-    accounts, lines, issues = reconciliation.accounts(), reconciliation.open_lines(), reconciliation.open_issues()
-    if ending := ctx.text("as"):
-        sides = ((N_("Bank"), lines), (N_("Ledger"), issues))
-        rows: list[list[Cell]] = [
-            [ctx.say(side), str(one.day), one.reference, one.text, Amount(one.amount_minor, currency)]
-            for side, items in sides for one in items
-        ]  # fmt: skip
-        titles = [ctx.say(one) for one in (N_("Side"), N_("Day"), N_("Reference"), N_("Details"), N_("Amount"))]
-        ctx.record("downloaded", "/trust", currency.letters)
-        return download(
-            Sheet(
-                f"unmatched-{currency.letters}",
-                f"{ctx.say(N_('Reconciliation: unmatched items'))}, {currency.letters}",
-                titles,
-                rows,
-            ),
-            ending,
-        )
-    day = min((one.last_day for one in accounts), default=ctx.today)
-    rows_of_day = books.trial_balance(ctx.caller, day if day < ctx.today else None, {currency.number})
-    issued_minor = -sum(one.balance_minor for one in rows_of_day if one.kind == AccountKind.ISSUANCE)
-    settlements, explained_minor = reconciliation.settlements(ROWS_SHOWN_MAX)
+    scope = Scope.of(ctx)
+    # After a refused form, the fields are that form's and not the filter's.
+    matches, wanted = Matches(scope), filter_in_query(ctx) if ctx.request.method == "GET" else EVERYTHING
+    matches.match_requested_float()
+    all_entries = matches.open_entries()
+    entries = [one for one in all_entries if wanted.admits(one)]
+    if ctx.text("as"):
+        return _download(ctx, matches.open_lines(wanted, count=SHEET_ROWS_MAX + 1), entries)
+    skipped = paging.position(ctx, "bank_after")
+    lines = paging.by_key(
+        matches.open_lines(wanted, skip=skipped, count=PAGE_ROWS + 1), lambda _: skipped + PAGE_ROWS, "bank_after"
+    )
+    position = latest_position(scope)
+    written_off_minor, to_review = matches.totals()
     return ctx.page(
-        "finance/trust.html", currencies=currencies_in_use(ctx), accounts=accounts, day=day, lines=lines,
-        issues=issues,
-        bank_minor=sum(reconciliation.balance_minor(one, day) for one in accounts), issued_minor=issued_minor,
-        settlements=settlements, explained_minor=explained_minor,
+        "finance/trust.html", currencies=currencies_in_use(ctx), accounts=bank_accounts(ctx), position=position,
+        owed=obligation_of(balance_rows(ctx, position.day, position.day)), lines=lines,
+        lines_count=matches.open_lines_total(wanted)[0], entries=paging.by_offset(ctx, entries, "ledger_after"),
+        entries_count=len(entries), suggestions=matching.suggestions(lines.rows, all_entries),
+        is_filtered=wanted != EVERYTHING, written_off_minor=written_off_minor, to_review=to_review,
     )  # fmt: skip
+
+
+def _download(ctx: RequestContext, lines: Sequence[Item], entries: Sequence[Item]) -> Response:
+    currency = ctx.currency
+    Scope.of(ctx).require_index(ctx.today)
+    rows: list[list[Cell]] = [
+        [ctx.say(side), str(one.day), one.reference, one.text, Amount(one.amount_minor, currency)]
+        for side, items in ((N_("Bank"), lines), (N_("Ledger"), entries))
+        for one in items
+    ]
+    titles = [ctx.say(one) for one in (N_("Side"), N_("Day"), N_("Reference"), N_("Details"), N_("Amount"))]
+    heading = f"{ctx.say(N_('Reconciliation: unmatched items'))}, {currency.letters}"
+    ctx.record("downloaded", "/trust", currency.letters)
+    return download(Sheet(f"unmatched-{currency.letters}", heading, titles, rows), ctx.text("as"))
 
 
 @pages.post("/trust/statement", _ROLES, back=_trust, takes_file=True)
 def _take_in(ctx: RequestContext) -> Response:
     """Import a statement file. A file with several currencies must be imported once for each."""
-    reconciliation, statements = _reconciliation(ctx), _statements(ctx)
+    statements = _statements(ctx)
     own = [one for one in statements if one.currency == ctx.currency.letters]
     if not own:
         raise RefusedError(N_("This statement is in {currency}."), field="file", currency=statements[0].currency)
-    new = reconciliation.take_in(own, ctx.login.name)
-    ctx.record("uploaded", "/trust", ctx.file().name[:200])
-    return ctx.done(
-        _here(ctx), N_("New lines: {new}. Auto-matched: {matched}."), new=new, matched=reconciliation.match()
-    )
+    new, matched = import_statements(ctx, own, ctx.file().name, ctx.file().content)
+    return ctx.done(_here(ctx), N_("New lines: {new}. Auto-matched: {matched}."), new=new, matched=matched)
 
 
 def _statements(ctx: RequestContext) -> list[Statement]:
@@ -94,31 +123,66 @@ def _statements(ctx: RequestContext) -> list[Statement]:
 
 @pages.post("/trust/match", _ROLES, back=_trust)
 def _match(ctx: RequestContext) -> Response:
-    return ctx.done(_here(ctx), N_("Auto-matched: {matched}."), matched=_reconciliation(ctx).match())
+    return ctx.done(_here(ctx), N_("Auto-matched: {matched}."), matched=Matches(Scope.of(ctx)).auto_match())
+
+
+def _made_or_requested(ctx: RequestContext, adjustment: int, said: str) -> Response:
+    if adjustment:
+        return ctx.done(f"/trust/adjustments/{adjustment}", N_("The request is pending approval."))
+    return ctx.done(_here(ctx), said)
 
 
 @pages.post("/trust/settle", _ROLES, back=_trust)
 def _settle(ctx: RequestContext) -> Response:
-    lines, issues = (
+    lines, entries = (
         {name.removeprefix(side) for name in ctx.form if name.startswith(side)} for side in ("line:", "issue:")
     )
-    _reconciliation(ctx).settle(lines, issues, ctx.login.name, ctx.short("note"))
-    ctx.record("settled", "/trust", ctx.text("note"))
-    return ctx.done(_here(ctx), N_("The items were matched."))
+    adjustment = Adjustments(Scope.of(ctx)).match(ctx.request_id, lines, entries, ctx.short("note"))
+    return _made_or_requested(ctx, adjustment, N_("The items were matched."))
 
 
 @pages.post("/trust/remove", _ROLES, back=_trust)
 def _remove(ctx: RequestContext) -> Response:
-    name = ctx.needed("name")
-    remark = N_("Ledger entries that were matched with its lines become unmatched again.")
-    ctx.confirm(N_("Remove all statements of this account?"), [(N_("Account"), name)], _here(ctx), remark=remark)
-    _reconciliation(ctx).remove(name)
-    ctx.record("withdrew", "/trust", name)
+    scope, name = Scope.of(ctx), ctx.needed("name")
+    ctx.confirm(
+        N_("Remove all statements of this account?"), [(N_("Account"), name)], _here(ctx), asks_reason=True,
+        remark=N_("Another person must approve this. The account's matches are then undone, and its files are kept."),
+    )  # fmt: skip
+    return _made_or_requested(ctx, Adjustments(scope).remove(ctx.request_id, name, ctx.reason), "")
+
+
+@pages.get("/trust/close", _ROLES)
+def _closing_form(ctx: RequestContext) -> Response:
+    return ctx.page("finance/close.html", account=BankAccounts(Scope.of(ctx)).named(ctx.text("name")))
+
+
+@pages.post("/trust/close", _ROLES, back=_closing_form)
+def _close(ctx: RequestContext) -> Response:
+    adjustment = Adjustments(Scope.of(ctx)).close(ctx.request_id, ctx.text("name"), ctx.day("day"), ctx.short("note"))
+    return _made_or_requested(ctx, adjustment, N_("The change has been applied."))
+
+
+@pages.post("/trust/open", _ROLES, back=_trust)
+def _open_again(ctx: RequestContext) -> Response:
+    BankAccounts(Scope.of(ctx)).set_closed(ctx.text("name"), None)
     return ctx.done(_here(ctx), N_("The change has been applied."))
 
 
-@pages.post("/trust/reopen", _ROLES, back=_trust)
-def _reopen(ctx: RequestContext) -> Response:
-    _reconciliation(ctx).reopen(number := ctx.number("settlement"))
-    ctx.record("reopened", "/trust", str(number))
-    return ctx.done(_here(ctx), N_("The items are unmatched again."))
+@pages.get("/trust/files", _ROLES)
+def _files(ctx: RequestContext) -> Response:
+    accounts = BankAccounts(Scope.of(ctx))
+    return ctx.page(
+        "finance/files.html", removed=accounts.listed(removed=True), currencies=currencies_in_use(ctx),
+        page=paging.by_key(accounts.files(paging.position(ctx), PAGE_ROWS + 1), lambda one: one.number),
+    )  # fmt: skip
+
+
+@pages.get("/trust/files/{number}", APPROVERS)
+def _file(ctx: RequestContext) -> Response:
+    """Serve a statement file exactly as it was uploaded. Approvers of float need it as evidence."""
+    with ctx.parts.records.reading() as db:
+        file = db.execute(sa.select(bank_files).filter_by(number=number_in_path(ctx))).one_or_none()
+    if file is None:
+        raise not_found()
+    ctx.record("downloaded", "/trust/files", file.name)
+    return attachment(file.content, "application/octet-stream", file.name)

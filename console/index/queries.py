@@ -262,19 +262,13 @@ def takings(db: sa.Connection, account: int, day: int) -> tuple[int, int, int]:
 # --- issues of e-money ------------------------------------------------------------------------------------------------
 
 
-def issues_lately(db: sa.Connection, ledger: int) -> list[dict[str, Any]]:
+def issues_lately(db: sa.Connection, ledger: int, *, skip: int = 0, count: int = PAGE_ROWS + 1) -> list[dict[str, Any]]:
     named = sa.select(issues, accounts.c.name, accounts.c.handle).outerjoin(
         accounts, accounts.c.number == issues.c.account
     )
     newest = named.where(issues.c.ledger == ledger).order_by(issues.c.day.desc(), issues.c.place.desc())
-    return [
-        {**row, "date": str(_EPOCH + timedelta(days=row["day"]))} for row in _rows(db, newest.limit(ROWS_SHOWN_MAX))
-    ]
-
-
-def has_issue(db: sa.Connection, ledger: int, amount_minor: int, text: str) -> bool:
-    wanted = _is_same_text(issues.c.text, text), issues.c.amount_minor == amount_minor, issues.c.ledger + 0 == ledger
-    return db.scalar(sa.select(issues.c.id).where(*wanted).limit(1)) is not None
+    rows = _rows(db, newest.offset(skip).limit(count))
+    return [{**row, "date": str(_EPOCH + timedelta(days=row["day"]))} for row in rows]
 
 
 def issued_minor(db: sa.Connection, ledger: int, text: str) -> int:

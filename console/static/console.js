@@ -43,6 +43,14 @@ if (document.body.dataset.method === "GET") { // the response to a form cannot b
   document.querySelector("label.live")?.removeAttribute("hidden");
 }
 for (const button of document.querySelectorAll("[data-passkey]")) button.onclick = () => usePasskey(button);
+for (const button of document.querySelectorAll("[data-select]")) {
+  const boxes = [...button.form.querySelectorAll(`[name^="${button.dataset.select}"]`)];
+  button.hidden = false;
+  button.onclick = () => {
+    const checked = !boxes.every((box) => box.checked);
+    for (const box of boxes) box.checked = checked;
+  };
+}
 addEventListener("submit", (event) => {
   if (event.target.method !== "post") return;
   if (event.target.ariaBusy) event.preventDefault();

@@ -136,8 +136,10 @@ def ends_of(caller: Caller, account: int, lines: Sequence[Line], from_ns: int) -
     return unchanged_minor, unchanged_minor
 
 
-def trial_balance(caller: Caller, day: date | None, ledgers: Collection[int] = ()) -> list[TrialRow]:
-    """Return the trial balance at the end of a local day, with that day's debits and credits.
+def trial_balance(
+    caller: Caller, day: date | None, ledgers: Collection[int] = (), *, first_day: date | None = None
+) -> list[TrialRow]:
+    """Return the trial balance at the end of a local day, with the debits and credits of that day or since `first_day`.
 
     Without a `day`, it covers today up to now. Empty `ledgers` means all, which costs the node one more pass over its
     accounts.
@@ -147,7 +149,7 @@ def trial_balance(caller: Caller, day: date | None, ledgers: Collection[int] = (
     for clock in sorted({clock_of_ledger(ledger) for ledger in ledgers}):
         chosen = day or clock.date_of(time.time_ns())
         request = ledger_pb2.GetTrialBalanceRequest(
-            from_time_ns=clock.start_ns(chosen),
+            from_time_ns=clock.start_ns(first_day or chosen),
             to_time_ns=clock.end_ns(chosen) if day else 0,
             ledgers=[ledger for ledger in sorted(ledgers) if clock_of_ledger(ledger) == clock],
         )

@@ -28,6 +28,11 @@ class BankAccount:
     last_day: date
     opening_minor: int
     closing_minor: int
+    closed_day: date | None = None
+
+    @property
+    def is_closed(self) -> bool:
+        return self.closed_day is not None
 
 
 def joined(

@@ -250,7 +250,6 @@ async def test_a_sweep_by_hand_is_no_loss_and_a_transfer_counts_once_and_interes
     assert [row["fee_minor"] + row["duty_minor"] for row in queries.revenue(index, KES, town.day, town.day)] == [2_300]
     assert [row["amount_minor"] for row in queries.issues_lately(index, KES)] == [7, -700, 2_000_000, 2_000_000]
     assert queries.issued_minor(index, KES, "") == 7
-    assert [queries.has_issue(index, ledger, -700, "") for ledger in (KES, UGX)] == [True, False]
 
 
 def test_an_account_is_found_by_its_new_name_alone(index):

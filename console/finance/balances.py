@@ -1,0 +1,127 @@
+"""This module reads the ledger's balances by account, and calculates how much the trust account must hold."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import date
+
+import msgspec
+
+from console import labels
+from console.finance.bank.matching import EPOCH
+from console.index import queries
+from console.languages import N_
+from console.web.context import RequestContext
+from kibubu_admin.reports import books
+from kibubu_admin.vocabulary import SANDBOX_FUNDS, AccountKind
+
+_OF_PARTNERS = (AccountKind.AIRTIME, AccountKind.LIQUIDITY, AccountKind.SUSPENSE)
+_OF_OPERATOR = (AccountKind.FEE_REVENUE, AccountKind.OTHER)
+SHOWN_BY_NAME = (*_OF_PARTNERS, AccountKind.OTHER)  # kinds that have several system accounts with different purposes
+_NAMES = {
+    "commissions": N_("Commission"), "vouchers": N_("Vouchers"), "suspense": N_("Suspense"), "airtime": N_("Airtime"),
+    "liquidity": N_("Liquidity"), SANDBOX_FUNDS: N_("Sandbox test money"),
+}  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class BalanceRow:
+    """One system account, or for `account` 0 all other accounts of a kind. Credit balances are positive."""
+
+    kind: int
+    account: int
+    name: str
+    handle: str  # without the currency, such as "commissions"
+    opening_minor: int
+    debits_minor: int
+    credits_minor: int
+
+    @property
+    def closing_minor(self) -> int:
+        return self.opening_minor - self.debits_minor + self.credits_minor
+
+
+class Obligation(msgspec.Struct, frozen=True):
+    """What the trust account must cover. Signed reports store it."""
+
+    issued_minor: int
+    partners_minor: (
+        int  # debit balances of partners: e-money whose cash is with a partner, and not in the trust account
+    )
+    overdrawn_minor: int  # commission and other expenses beyond the fees that the operator has kept
+    sandbox_minor: int = 0  # test money, which is not counted
+
+    @property
+    def total_minor(self) -> int:
+        return self.issued_minor + self.partners_minor + self.overdrawn_minor
+
+
+def obligation_of(rows: Sequence[BalanceRow]) -> Obligation:
+    """Return the obligation. One partner's credit is owed to that partner, and does not offset another's debt."""
+    sandbox_minor = -sum(one.closing_minor for one in rows if one.handle == SANDBOX_FUNDS)
+    own_minor = sum(one.closing_minor for one in rows if one.kind in _OF_OPERATOR and one.handle != SANDBOX_FUNDS)
+    return Obligation(
+        issued_minor=-sum(one.closing_minor for one in rows if one.kind == AccountKind.ISSUANCE),
+        partners_minor=sum(max(-one.closing_minor, 0) for one in rows if one.kind in _OF_PARTNERS),
+        overdrawn_minor=max(-own_minor, 0),
+        sandbox_minor=sandbox_minor,
+    )
+
+
+def day_number(day: date) -> int:
+    return (day - EPOCH).days
+
+
+def account_name(ctx: RequestContext, kind: int, account: queries.Row | None) -> str:
+    if account is None or kind not in SHOWN_BY_NAME:
+        return ctx.say(labels.account_kind(kind))
+    handle = _handle(account)
+    return ctx.say(_NAMES[handle]) if handle in _NAMES else f"{account['name']} ({handle})"
+
+
+def _handle(account: queries.Row) -> str:
+    return str(account["handle"]).partition("/")[2]
+
+
+def balance_rows(ctx: RequestContext, first: date, last: date) -> list[BalanceRow]:
+    """Return the trial balance of a period.
+
+    The ledger gives the totals of each kind of account, and the search index splits them by system account. Whatever
+    the index does not explain stays under the kind's name, so the totals are right even while the index lags.
+    """
+    totals = books.trial_balance(ctx.caller, last if last < ctx.today else None, {ctx.currency.number}, first_day=first)
+    rows = []
+    for total in totals:
+        kind, opening_minor = total.kind, total.balance_minor + total.span_debits_minor - total.span_credits_minor
+        rest = [opening_minor, total.span_debits_minor, total.span_credits_minor]
+        named = (
+            _system_accounts(ctx, kind, first, last, rest) if kind in SHOWN_BY_NAME and ctx.parts.index.exists else []
+        )
+        for account, sums in named:
+            rows.append(BalanceRow(kind, account["number"], account_name(ctx, kind, account), _handle(account), *sums))
+            rest = [whole - part for whole, part in zip(rest, sums, strict=True)]
+        if any(rest) or kind not in SHOWN_BY_NAME:
+            rows.append(BalanceRow(kind, 0, account_name(ctx, kind, None), "", *rest))
+    return rows
+
+
+def _system_accounts(
+    ctx: RequestContext, kind: int, first: date, last: date, whole: list[int]
+) -> list[tuple[queries.Row, list[int]]]:
+    """Return the system accounts of a kind, each with its opening balance, debits and credits."""
+    ledger, by = ctx.currency.number, ("kind", "account")
+    sums: dict[int, list[int]] = defaultdict(lambda: [0, 0, 0])
+    with ctx.parts.index.reading() as db:
+        listed = queries.accounts_of_kind(db, ledger, kind, count=2)
+        if len(listed) == 1 and _handle(listed[0]):
+            return [(listed[0], whole)]
+        for row in queries.postings(db, ledger, 0, day_number(first) - 1, by=by):
+            if row["kind"] == kind and row["account"]:
+                sums[row["account"]][0] = row["credits_minor"] - row["debits_minor"]
+        for row in queries.postings(db, ledger, day_number(first), day_number(last), by=by):
+            if row["kind"] == kind and row["account"]:
+                sums[row["account"]][1:] = row["debits_minor"], row["credits_minor"]
+        accounts = queries.accounts_numbered(db, list(sums))
+    return [(accounts[number], sums[number]) for number in sorted(sums)]

@@ -1,0 +1,250 @@
+"""This module stores the trust account's bank accounts, their statements and the files that they came from.
+
+Nothing is deleted. A removed account keeps its lines under another name, and a batch entry stays beside its parts.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Sequence
+from datetime import date, timedelta
+from typing import Any
+
+import sqlalchemy as sa
+
+from console.database.columns import insert_new, total, upsert
+from console.database.tables.bank import bank_accounts, bank_files, bank_lines, bank_statements
+from console.errors import not_found
+from console.finance.bank.merging import BankAccount, joined
+from console.finance.bank.scope import Scope
+from console.finance.bank.statement import BankLine, Statement
+from console.limits import MATCH_DAYS_MAX
+from kibubu_client.bank_references import normalise
+from kibubu_tables.problems import TableError
+
+BANK_ACCOUNTS_MAX = 50  # for each currency
+_SAME_LINES_MIN = 3  # two bank accounts may get the same amount on the same day, so fewer equal lines prove nothing
+_DAY = timedelta(days=1)
+
+
+class BankAccounts:
+    """The bank accounts of one currency."""
+
+    def __init__(self, scope: Scope) -> None:
+        self._scope, self._letters = scope, scope.letters
+
+    def listed(self, *, removed: bool = False) -> list[BankAccount]:
+        c = bank_accounts.c
+        query = sa.select(c.name, c.first_day, c.last_day, c.opening_minor, c.closing_minor, c.closed_day)
+        with self._scope.records.reading() as db:
+            rows = db.execute(query.where(c.currency == self._letters, c.is_removed == removed).order_by(c.name))
+            return [BankAccount(*row) for row in rows]
+
+    def named(self, name: str) -> BankAccount:
+        """Return an account that has not been removed. Raises RefusedError."""
+        for account in self.listed():
+            if account.name == name:
+                return account
+        raise not_found()
+
+    def balance_minor(self, account: BankAccount, day: date) -> int:
+        """Return the balance at the end of a day that lies within the account's statements.
+
+        It is computed back from the closing balance, because most queries are for recent days.
+        """
+        query = sa.select(total(bank_lines.c.amount_minor)).where(self._entries(account.name), bank_lines.c.day > day)
+        with self._scope.records.reading() as db:
+            return account.closing_minor - db.execute(query).scalar_one()
+
+    def turnover(self, account: BankAccount, day: date) -> tuple[int, int, int]:
+        """Return the number of a day's lines, the sum of its credits, and the sum of its debits."""
+        amount = bank_lines.c.amount_minor
+        query = sa.select(sa.func.count(), total(sa.case((amount > 0, amount))), total(sa.case((amount < 0, -amount))))
+        with self._scope.records.reading() as db:
+            count, in_minor, out_minor = db.execute(
+                query.where(self._entries(account.name), bank_lines.c.day == day)
+            ).one()
+        return count, in_minor, out_minor
+
+    def has_whole_day(self, account: BankAccount, day: date) -> bool:
+        """Return whether the imported statements fix the balance at the end of the day.
+
+        Two statements join if their balances agree, even if days are missing between them, and money may have left and
+        returned on those days. A statement that was imported during its last day may lack that day's later lines.
+        """
+        c = bank_statements.c
+        own = sa.and_(c.currency == self._letters, c.bank_account == account.name)
+        covers = sa.and_(c.first_day <= day, c.last_complete_day >= day)
+        # Without stored periods, a day counts if it has lines and a later day has begun.
+        has_lines = sa.exists().where(self._entries(account.name), bank_lines.c.day == day, bank_lines.c.file.is_(None))
+        ended_ns = self._scope.currency.clock.end_ns(day)
+        earlier_release = sa.and_(c.first_day.is_(None), c.time_ns >= ended_ns, has_lines)
+        is_partial = sa.exists().where(own, c.first_day <= day, c.last_complete_day == day - _DAY, c.time_ns < ended_ns)
+        is_continued = sa.exists().where(own, c.first_day == day + _DAY)
+        query = sa.select(sa.or_(sa.exists().where(own, covers | earlier_release), is_partial & is_continued))
+        with self._scope.records.reading() as db:
+            return bool(db.execute(query).scalar_one())
+
+    def _entries(self, name: str) -> sa.ColumnElement[bool]:
+        c = bank_lines.c
+        return sa.and_(c.currency == self._letters, c.bank_account == name, c.entry.is_(None))
+
+    def files(self, before: int, count: int) -> Sequence[sa.Row[Any]]:
+        c = bank_files.c
+        query = sa.select(c.number, c.name, c.sha256, c.time_ns, c.person).where(c.currency == self._letters)
+        with self._scope.records.reading() as db:
+            return db.execute(
+                query.where(c.number < before if before else sa.true()).order_by(c.number.desc()).limit(count)
+            ).all()
+
+    # --- importing ----------------------------------------------------------------------------------------------------
+
+    def import_file(self, statements: Sequence[Statement], file_name: str, content: bytes) -> int:
+        """Store the file and all of its statements, or nothing. Return the number of new lines. Raises TableError."""
+        for statement in statements:
+            self._check(statement)
+        sha256 = hashlib.sha256(content).hexdigest()
+        with self._scope.transaction() as db:
+            row = {"currency": self._letters, "sha256": sha256, "name": file_name[:200], "content": content}
+            is_new_file = insert_new(db, bank_files, row | self._signature())
+            stored = sa.select(bank_files.c.number).filter_by(currency=self._letters, sha256=sha256)
+            file = db.execute(stored).scalar_one()
+            # Import outwards from the known period, so that each statement adjoins one that is already stored.
+            begins = {one.name: one.first_day for one in self.listed()}
+            in_order = sorted(statements, key=lambda one: (one.first_day, one.last_day))
+            earlier = [one for one in in_order if one.first_day < begins.get(one.bank_account, date.min)]
+            later = [one for one in in_order if one.first_day >= begins.get(one.bank_account, date.min)]
+            new = sum(self._import(db, one, file, is_new_file) for one in (*earlier[::-1], *later))
+            names = {one.bank_account for one in statements}
+            ends = (f"{one.name} {self._scope.money(one.closing_minor)}" for one in self.listed() if one.name in names)
+            detail = f"{file_name[:200]}, SHA-256 {sha256}, {new} new lines; {', '.join(ends)}"
+            self._scope.record("uploaded", "/trust", detail)
+        return new
+
+    def _signature(self) -> dict[str, Any]:
+        return {"time_ns": self._scope.time_ns(), "person": self._scope.person}
+
+    def _check(self, statement: Statement) -> None:
+        statement.check()
+        if statement.currency != self._letters:
+            raise TableError(f"the statement is in {statement.currency}, and must be in {self._letters}")
+        if (statement.last_day - self._scope.today).days > MATCH_DAYS_MAX:  # banks book a weekend's lines on the Monday
+            raise TableError(
+                f"the statement ends on {statement.last_day}, which is in the future: are day and month swapped?"
+            )
+
+    def _import(self, db: sa.Connection, statement: Statement, file: int, is_new_file: bool) -> int:
+        name, digest = statement.bank_account, statement.digest()
+        days = {
+            "first_day": statement.first_day,
+            "last_complete_day": min(statement.last_day, self._scope.today - _DAY),
+        }
+        seen = {"digest": digest, "currency": self._letters, "bank_account": name}
+        new: list[BankLine] = []
+        if insert_new(db, bank_statements, seen | days | self._signature()):
+            new = self._merge(db, statement)
+        elif is_new_file:  # A later download shows that no more lines were booked.
+            db.execute(bank_statements.update().filter_by(digest=digest).values(days))
+        plain = [self._row(name, line, file) for line in new if not line.parts]
+        if plain:
+            db.execute(bank_lines.insert(), plain)
+        for line in (one for one in new if one.parts):
+            entry = db.execute(bank_lines.insert().values(self._row(name, line, file)).returning(bank_lines.c.number))
+            self._split(db, name, entry.scalar_one(), line, file)
+        self._split_stored(db, statement, file)
+        return sum(len(line.parts) or 1 for line in new)
+
+    def _merge(self, db: sa.Connection, statement: Statement) -> list[BankLine]:
+        name, accounts = statement.bank_account, {one.name: one for one in self.listed()}
+        if name in accounts:
+            (account, new), closed_day = self._joined(db, accounts[name], statement), accounts[name].closed_day
+            if account.closing_minor != accounts[name].closing_minor and account.closing_minor:
+                closed_day = None  # The account has money again, or another amount than was approved.
+        else:
+            self._check_is_another(db, list(accounts.values()), statement)
+            ends = statement.first_day, statement.last_day, statement.opening_minor, statement.closing_minor
+            account, new, closed_day = BankAccount(name, *ends), statement.lines, None
+        upsert(db, bank_accounts, {
+            "currency": self._letters, "name": name, "first_day": account.first_day, "last_day": account.last_day,
+            "opening_minor": account.opening_minor, "closing_minor": account.closing_minor, "closed_day": closed_day,
+        })  # fmt: skip
+        return new
+
+    def _row(self, name: str, line: BankLine, file: int) -> dict[str, Any]:
+        return {
+            "currency": self._letters, "bank_account": name, "day": line.day, "amount_minor": line.amount_minor,
+            "reference": line.reference, "reference_key": normalise(line.reference), "text": line.text, "file": file,
+        }  # fmt: skip
+
+    def _split(self, db: sa.Connection, name: str, entry: int, line: BankLine, file: int) -> None:
+        db.execute(bank_lines.update().filter_by(number=entry).values(is_retired=True))
+        db.execute(bank_lines.insert(), [self._row(name, part, file) | {"entry": entry} for part in line.parts])
+
+    def _split_stored(self, db: sa.Connection, statement: Statement, file: int) -> None:
+        """Split the unused batch entries that an earlier file gave without their parts, if they are unambiguous."""
+        counts, name = Counter(line[:2] for line in statement.lines), statement.bank_account
+        for line in (one for one in statement.lines if one.parts and counts[one[:2]] == 1):
+            query = (
+                bank_lines.select().where(self._entries(name)).filter_by(day=line.day, amount_minor=line.amount_minor)
+            )
+            stored = db.execute(query).all()
+            if len(stored) == 1 and not (stored[0].is_retired or stored[0].settlement or stored[0].used_for):
+                self._split(db, name, stored[0].number, line, file)
+
+    def _joined(
+        self, db: sa.Connection, account: BankAccount, statement: Statement
+    ) -> tuple[BankAccount, list[BankLine]]:
+        c = bank_lines.c
+        query = sa.select(c.day, c.amount_minor, sa.func.count()).group_by(c.day, c.amount_minor)
+        rows = db.execute(
+            query.where(self._entries(account.name), c.day.between(statement.first_day, statement.last_day))
+        )
+        known = Counter({(day, amount_minor): count for day, amount_minor, count in rows})
+        moved_minor = self.balance_minor(account, statement.first_day) - account.opening_minor
+        return joined(account, known, moved_minor, statement)
+
+    def _check_is_another(self, db: sa.Connection, accounts: list[BankAccount], statement: Statement) -> None:
+        """Raise TableError if a new bank account duplicates a known one.
+
+        One account under two names, such as its number and its IBAN, would be counted twice.
+        """
+        if len(accounts) >= BANK_ACCOUNTS_MAX:
+            raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} bank accounts")
+        for account in accounts:
+            try:
+                _, new = self._joined(db, account, statement)
+            except TableError:
+                continue
+            if len(statement.lines) - len(new) >= _SAME_LINES_MIN:
+                raise TableError(
+                    f"the statement is for {statement.bank_account}, but has the lines and balances of "
+                    f"{account.name}: one account must keep one name"
+                )
+
+    # --- closing and removing -----------------------------------------------------------------------------------------
+
+    def set_closed(self, name: str, closed_day: date | None) -> None:
+        """Mark an account as closed, or as open for None."""
+        with self._scope.transaction() as db:
+            account = self.named(name)
+            db.execute(
+                bank_accounts.update().filter_by(currency=self._letters, name=name).values(closed_day=closed_day)
+            )
+            change = f"closed on {closed_day}" if closed_day else "reopened"
+            self._scope.record("changed", "/trust", f"{name} {change}, {self._scope.money(account.closing_minor)}")
+
+    def retire(self, name: str, adjustment: int) -> None:
+        """Take an account out of the reconciliation, and free its name and its statements for another import."""
+        own, kept_as = {"currency": self._letters, "bank_account": name}, removed_name(name, adjustment)
+        with self._scope.transaction() as db:
+            db.execute(bank_lines.update().filter_by(**own).values(bank_account=kept_as, is_retired=True))
+            for digest in db.scalars(sa.select(bank_statements.c.digest).filter_by(**own)).all():
+                moved = {"digest": digest + adjustment.to_bytes(8), "bank_account": kept_as}
+                db.execute(bank_statements.update().filter_by(digest=digest).values(moved))
+            account = bank_accounts.update().filter_by(currency=self._letters, name=name)
+            db.execute(account.values(name=kept_as, is_removed=True))
+
+
+def removed_name(name: str, adjustment: int) -> str:
+    return f"{name} #{adjustment}"

@@ -1,0 +1,110 @@
+"""This module calculates how much the trust account's banks held at the end of a day, and what is missing to know it.
+
+The sum is either right, or comes with at least one gap that says why it may not be.
+"""
+
+from __future__ import annotations
+
+from datetime import date
+
+import msgspec
+
+from console.finance.bank.accounts import BankAccounts
+from console.finance.bank.merging import BankAccount
+from console.finance.bank.scope import Scope
+from console.languages import N_, Sentence
+from console.limits import STATEMENT_AGE_DAYS_MAX
+
+_GAPS = {
+    "none": N_("No statement has been imported."),
+    "late": N_("The last statement of {account} ends on {day}."),
+    "early": N_("{account} already had a balance before its first statement, which begins on {day}."),
+    "missing": N_("No statement of {account} covers the whole of {day}."),
+    "stale": N_("The newest statement ends on {day}."),
+    "index": N_("The search index has not reached the end of {day}."),
+}
+
+
+class Gap(msgspec.Struct, frozen=True):
+    """A reason why a figure is incomplete. Signed reports store it."""
+
+    kind: str  # a key of _GAPS
+    day: date
+    account: str = ""
+
+    @property
+    def sentence(self) -> Sentence:
+        return Sentence(_GAPS[self.kind], {"account": self.account, "day": str(self.day)})
+
+
+class Balance(msgspec.Struct, frozen=True):
+    """One bank account on one day. Signed reports store it."""
+
+    account: str
+    balance_minor: int
+    lines: int = 0
+    credits_minor: int = 0
+    debits_minor: int = 0
+
+
+class BankPosition(msgspec.Struct, frozen=True):
+    day: date
+    balances: list[Balance]
+    gaps: list[Gap]
+
+    @property
+    def total_minor(self) -> int:
+        return sum(one.balance_minor for one in self.balances)
+
+
+def position_on(scope: Scope, day: date) -> BankPosition:
+    """Return the banks' position at the end of a day. For today, it is the position at the time of the statements."""
+    book, balances, gaps = BankAccounts(scope), [], []
+    with scope.records.reading():
+        accounts = book.listed()
+        for account in accounts:
+            if _counts(account, day):
+                balances.append(Balance(account.name, book.balance_minor(account, day), *book.turnover(account, day)))
+            if gap := _gap(book, account, day, scope.today):
+                gaps.append(gap)
+    return BankPosition(day, balances, gaps if accounts else [Gap("none", day)])
+
+
+def latest_position(scope: Scope) -> BankPosition:
+    """Return the position on the newest day that any statement reaches, so that a late account hides nothing."""
+    with scope.records.reading():
+        accounts, today = BankAccounts(scope).listed(), scope.today
+        ends = [
+            max(one.last_day, one.closed_day) if one.closed_day and one.closing_minor else one.last_day
+            for one in accounts
+        ]
+        day = today if all(one.is_closed for one in accounts) else min(max(ends), today)
+        position = position_on(scope, day)
+    gaps = list(position.gaps)
+    if (today - day).days > STATEMENT_AGE_DAYS_MAX:
+        gaps += [Gap("late", day, one.name) for one in accounts if one.last_day == day and not one.is_closed]
+        gaps = gaps or [Gap("stale", day)]
+    if scope.is_index_behind(day):  # The index says how much is with partners.
+        gaps.append(Gap("index", day))
+    return BankPosition(day, position.balances, gaps)
+
+
+def _counts(account: BankAccount, day: date) -> bool:
+    """An account counts from its first statement until it is closed. A late one counts with its last known balance."""
+    return account.first_day <= day and not _has_ended(account, day)
+
+
+def _has_ended(account: BankAccount, day: date) -> bool:
+    if account.closed_day is None:
+        return False
+    return day >= account.closed_day if account.closing_minor else day > account.last_day
+
+
+def _gap(book: BankAccounts, account: BankAccount, day: date, today: date) -> Gap | None:
+    if day < account.first_day:  # An account that opens with nothing is taken to be new.
+        return Gap("early", account.first_day, account.name) if account.opening_minor else None
+    if _has_ended(account, day):
+        return None
+    if day > account.last_day:
+        return Gap("late", account.last_day, account.name)
+    return None if day >= today or book.has_whole_day(account, day) else Gap("missing", day, account.name)

@@ -1,0 +1,164 @@
+"""This module finds the bank lines that justify float or interest, and reserves a line for the float made from it.
+
+The ledger lets each bank reference be used once. A line can be quoted by several references, such as its own and one in
+its text, so the console always asks for float from a line under one and the same reference.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import date, timedelta
+from typing import Any
+
+import sqlalchemy as sa
+
+from console.database.tables.bank import bank_lines
+from console.errors import RefusedError
+from console.finance.bank import matching
+from console.finance.bank.matches import Matches, line_of
+from console.finance.bank.matching import FOR_INTEREST, Item
+from console.finance.bank.scope import Scope
+from console.languages import N_
+from console.limits import ROWS_SHOWN_MAX, SUGGESTION_DAYS_MAX
+from kibubu_client.bank_references import normalise
+
+FOUND, DIFFERS, TAKEN, MISSING = "found", "differs", "taken", "missing"
+_INTEREST = re.compile(r"\b(int[eé]r[eê]s?ts?|int|riba|juros)\b", re.IGNORECASE)
+_IS_USED = N_("This bank line has already been used. Nothing was changed.")
+_NEAR = timedelta(days=SUGGESTION_DAYS_MAX)
+Line = sa.Row[Any]  # of `bank_lines`
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    verdict: str  # FOUND, DIFFERS (in amount), TAKEN (already matched or used) or MISSING
+    lines: list[Line]
+
+
+@dataclass(frozen=True, slots=True)
+class Shown:
+    """Evidence as an approver sees it."""
+
+    letters: str
+    evidence: Evidence
+    message: tuple[str, str]  # the text and its tone
+    similar: Sequence[Item] = ()  # unmatched ledger entries that may be for the same lines
+
+
+class BankEvidence:
+    """The bank lines of one currency, as evidence."""
+
+    def __init__(self, scope: Scope) -> None:
+        self._scope = scope
+
+    def _lines(self, *conditions: sa.ColumnElement[bool]) -> list[Line]:
+        query = bank_lines.select().where(bank_lines.c.currency == self._scope.letters, ~bank_lines.c.is_retired)
+        with self._scope.records.reading() as db:
+            return list(db.execute(query.where(*conditions).order_by(bank_lines.c.number)))
+
+    def of_float(self, amount_minor: int, reference: str) -> Evidence:
+        """Return the lines that have this reference. `amount_minor` is negative for a redemption."""
+        if not (key := normalise(reference)):
+            return Evidence(MISSING, [])
+        c = bank_lines.c
+        is_named = (c.used_for == key) | (c.reference_key == key)
+        same_way = c.amount_minor > 0 if amount_minor > 0 else c.amount_minor < 0
+        lines = self._lines(same_way, is_named | (c.amount_minor == amount_minor))
+        lines = [one for one in lines if one.used_for == key] or [one for one in lines if self._has(one, key)]
+        equal = [one for one in lines if one.amount_minor == amount_minor]
+        if free := [one for one in equal if one.settlement is None and one.used_for in ("", key)]:
+            return Evidence(FOUND, free[:1])
+        return Evidence(TAKEN if equal else DIFFERS if lines else MISSING, (equal or lines)[:ROWS_SHOWN_MAX])
+
+    @staticmethod
+    def _has(line: Line, key: str) -> bool:
+        """Return whether the line has the key as a whole, distinctive reference."""
+        is_whole = key in matching.whole_references(line_of(line))
+        return is_whole and matching.is_distinctive(key, line.day, line.amount_minor)
+
+    def unmatched_line(self, number: int) -> Line:
+        """Return a line from which float can be requested. Raises RefusedError."""
+        if (line := self.line(number)).settlement is not None:
+            raise RefusedError(_IS_USED)
+        return line
+
+    def line(self, number: int) -> Line:
+        """Return a line that is unmatched, or that was matched with its own float. Raises RefusedError."""
+        found = self._lines(bank_lines.c.number == number)
+        if not found or found[0].used_for.startswith(FOR_INTEREST) or (found[0].settlement and not found[0].used_for):
+            raise RefusedError(_IS_USED)
+        return found[0]
+
+    def reference_of(self, line: Line) -> str:
+        """Return the one reference under which float is requested from this line.
+
+        That is the bank's own reference or, without one, the only word of the text that looks like a reference. If it
+        is too plain or an earlier line has it, a reference is derived from the line. The result is the same if the
+        statement is removed and imported again.
+        """
+        c, reference = bank_lines.c, str(line.reference or matching.reference_in_text(line_of(line)))
+        key = normalise(reference)
+        if line.used_for:
+            return reference if line.used_for == key else str(line.used_for)
+        same_way = c.amount_minor > 0 if line.amount_minor > 0 else c.amount_minor < 0
+        has_it = c.reference_key == key if line.reference else c.text.contains(reference, autoescape=True)
+        rivals = (has_it & (c.number < line.number)) | (c.used_for == key)
+        if matching.is_distinctive(key, line.day, line.amount_minor) and not self._lines(same_way, rivals):
+            return reference
+        twins = self._lines(
+            c.bank_account == line.bank_account, c.day == line.day, c.amount_minor == line.amount_minor,
+            c.number < line.number,
+        )  # fmt: skip
+        identity = f"{line.bank_account} {line.day} {line.amount_minor} {len(twins)}"
+        return f"LINE{hashlib.sha256(identity.encode()).hexdigest()[:16].upper()}"
+
+    def reserve(self, number: int, reference: str, recent: Iterable[tuple[int, str]]) -> None:
+        """Tie a line to the reference of its float. Raises RefusedError if other float may already be for this line.
+
+        `recent` has the amount and the reference of each pending or recently approved proposal.
+        """
+        with self._scope.transaction() as db:
+            line, key = self.unmatched_line(number), normalise(reference)
+            if line.used_for not in ("", key):
+                raise RefusedError(_IS_USED)
+            entries = ((one.amount_minor, one.reference) for one in Matches(self._scope).open_entries())
+            for amount_minor, other in (*recent, *entries):
+                if amount_minor == line.amount_minor and normalise(other) != key and _may_mean(line, normalise(other)):
+                    raise RefusedError(
+                        N_("Float for this bank line was already requested with the reference {reference}."),
+                        reference=other,
+                    )
+            db.execute(bank_lines.update().filter_by(number=number).values(used_for=key, was_reopened=False))
+
+    def similar_entries(self, lines: Iterable[Line]) -> list[Item]:
+        """Return unmatched ledger entries that may already be the float for these lines."""
+        pairs = matching.suggestions([line_of(one) for one in lines], Matches(self._scope).open_entries())
+        return [entry for _, entry in pairs]
+
+    def of_interest(self, key: str, first_day: date, last_day: date, earned_minor: int) -> Evidence:
+        """Return the credits that the banks describe as interest, or else a credit of exactly the amount."""
+        c, own = bank_lines.c, FOR_INTEREST + key
+        lines = self._lines(c.used_for == own) or self._lines(
+            c.day.between(first_day, last_day + _NEAR), c.amount_minor > 0, c.settlement.is_(None), c.used_for == ""
+        )
+        named = [one for one in lines if one.used_for or _INTEREST.search(f"{one.reference} {one.text}")]
+        within = [one for one in named if one.day <= last_day + timedelta(days=1)]
+        exact = [one for one in (*named, *lines) if one.amount_minor == earned_minor][:1]
+        for candidates in (named, within, exact):
+            if sum(one.amount_minor for one in candidates) == earned_minor:
+                return Evidence(FOUND, candidates)
+        return Evidence(DIFFERS if named else MISSING, named[:ROWS_SHOWN_MAX])
+
+    def reserve_interest(self, key: str, evidence: Evidence) -> None:
+        """Mark an approved period's lines, so that they justify neither float nor another period."""
+        numbers = [one.number for one in evidence.lines if evidence.verdict == FOUND]
+        with self._scope.transaction() as db:
+            unused = bank_lines.update().where(bank_lines.c.number.in_(numbers), bank_lines.c.used_for == "")
+            db.execute(unused.values(used_for=FOR_INTEREST + key))
+
+
+def _may_mean(line: Line, key: str) -> bool:
+    return matching.is_distinctive(key, line.day, line.amount_minor) and matching.mentions(line_of(line), key)
