@@ -1,4 +1,4 @@
-"""Lets a business list the institutions that it can pay, and settle its balance to its registered bank account."""
+"""Lets a business settle its balance to its registered bank account."""
 
 from __future__ import annotations
 
@@ -28,35 +28,15 @@ async def settle(request: Request) -> Response:
     return json_response(202, described_operation((await request.submit(Order(pay=pay), idempotency_key)).operation))
 
 
-async def list_institutions(request: Request) -> Response:
-    found = await request.client.institutions(request.query().currency("currency"))
-    tables = {"billers": found.billers, "wallets": found.wallets, "banks": found.banks}
-    listed = {
-        name: [{"id": one.institution, "name": one.name, "currency": one.currency} for one in table]
-        for name, table in tables.items()
-    }
-    return json_response(200, listed)
-
-
-_TAG = "Banks and other providers"
-_INSTITUTIONS = [{"id": "first", "name": "First Bank", "currency": "KES"}]
 ENDPOINTS = (
     Endpoint(
         Route("POST", "/settlements", "settle", settle),
-        _TAG,
+        "Settlements",
         "Pay an amount to the account's registered bank account; read the result from /operations/{id}",
         answer={"id": "7d1c0c52-8f0e-41b7-a2c4-6b1e9a0d5f33", "state": "pending", "amount": "75000.00"},
         body={"account": "123456", "amount": "75000.00", "currency": "KES", "reference": "Week 4"},
         headers={_KEY_HEADER: "A unique value. A retry with the same value never pays twice."},
         status=202,
         required=("account", "amount", "currency", _KEY_HEADER),
-    ),
-    Endpoint(
-        Route("GET", "/institutions", "listInstitutions", list_institutions),
-        _TAG,
-        "List the billers, other providers and banks that can be paid",
-        answer=dict.fromkeys(("billers", "wallets", "banks"), _INSTITUTIONS),
-        query={"currency": "The currency of the paying account, such as KES."},
-        required=("currency",),
     ),
 )

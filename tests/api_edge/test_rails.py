@@ -212,11 +212,6 @@ async def test_a_large_transfer_waits_for_approval_before_the_partner_is_asked(
     assert ((await gsma.stored(first)).wait, spent_minor(api)) == (WAIT_APPROVAL, 0)
 
 
-async def test_institutions_are_listed(api: Api, partner: Partner) -> None:
-    listed = (await api.http.get("/kibubu/v1/institutions?currency=KES", auth=api.auth)).json()
-    assert listed["billers"] == [{"id": "power", "name": "Power prepaid", "currency": "KES"}]
-
-
 async def test_the_python_client_quotes_pays_and_lists_tokens(api: Api, partner: Partner) -> None:
     phone = api.customer.phone
     (biller,) = (await api.phone.institutions("KES")).billers
