@@ -6,7 +6,7 @@ No token, password or cookie ever appears in a URL or a log.
 from __future__ import annotations
 
 import asyncio
-import secrets
+import hmac
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -18,6 +18,7 @@ from starlette.middleware.sessions import SessionMiddleware
 from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from console.access.audit_anchors import keep_anchoring
 from console.approvals import proposals, reversals
 from console.business import callbacks, payouts, today
 from console.care import accounts, payment_pages, search, statements
@@ -51,6 +52,8 @@ pages = Pages()
 
 @pages.get("/healthz", ANYBODY)
 def _health(ctx: RequestContext) -> Response:
+    """Answer "ok" if the database can be read, so that a load balancer avoids a console that has lost it."""
+    ctx.parts.audit_log.head()
     return PlainTextResponse("ok")
 
 
@@ -81,7 +84,9 @@ ROUTES = (
 
 
 def application(parts: AppState, *, follows: bool = True) -> Starlette:
-    """Return the application. If `follows` is true, it keeps the search index up to date and reads the fraud labels."""
+    """Return the application. If `follows` is true, it updates the search index, reads the fraud labels, and anchors
+    the audit log.
+    """
     config = parts.config
 
     @asynccontextmanager
@@ -90,7 +95,7 @@ def application(parts: AppState, *, follows: bool = True) -> Starlette:
         tasks = [asyncio.create_task(parts.calibration.run(leader))] if follows else []
         if follows and parts.index.exists:
             follower = Follower(parts.index, leader, retention_months=config.file.database.retention_months)
-            tasks.append(asyncio.create_task(follower.run()))
+            tasks += map(asyncio.create_task, (follower.run(), keep_anchoring(parts.audit_log, leader)))
         try:
             yield
         finally:
@@ -100,11 +105,15 @@ def application(parts: AppState, *, follows: bool = True) -> Starlette:
             await leader.close()
             parts.close()
 
+    # Consoles on one host share their cookies, so the name has the port, or else identifies the shared database.
+    cookie_key, database_id = (
+        hmac.new(parts.records.secret, use, "sha256").hexdigest() for use in (b"cookie", b"name")
+    )
+    cookie_suffix = database_id[:8] if parts.records.is_postgres else config.http_address[1]
     sessions = Middleware(
         SessionMiddleware,
-        secret_key=secrets.token_hex(32),
-        # consoles on one host share their cookies, so the name has the port
-        session_cookie=f"kibubu_review_{config.http_address[1]}",
+        secret_key=cookie_key,
+        session_cookie=f"kibubu_review_{cookie_suffix}",
         max_age=int(LOGIN_S),
         same_site="lax" if config.sso_secret else "strict",  # the identity provider redirects from its own site
         https_only=config.file.behind_tls,

@@ -1,6 +1,8 @@
 """This module runs work that takes too long for a request, each job in a thread and under a key.
 
-Jobs end with the process. Those that move money can be started again, and resume where they stopped.
+A job that changes something is shared: all consoles show it, and one runs it. It ends with its console's process.
+Those that move money can be started again, and resume where they stopped. A job that only computes a result is a cache,
+which each console keeps for itself.
 """
 
 from __future__ import annotations
@@ -10,11 +12,16 @@ import logging
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
+
+from sqlalchemy.exc import SQLAlchemyError
 
 from console.errors import RefusedError
 from console.languages import N_, Sentence
-from console.limits import JOB_WAIT_S, JOBS_MAX, JOBS_RUNNING_MAX
+from console.limits import JOB_REPORT_S, JOB_WAIT_S, JOBS_MAX, JOBS_RUNNING_MAX
+from console.records import Records
+from console.shared_jobs import Progress, SharedJobs
 from kibubu_admin.bulk.batches import BatchStoppedError
 from kibubu_admin.calls import Caller
 from kibubu_admin.nodes.services import ClusterError
@@ -30,46 +37,85 @@ class Job:
         self.done = self.total = 0
         self.result: Any = None
         self.problem: Sentence | str = ""
-        self.began_s = time.monotonic()
+        self.began_s = time.time()
+        self.run = ""  # identifies this run of a shared job
         self.ended = threading.Event()
 
     @property
     def is_running(self) -> bool:
         return not self.ended.is_set()
 
+    def progress(self, *, is_running: bool = True) -> Progress:
+        progress = Progress(self.began_s, is_running, self.done, self.total, list(self.lines), self.problem)
+        progress.set_result(self.result)
+        return progress
+
+    @classmethod
+    def of(cls, progress: Progress) -> Job:
+        """Return a snapshot of a job that another console runs or has run."""
+        job = cls()
+        job.began_s, job.done, job.total, job.lines = progress.began_s, progress.done, progress.total, progress.lines
+        job.problem, job.result = progress.problem, progress.get_result()
+        if not progress.is_running:
+            job.ended.set()
+        return job
+
 
 Work = Callable[[Caller, Job], Any]
 
 
 class Jobs:
-    def __init__(self) -> None:
+    def __init__(self, records: Records) -> None:
+        self._shared = SharedJobs(records)
         self._jobs: dict[str, Job] = {}
         self._turn = threading.Lock()
 
     def find(self, key: str) -> Job | None:
-        return self._jobs.get(key)
+        own = self._jobs.get(key)
+        if own is not None and (own.is_running or not own.run):
+            return own
+        if (found := self._shared.find(key)) is None:
+            return None
+        return own if own is not None and own.run == found[0] else Job.of(found[1])
 
     def forget(self, key: str) -> None:
         """Remove a finished job. A running job stays, or it could be started twice."""
         with self._turn:
             if key in self._jobs and not self._jobs[key].is_running:
                 del self._jobs[key]
+            self._shared.forget(key)
 
     def start(self, key: str, connect: Callable[[], Caller], work: Work, *, fresh_s: float = 0.0) -> Job:
-        """Start a job, unless one with this key is running, or started within `fresh_s` and did not fail.
+        """Start a job, unless one with this key is running. Wait briefly for it to finish, and return it.
 
-        Wait briefly for it to finish, and return it.
+        With `fresh_s`, the job is a cache: one that started within that time and did not fail is returned instead.
         """
         with self._turn:
             job = self._jobs.get(key)
-            is_fresh = job is not None and not job.problem and time.monotonic() - job.began_s < fresh_s
+            is_fresh = job is not None and not job.problem and 0 <= time.time() - job.began_s < fresh_s
             if job is None or not (job.is_running or is_fresh):
-                caller = self._with_room(key, connect)
-                job = self._jobs[key] = Job()
+                caller, job = self._with_room(key, connect), Job()
+                while not (fresh_s or job.run):
+                    job.run = self._shared.claim(key, job.progress())
+                    if not job.run and (other := self.find(key)) is not None:
+                        return other
+                self._jobs[key] = job
                 run = contextvars.copy_context().run  # the job inherits the audit reason from its form
-                threading.Thread(target=run, args=(_run, job, caller, work), daemon=True, name="kibubu-job").start()
+                report = partial(self._report, key, job)
+                threading.Thread(
+                    target=run, args=(_run, job, caller, work, report), daemon=True, name="kibubu-job"
+                ).start()
+                if job.run:
+                    threading.Thread(target=_keep_reporting, args=(job, report), daemon=True, name="kibubu-job").start()
         job.ended.wait(JOB_WAIT_S)
         return job
+
+    def _report(self, key: str, job: Job, is_running: bool) -> None:
+        if job.run:
+            try:
+                self._shared.report(key, job.run, job.progress(is_running=is_running))
+            except SQLAlchemyError as error:
+                _log.warning("the progress of a job cannot be stored: %s", error)
 
     def _with_room(self, key: str, connect: Callable[[], Caller]) -> Caller:
         ended = [other for other, job in self._jobs.items() if not job.is_running]
@@ -84,7 +130,12 @@ class Jobs:
         return caller
 
 
-def _run(job: Job, caller: Caller, work: Work) -> None:
+def _keep_reporting(job: Job, report: Callable[[bool], None]) -> None:
+    while not job.ended.wait(JOB_REPORT_S):
+        report(True)
+
+
+def _run(job: Job, caller: Caller, work: Work, report: Callable[[bool], None]) -> None:
     try:
         with caller:
             job.result = work(caller, job)
@@ -100,5 +151,7 @@ def _run(job: Job, caller: Caller, work: Work) -> None:
                 "The console's log has the details."
             )
         )
+    try:
+        report(False)
     finally:
         job.ended.set()

@@ -9,7 +9,8 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 
-from console.languages import N_
+from console.languages import N_, Sentence
+from console.navigation import MENUS
 from kibubu_admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 
@@ -79,6 +80,9 @@ PARTNER_STATES = {
 }
 ACTIONS = {
     "logged_in": N_("logged in"),
+    "logged_out": N_("logged out"),
+    "asked_for": N_("tried to open"),
+    "submitted": N_("submitted a form"),
     "wrong_password": N_("entered a wrong password"),
     "wrong_second_factor": N_("failed two-factor authentication"),
     "changed_password": N_("changed the password"),
@@ -117,6 +121,37 @@ ACTIONS = {
     "withdrew": N_("revoked or removed"),
     "changed": N_("changed"),
 }
+OUTCOMES = {
+    "done": N_("Done"),
+    "pending": N_("Pending"),
+    "failed": N_("Failed"),
+    "denied": N_("Denied"),
+    "unknown": N_("Outcome unknown"),
+    "": "",
+}
+_SUBJECTS = {
+    "accounts": N_("Account #{id}"),
+    "stories": N_("Payment {id}"),
+    "payments": N_("Held payment {id}"),
+    "outgoing": N_("Payment {id}"),
+    "proposals": N_("Approval request {id}"),
+    "reversals": N_("Reversal {id}"),
+    "bulk": N_("Bulk payment {id}"),
+}
+
+
+def subject(path: str) -> Sentence:
+    """Return the words for the subject of an audit log entry, which is the path of a page or a form."""
+    steps = path.strip("/").split("/")
+    titles = {page: title for menu in MENUS.values() for page, title in menu} | {"/me": N_("Your login")}
+    count = next((count for count in range(len(steps), 0, -1) if f"/{'/'.join(steps[:count])}" in titles), 0)
+    if count < 2 <= len(steps) and steps[0] in _SUBJECTS and any(map(str.isdigit, steps[1])):
+        page, rest = Sentence(_SUBJECTS[steps[0]], {"id": steps[1]}), steps[2:]
+    elif count:
+        page, rest = Sentence(titles[f"/{'/'.join(steps[:count])}"]), steps[count:]
+    else:
+        return Sentence("{words}", {"words": " ".join(steps).capitalize()})
+    return Sentence("{page}: {rest}", {"page": page, "rest": " ".join(rest)}) if rest else page
 
 
 def kind(number: int) -> str:

@@ -38,6 +38,7 @@ def say(language: str, template: str | Sentence, /, **values: object) -> str:
     if isinstance(template, Sentence):
         return say(language, template.template, **template.values)
     translated = catalogue(language).gettext(template) if template else ""
+    values = {name: say(language, one) if isinstance(one, Sentence) else one for name, one in values.items()}
     return translated.format(**values) if values else translated
 
 

@@ -34,6 +34,10 @@ USER_REQUEST_DAYS = 7  # a request for a new user expires after this
 
 JOBS_MAX, JOBS_RUNNING_MAX = 32, 8
 JOB_WAIT_S = 0.2  # a page waits this long for a job before it shows the job's progress
+JOB_REPORT_S, JOB_SILENCE_S = 1.0, 20.0  # a running job reports this often, and counts as interrupted after the silence
+JOB_KEPT_S = UPLOAD_KEPT_S = 86_400.0
+PERSON_UPLOADS_MAX = 5  # files that one user has uploaded for checking
+AUDIT_ANCHOR_EVERY_S = 60.0
 
 BANK_LINES_MAX = 100_000  # in one file
 MATCH_DAYS_MAX = 3  # between a bank line and the ledger's entry

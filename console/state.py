@@ -18,6 +18,7 @@ from console.index.search_index import SearchIndex
 from console.jobs import Jobs
 from console.monitoring.calibration import CalibrationWatch
 from console.monitoring.meters import Meters
+from console.pending_uploads import PendingUploads
 from console.records import Records
 
 
@@ -30,9 +31,11 @@ class AppState:
             config.place.mkdir(parents=True, exist_ok=True, mode=0o700)
         self.config, self.time_ns = config, time_ns
         self.records, self.index = Records(config.place), SearchIndex(config.place)
-        self.roster, self.logins = Roster(config), Logins()
-        self.factors, self.tries = Factors(self.records, time_ns), LoginThrottle()
-        self.audit_log, self.jobs = AuditLog(self.records, time_ns), Jobs()
+        self.roster = Roster(config)
+        self.logins = Logins(self.records, self.roster, time_ns)
+        self.factors, self.tries = Factors(self.records, time_ns), LoginThrottle(self.records, time_ns)
+        self.audit_log, self.jobs = AuditLog(self.records, time_ns), Jobs(self.records)
+        self.uploads = PendingUploads(self.records, time_ns)
         self.meters = Meters((*config.file.watch.metrics, *config.file.watch.outboxes))
         self.menu_counts: dict[str, tuple[float, dict[str, int]]] = {}  # a cache; see web/menu_counts.py
         self.calibration = CalibrationWatch()

@@ -1,37 +1,86 @@
-"""This module keeps the audit log of what each user viewed and did. An entry is on disk before its page is sent."""
+"""This module keeps the audit log of what each user viewed and did. An entry is on disk before its page is sent.
+
+The database refuses to change or delete an entry, and each entry's hash covers all earlier entries.
+"""
 
 from __future__ import annotations
 
 import logging
-import sqlite3
 from collections.abc import Callable
+from enum import StrEnum
+from typing import Any
 
+import sqlalchemy as sa
+
+from console.database.audit_chain import hash_of
+from console.database.columns import storable
+from console.database.engine import is_postgres
+from console.database.tables.access import trail
 from console.limits import LONG_LIST_MAX
 from console.records import Records
 
+_STALLED_S = 10  # every page of every console waits for the log's lock, so a stalled console loses it early
+_INTEGER_MAX = (1 << 63) - 1
 _log = logging.getLogger("kibubu.console")
+
+
+class Outcome(StrEnum):
+    """What became of an action. Entries of release 0.2.0 have no outcome."""
+
+    DONE = "done"
+    PENDING = "pending"  # it awaits approval, or is still running
+    FAILED = "failed"
+    DENIED = "denied"  # the user was not allowed to do it
+    UNKNOWN = "unknown"  # it may have been applied
+
+
+_USUAL_OUTCOMES = {"proposed": Outcome.PENDING, "wrong_password": Outcome.DENIED, "wrong_second_factor": Outcome.DENIED}
+
+
+def usual_outcome(action: str) -> Outcome:
+    return _USUAL_OUTCOMES.get(action, Outcome.DONE)
 
 
 class AuditLog:
     def __init__(self, records: Records, time_ns: Callable[[], int]) -> None:
         self._records, self._time_ns = records, time_ns
 
-    def add(self, person: str, role: str, action: str, subject: str = "", detail: str = "") -> None:
-        """Add an entry.
+    def add(
+        self, person: str, role: str, action: str, subject: str = "", detail: str = "", outcome: Outcome | None = None
+    ) -> None:
+        """Add an entry. Inside a transaction, it commits with that transaction, and should be its last write.
 
         `action` is a key of labels.ACTIONS, and `subject` is the path of its page. The process log omits `detail`,
         which may be a customer's name or number.
         """
-        row = (self._time_ns(), person, role, action, subject, detail)
-        with self._records.open() as db:
-            db.execute("INSERT INTO trail VALUES (NULL, ?, ?, ?, ?, ?, ?)", row)
-        _log.info("%s/%s %s %s", role, person, action, subject)
+        outcome = outcome or usual_outcome(action)
+        texts = {"person": person, "role": role, "action": action, "subject": subject, "detail": detail}
+        entry: dict[str, Any] = {name: storable(text) for name, text in texts.items()}
+        with self._records.transaction("audit log") as db:
+            if is_postgres(db):
+                db.exec_driver_sql(f"SET LOCAL idle_in_transaction_session_timeout = '{_STALLED_S}s'")
+            number, previous = self.head()
+            entry |= {"number": number + 1, "time_ns": self._time_ns(), "outcome": outcome.value}
+            db.execute(trail.insert(), entry | {"hash": hash_of(previous, entry)})
+        _log.info("%s/%s %s %s", role, person, action, subject if subject.isprintable() else repr(subject))
+
+    def head(self) -> tuple[int, bytes]:
+        """Return the number and hash of the newest entry, or 0 and an empty hash."""
+        with self._records.reading() as db:
+            row = db.execute(sa.select(trail.c.number, trail.c.hash).order_by(trail.c.number.desc()).limit(1)).first()
+        return (row.number, row.hash or b"") if row is not None else (0, b"")
 
     def newest(
-        self, *, subject: str = "", person: str = "", before: int = 0, count: int = LONG_LIST_MAX, action: str = ""
-    ) -> list[sqlite3.Row]:
-        wanted = {"subject = ?": subject, "person = ?": person, "number < ?": before, "action = ?": action}
-        given = {condition: value for condition, value in wanted.items() if value}
-        asked = f"SELECT * FROM trail WHERE {' AND '.join(given) or '1'} ORDER BY number DESC LIMIT ?"
-        with self._records.open() as db:
-            return db.execute(asked, (*given.values(), count)).fetchall()
+        self, *, subject: str = "", person: str = "", action: str = "", outcome: str = "", from_ns: int = 0,
+        to_ns: int = 0, before: int = 0, count: int = LONG_LIST_MAX,
+    ) -> list[sa.RowMapping]:  # fmt: skip
+        """Return the matching entries, newest first. `before` is an entry's number, and `to_ns` is exclusive."""
+        equal = {"subject": subject, "person": person, "action": action, "outcome": outcome}
+        wanted = [trail.c[name] == str(value) for name, value in equal.items() if value]
+        wanted += [trail.c.time_ns >= min(from_ns, _INTEGER_MAX)] if from_ns > 0 else []
+        wanted += [trail.c.time_ns < min(max(to_ns, 0), _INTEGER_MAX)] if to_ns else []
+        wanted += [trail.c.number < min(before, _INTEGER_MAX)] if before else []
+        with self._records.reading() as db:
+            return list(
+                db.execute(trail.select().where(*wanted).order_by(trail.c.number.desc()).limit(count)).mappings()
+            )

@@ -10,19 +10,21 @@ from __future__ import annotations
 import hashlib
 import hmac
 import secrets
-import sqlite3
 import threading
 import unicodedata
 from collections.abc import Callable
 
 import msgspec
 import pyotp
+import sqlalchemy as sa
 from argon2.low_level import hash_secret_raw
 from argon2.profiles import RFC_9106_LOW_MEMORY
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from console.access.roster import Member
+from console.database.columns import upsert
+from console.database.tables.access import factors, passkeys
 from console.records import Records
 
 _SALT_BYTES, _NONCE_BYTES, _STEP_S = 16, 12, 30
@@ -56,23 +58,22 @@ class Factors:
 
         Returns False if this invitation has been used, or if the single sign-on subject belongs to another user.
         """
-        with self._records.open() as db:
+        with self._records.transaction("factors") as db:
             if self.has_begun(member) or self.named_by(subject) not in ("", member.name):
                 return False
-            db.execute("DELETE FROM passkeys WHERE name = ?", (member.name,))
-            row = (member.name, member.person.invitation_hash, *sealed, subject)
-            db.execute("INSERT OR REPLACE INTO factors VALUES (?, ?, ?, ?, 0, ?)", row)
+            db.execute(passkeys.delete().where(passkeys.c.name == member.name))
+            row = {"name": member.name, "invitation_hash": member.person.invitation_hash, "subject": subject}
+            upsert(db, factors, row | {"salt": sealed[0], "sealed": sealed[1], "code_step": 0})
         return True
 
     def forget(self, name: str) -> None:
-        with self._records.open() as db:
-            db.execute("DELETE FROM factors WHERE name = ?", (name,))
+        with self._records.transaction("factors") as db:
+            db.execute(factors.delete().where(factors.c.name == name))
 
     def change_password(self, member: Member, held: Secrets, password: str) -> None:
         salt, sealed = self.sealed(member, held, password)
-        with self._records.open() as db:
-            changed = "UPDATE factors SET salt = ?, sealed = ? WHERE name = ? AND invitation_hash = ?"
-            db.execute(changed, (salt, sealed, member.name, member.person.invitation_hash))
+        with self._records.transaction("factors") as db:
+            db.execute(factors.update().where(_of(member)).values(salt=salt, sealed=sealed))
 
     def opened_by(self, member: Member | None, password: str) -> Secrets | None:
         """Return the secrets that the password decrypts, or None. It takes equally long for an unknown user."""
@@ -81,9 +82,10 @@ class Factors:
         return _opened(key, member, row["sealed"]) if member is not None and row is not None else None
 
     def named_by(self, subject: str | None) -> str:
-        with self._records.open() as db:
-            row = db.execute("SELECT name FROM factors WHERE subject = ?", (subject,)).fetchone()
-        return str(row["name"]) if row is not None else ""
+        if subject is None:
+            return ""
+        with self._records.reading() as db:
+            return db.scalar(sa.select(factors.c.name).where(factors.c.subject == subject)) or ""
 
     def opened_for_subject(self, member: Member) -> Secrets | None:
         row = self._row(member)
@@ -104,9 +106,9 @@ class Factors:
 
         A code works only once, in case somebody saw it.
         """
-        with self._records.open() as db:
-            used = "UPDATE factors SET code_step = ?1 WHERE name = ?2 AND code_step < ?1"
-            return db.execute(used, (step, member.name)).rowcount == 1
+        with self._records.transaction() as db:
+            unused = factors.update().where(factors.c.name == member.name, factors.c.code_step < step)
+            return db.execute(unused.values(code_step=step)).rowcount == 1
 
     def device_mark(self, member: Member) -> str:
         """Return the cookie value which proves that this user has logged in with this browser.
@@ -121,11 +123,13 @@ class Factors:
     def _own_key(self, salt: bytes) -> bytes:
         return hashlib.blake2b(salt, key=self._records.secret, digest_size=32).digest()
 
-    def _row(self, member: Member) -> sqlite3.Row | None:
-        with self._records.open() as db:
-            asked = "SELECT * FROM factors WHERE name = ? AND invitation_hash = ?"
-            row: sqlite3.Row | None = db.execute(asked, (member.name, member.person.invitation_hash)).fetchone()
-        return row
+    def _row(self, member: Member) -> sa.RowMapping | None:
+        with self._records.reading() as db:
+            return db.execute(factors.select().where(_of(member))).mappings().first()
+
+
+def _of(member: Member) -> sa.ColumnElement[bool]:
+    return (factors.c.name == member.name) & (factors.c.invitation_hash == member.person.invitation_hash)
 
 
 def _stretched(password: str, salt: bytes) -> bytes:

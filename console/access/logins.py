@@ -1,39 +1,71 @@
-"""This module keeps the login sessions. A session and its user's private key exist only in this process, so a restart
-ends all sessions.
+"""This module keeps the login sessions in the database, so that they survive a restart and work at every console.
 
-The cookie holds only a random session ID. Each session also has a CSRF token that forms must send back, so that another
-site cannot make a browser move money.
+A session holds its user's private key. It is therefore encrypted with a key that is derived from the random session ID,
+which only the browser's cookie holds: a copy of the database gives nobody a key or a login. Each session also has a
+CSRF token that forms must send back, so that another site cannot make a browser move money.
 """
 
 from __future__ import annotations
 
+import hashlib
 import secrets
 import threading
-import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
+from functools import partial
 
+import msgspec
+import sqlalchemy as sa
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from console.access.disabled_users import is_disabled
 from console.access.factors import Secrets
-from console.access.roster import Member
+from console.access.roster import Member, Roster
+from console.database.tables.access import logins
 from console.limits import IDLE_S, LOGIN_S, LOGINS_MAX, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
 from console.navigation import BY_TOKEN
+from console.records import Records
 from kibubu_admin.calls import Caller
+
+_NONCE_BYTES = 12
+_NOTE_USE_S = 10  # a session's last use is written at most this often
+Notice = tuple[str, str]  # a message and an optional secret, shown once on the next page
+
+
+class _Sealed(msgspec.Struct, frozen=True):
+    name: str
+    is_by_token: bool
+    fingerprint: str
+    key: bytes
+    unfinished: Secrets | None
+    is_invited: bool
+    form_token: str
+
+
+@dataclass(slots=True, repr=False, eq=False)
+class _Connection:
+    """A session's connection to the ledger, which its requests to this console share."""
+
+    used_ns: int = 0
+    caller: Caller | None = None
 
 
 @dataclass(slots=True, repr=False, eq=False)
 class Login:
+    """One request's view of a session."""
+
+    session: str
     member: Member
     connect: Callable[[], Caller]
-    key: bytes = b""  # the user's private key, as PEM
+    key: bytes  # the user's private key, as PEM
     # the secrets that the first factor decrypted, until the second factor is verified
-    unfinished: Secrets | None = None
-    is_invited: bool = False  # the user came with an invitation, and must still choose factors
-    challenge: bytes = b""  # the pending WebAuthn challenge
-    notice: tuple[str, str] | None = None  # a message and an optional secret, shown once on the next page
-    form_token: str = field(default_factory=lambda: secrets.token_urlsafe(32))
-    began_s: float = 0.0
-    used_s: float = 0.0
-    _caller: Caller | None = None
+    unfinished: Secrets | None
+    is_invited: bool  # the user came with an invitation, and must still choose factors
+    form_token: str
+    notice: Notice | None = None
+    stored_notice: Notice | None = None
+    connection: _Connection = field(default_factory=_Connection)
 
     @property
     def name(self) -> str:
@@ -56,65 +88,154 @@ class Login:
 
     @property
     def caller(self) -> Caller:
-        if self._caller is None:
-            self._caller = self.connect()
-        self._caller.follow_files()
-        return self._caller
-
-    def close(self) -> None:
-        if self._caller is not None:
-            self._caller.close()
+        if self.connection.caller is None:
+            self.connection.caller = self.connect()
+        self.connection.caller.follow_files()
+        return self.connection.caller
 
 
 class Logins:
-    def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
-        self._monotonic, self._turn = monotonic, threading.Lock()
-        self._open: dict[str, Login] = {}
+    def __init__(self, records: Records, roster: Roster, time_ns: Callable[[], int]) -> None:
+        self._records, self._roster, self._time_ns = records, roster, time_ns
+        self._connections: dict[bytes, _Connection] = {}
+        self._turn = threading.Lock()
 
-    def begin(self, login: Login) -> str:
-        """Start a session, and return its ID for the cookie.
+    def begin(
+        self, member: Member, *, key: bytes = b"", unfinished: Secrets | None = None, is_invited: bool = False
+    ) -> Login:
+        """Start a session.
 
         Unfinished logins are limited separately, so that a password alone cannot evict a working session.
         """
-        session = secrets.token_urlsafe(32)
-        login.began_s = login.used_s = self._monotonic()
-        with self._turn:
-            self._open = {other: one for other, one in self._open.items() if not self._is_over(one)}
-            alike = [other for other, one in self._open.items() if one.is_finished == login.is_finished]
-            own = [other for other in alike if self._open[other].name == login.name]
+        session, now_ns, is_finished = secrets.token_urlsafe(32), self._time_ns(), unfinished is None
+        content = _Sealed(
+            member.name, member.is_by_token, member.fingerprint, key, unfinished, is_invited, secrets.token_urlsafe(32)
+        )
+        with self._records.transaction("logins") as db:
+            db.execute(logins.delete().where(_is_over(now_ns)))
+            oldest_first = sa.select(logins.c.id, logins.c.name, logins.c.number).order_by(logins.c.number)
+            alike = db.execute(oldest_first.where(logins.c.is_finished == is_finished)).all()
+            own = [one for one in alike if one.name == member.name]
             if len(own) >= PERSON_LOGINS_MAX or len(alike) >= LOGINS_MAX:
-                del self._open[(own or alike)[0]]
-            self._open[session] = login
-        return session
+                db.execute(logins.delete().where(logins.c.id == (own or alike)[0].id))
+            row = {
+                "id": _id_of(session), "name": member.name, "is_finished": is_finished, "began_ns": now_ns,
+                "used_ns": now_ns, "number": alike[-1].number + 1 if alike else 1,
+                "sealed": _encrypted(session, content),
+            }  # fmt: skip
+            db.execute(logins.insert(), row)
+        return self._login(session, member, content)
 
     def find(self, session: str, *, is_use: bool = True) -> Login | None:
-        """Return a live session, or None.
+        """Return a live session, or None. A session ends when its user is removed, disabled or invited again.
 
         `is_use` is False for an automatic refresh, which does not reset the idle timer.
         """
-        login = self._open.get(session)
-        if login is None or self._is_over(login):
+        if not session:
+            return None
+        now_ns = self._time_ns()
+        with self._records.reading() as db:
+            row = db.execute(sa.select(logins, _is_over(now_ns).label("is_over")).where(_is(session))).first()
+        if row is None:
+            return None
+        try:
+            content = msgspec.json.decode(_decrypted(session, row.sealed), type=_Sealed)
+            notice = msgspec.json.decode(_decrypted(session, row.notice), type=Notice) if row.notice else None
+        except (InvalidTag, ValueError):  # the row was changed in the database
+            return None
+        member = self._roster.find(content.name, is_by_token=content.is_by_token)
+        if (
+            row.is_over
+            or member is None
+            or member.fingerprint != content.fingerprint
+            or is_disabled(self._records, member)
+        ):
             self.end(session)
             return None
-        if is_use:
-            login.used_s = self._monotonic()
+        if is_use and now_ns - row.used_ns >= _NOTE_USE_S * 10**9:
+            self._update(session, used_ns=now_ns)
+        login = self._login(session, member, content)
+        login.notice = login.stored_notice = notice
         return login
 
-    def end(self, session: str) -> None:
-        """End a session. Its connections close after the last request that uses them."""
+    def _login(self, session: str, member: Member, content: _Sealed) -> Login:
+        now_ns = self._time_ns()
         with self._turn:
-            self._open.pop(session, None)
+            if (connection := self._connections.get(key := _id_of(session))) is None:
+                # An idle connection closes after the last request that uses it.
+                kept = {other: one for other, one in self._connections.items() if now_ns - one.used_ns < IDLE_S * 10**9}
+                self._connections = kept | {key: (connection := _Connection())}
+            connection.used_ns = now_ns
+        connect = partial(self._roster.caller_of, member, content.key)
+        return Login(
+            session, member, connect, content.key, content.unfinished, content.is_invited, content.form_token,
+            connection=connection,
+        )  # fmt: skip
 
-    def end_others(self, login: Login) -> None:
-        """End the user's other sessions."""
-        with self._turn:
-            self._open = {other: one for other, one in self._open.items() if one is login or one.name != login.name}
+    def save_notice(self, login: Login) -> None:
+        """Store the notice for the next page, or that it has been shown."""
+        if login.notice != login.stored_notice:
+            self._update(login.session, notice=login.notice and _encrypted(login.session, login.notice))
+            login.stored_notice = login.notice
+
+    def new_challenge(self, login: Login) -> bytes:
+        """Return a new WebAuthn challenge, which replaces the session's previous one."""
+        self._update(login.session, challenge=(challenge := secrets.token_bytes(32)))
+        return challenge
+
+    def take_challenge(self, login: Login) -> bytes:
+        """Return the pending challenge, which can be taken only once, or else one that nobody knows."""
+        with self._records.transaction("logins") as db:
+            challenge: bytes | None = db.scalar(sa.select(logins.c.challenge).where(_is(login.session)))
+            self._update(login.session, challenge=None)
+        return challenge or secrets.token_bytes(32)
+
+    def _update(self, session: str, **values: object) -> None:
+        with self._records.transaction() as db:
+            db.execute(logins.update().where(_is(session)).values(**values))
+
+    def end(self, session: str) -> None:
+        if session:
+            with self._records.transaction() as db:
+                db.execute(logins.delete().where(_is(session)))
+            with self._turn:
+                self._connections.pop(_id_of(session), None)
+
+    def end_all(self, name: str, *, but: str = "") -> None:
+        """End a user's sessions at all consoles, except the session `but`."""
+        with self._records.transaction("logins") as db:
+            db.execute(logins.delete().where(logins.c.name == name, ~_is(but)))
 
     def close(self) -> None:
-        for login in self._open.values():
-            login.close()
+        for connection in self._connections.values():
+            if connection.caller is not None:
+                connection.caller.close()
 
-    def _is_over(self, login: Login) -> bool:
-        now_s = self._monotonic()
-        lasts_s = LOGIN_S if login.is_finished else UNFINISHED_LOGIN_S
-        return now_s >= login.began_s + lasts_s or now_s >= login.used_s + IDLE_S
+
+def _is_over(now_ns: int) -> sa.ColumnElement[bool]:
+    def is_older(column: sa.ColumnElement[int], seconds: float) -> sa.ColumnElement[bool]:
+        return column <= now_ns - int(seconds * 10**9)
+
+    is_late = ~logins.c.is_finished & is_older(logins.c.began_ns, UNFINISHED_LOGIN_S)
+    return is_late | is_older(logins.c.began_ns, LOGIN_S) | is_older(logins.c.used_ns, IDLE_S)
+
+
+def _is(session: str) -> sa.ColumnElement[bool]:
+    return logins.c.id == _id_of(session)
+
+
+def _id_of(session: str) -> bytes:
+    return hashlib.blake2b(session.encode(), digest_size=32, person=b"session id").digest()
+
+
+def _cipher(session: str) -> AESGCM:
+    return AESGCM(hashlib.blake2b(session.encode(), digest_size=32, person=b"session key").digest())
+
+
+def _encrypted(session: str, content: object) -> bytes:
+    nonce = secrets.token_bytes(_NONCE_BYTES)
+    return nonce + _cipher(session).encrypt(nonce, msgspec.json.encode(content), None)
+
+
+def _decrypted(session: str, sealed: bytes) -> bytes:
+    return _cipher(session).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)

@@ -5,6 +5,7 @@ A file is read again whenever it changes.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +26,11 @@ class Member:
     person: ConsoleUser
     file: Path
     is_by_token: bool = False
+
+    @property
+    def fingerprint(self) -> str:
+        """A value that changes whenever anything about the user changes."""
+        return hashlib.sha256(repr(self.person).encode()).hexdigest()
 
 
 class _File:
@@ -76,8 +82,8 @@ class Roster:
         hashed = console_users.hash_of(token)
         return self._analysts.members()[1].get(hashed) or self._people.members()[1].get(hashed)
 
-    def still_has(self, member: Member) -> bool:
-        return (self._analysts if member.is_by_token else self._people).members()[0].get(member.name) == member
+    def find(self, name: str, *, is_by_token: bool) -> Member | None:
+        return (self._analysts if is_by_token else self._people).members()[0].get(name)
 
     def caller_of(self, member: Member, key: bytes) -> Caller:
         if not key:

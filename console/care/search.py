@@ -46,7 +46,7 @@ class SearchResults:
 
 
 def _empty(ctx: RequestContext) -> Response:
-    lately = ctx.parts.audit_log.newest(person=ctx.login.name, count=50)
+    lately = ctx.parts.audit_log.newest(person=ctx.login.name, action="looked", count=100)
     seen = {row["subject"]: row for row in reversed(lately) if row["action"] == "looked" and row["detail"]}
     newest = sorted(seen.values(), key=lambda row: -row["number"])[:8]
     return ctx.page("care/search.html", query=None, found=SearchResults(), lately=newest, currency=ctx.currency.letters)

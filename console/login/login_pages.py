@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hmac
 import threading
-from functools import partial
 
 import pyotp
 import segno
@@ -15,7 +14,6 @@ from starlette.responses import Response
 
 from console.access.disabled_users import is_disabled
 from console.access.factors import Secrets
-from console.access.logins import Login
 from console.access.roster import Member
 from console.errors import RefusedError
 from console.languages import LANGUAGES, N_
@@ -89,18 +87,19 @@ def _by_token(ctx: RequestContext, token: str) -> Response:
         raise RefusedError(N_("Invalid invitation or token."), field="token", status=401)
     if member.person.invitation_has_expired(ctx.parts.time_ns()):
         raise RefusedError(N_("This invitation has expired. Ask for a new one."), field="token", status=401)
-    _begin(ctx, member, Secrets(token, pyotp.random_base32())).is_invited = True
+    _begin(ctx, member, Secrets(token, pyotp.random_base32()), is_invited=True)
     return ctx.done("/welcome")
 
 
-def _begin(ctx: RequestContext, member: Member, unfinished: Secrets | None, key: bytes = b"") -> Login:
+def _begin(
+    ctx: RequestContext, member: Member, unfinished: Secrets | None, key: bytes = b"", *, is_invited: bool = False
+) -> None:
     """Start the next stage of a login under a new session ID."""
     logins, session = ctx.parts.logins, ctx.request.session
     logins.end(session.get("login", ""))
-    ctx.found = Login(member, partial(ctx.parts.roster.caller_of, member, key), key, unfinished)
+    ctx.found = logins.begin(member, key=key, unfinished=unfinished, is_invited=is_invited)
     session.clear()
-    session["login"] = logins.begin(ctx.found)
-    return ctx.found
+    session["login"] = ctx.found.session
 
 
 def finish(ctx: RequestContext, member: Member, held: Secrets) -> Response:
@@ -169,7 +168,7 @@ def _welcome(ctx: RequestContext) -> Response:
     elif not (step := factors.step_of(held.code_secret, ctx.text("code"))):
         raise RefusedError(N_("This code is wrong or has already been used."), field="code")
     sealed = factors.sealed(member, held, password)
-    with ctx.parts.records.open():
+    with ctx.parts.records.transaction("factors"):
         if not factors.begin(member, sealed):
             raise RefusedError(N_("Invalid invitation or token."), status=403)
         factors.use_step(member, step)
@@ -195,7 +194,8 @@ def new_password(ctx: RequestContext) -> str:
 
 @pages.post("/logout", (*EVERYBODY, BY_TOKEN))
 def _log_out(ctx: RequestContext) -> Response:
-    ctx.parts.logins.end(ctx.request.session["login"])
+    ctx.parts.logins.end(ctx.login.session)
+    ctx.record("logged_out")
     ctx.request.session.clear()
     return ctx.done("/login")
 

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-import secrets
-import sqlite3
 
+import sqlalchemy as sa
 import webauthn
 from webauthn.helpers import (
     decode_credential_public_key,
@@ -20,6 +19,8 @@ from webauthn.helpers.exceptions import WebAuthnException
 from webauthn.helpers.structs import PublicKeyCredentialDescriptor
 from webauthn.registration.verify_registration_response import VerifiedRegistration
 
+from console.database.columns import insert_new
+from console.database.tables.access import passkeys
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import PASSKEYS_MAX
@@ -28,9 +29,9 @@ from console.web.context import RequestContext
 _UNREADABLE = (WebAuthnException, ValueError, TypeError, LookupError, AttributeError, RecursionError)
 
 
-def own(ctx: RequestContext) -> list[sqlite3.Row]:
-    with ctx.parts.records.open() as db:
-        return db.execute("SELECT * FROM passkeys WHERE name = ?", (ctx.login.name,)).fetchall()
+def own(ctx: RequestContext) -> list[sa.RowMapping]:
+    with ctx.parts.records.reading() as db:
+        return list(db.execute(passkeys.select().where(passkeys.c.name == ctx.login.name)).mappings())
 
 
 def options_to_make(ctx: RequestContext) -> str:
@@ -40,7 +41,8 @@ def options_to_make(ctx: RequestContext) -> str:
     if not _site(ctx):
         return ""
     options = webauthn.generate_registration_options(
-        rp_id=_site(ctx), rp_name="Kibubu", user_name=ctx.login.name, challenge=_new_challenge(ctx),
+        rp_id=_site(ctx), rp_name="Kibubu", user_name=ctx.login.name,
+        challenge=ctx.parts.logins.new_challenge(ctx.login),
         user_id=hashlib.sha256(ctx.login.member.person.invitation_hash.encode()).digest(),
     )  # fmt: skip
     return webauthn.options_to_json(options)
@@ -50,7 +52,7 @@ def options_to_show(ctx: RequestContext) -> str:
     known = [PublicKeyCredentialDescriptor(id=row["id"]) for row in own(ctx)]
     if not known or not _site(ctx):
         return ""
-    challenge = _new_challenge(ctx)
+    challenge = ctx.parts.logins.new_challenge(ctx.login)
     return webauthn.options_to_json(
         webauthn.generate_authentication_options(rp_id=_site(ctx), challenge=challenge, allow_credentials=known)
     )
@@ -59,8 +61,8 @@ def options_to_show(ctx: RequestContext) -> str:
 def made(ctx: RequestContext) -> VerifiedRegistration:
     try:
         passkey = webauthn.verify_registration_response(
-            credential=ctx.form["passkey"], expected_challenge=_used_challenge(ctx), expected_rp_id=_site(ctx),
-            expected_origin=origin_of(ctx),
+            credential=ctx.form["passkey"], expected_challenge=ctx.parts.logins.take_challenge(ctx.login),
+            expected_rp_id=_site(ctx), expected_origin=origin_of(ctx),
         )  # fmt: skip
         # Registration signs nothing, so check here that the public key is usable.
         decoded_public_key_to_cryptography(decode_credential_public_key(passkey.credential_public_key))
@@ -70,16 +72,16 @@ def made(ctx: RequestContext) -> VerifiedRegistration:
 
 
 def keep(ctx: RequestContext, passkey: VerifiedRegistration) -> None:
-    with ctx.parts.records.open() as db:
+    with ctx.parts.records.transaction("factors") as db:
         if len(own(ctx)) >= PASSKEYS_MAX:
             raise RefusedError(N_("You already have {count} passkeys, which is the maximum."), count=PASSKEYS_MAX)
-        row = (passkey.credential_id, ctx.login.name, passkey.credential_public_key, passkey.sign_count)
-        if not db.execute("INSERT OR IGNORE INTO passkeys VALUES (?, ?, ?, ?)", row).rowcount:  # its ID is taken
+        row = {"id": passkey.credential_id, "name": ctx.login.name, "public_key": passkey.credential_public_key}
+        if not insert_new(db, passkeys, row | {"uses": passkey.sign_count}):  # its ID is taken
             raise RefusedError(N_("This passkey was not accepted."))
 
 
 def is_shown(ctx: RequestContext) -> bool:
-    challenge = _used_challenge(ctx)
+    challenge = ctx.parts.logins.take_challenge(ctx.login)
     try:
         shown = parse_authentication_credential_json(ctx.form["passkey"])
         row = {row["id"]: row for row in own(ctx)}[shown.raw_id]
@@ -90,8 +92,8 @@ def is_shown(ctx: RequestContext) -> bool:
         )  # fmt: skip
     except _UNREADABLE:
         return False
-    with ctx.parts.records.open() as db:
-        db.execute("UPDATE passkeys SET uses = ? WHERE id = ?", (verified.new_sign_count, row["id"]))
+    with ctx.parts.records.transaction() as db:
+        db.execute(passkeys.update().where(passkeys.c.id == row["id"]).values(uses=verified.new_sign_count))
     return True
 
 
@@ -106,14 +108,3 @@ def _site(ctx: RequestContext) -> str:
     except ValueError:
         return name
     return ""
-
-
-def _new_challenge(ctx: RequestContext) -> bytes:
-    ctx.login.challenge = secrets.token_bytes(32)
-    return ctx.login.challenge
-
-
-def _used_challenge(ctx: RequestContext) -> bytes:
-    challenge = ctx.login.challenge or secrets.token_bytes(32)
-    ctx.login.challenge = b""
-    return challenge

@@ -126,7 +126,7 @@ def _signed_on(ctx: RequestContext, subject: str) -> Response:
     member = roster.named(name := factors.named_by(subject))
     held = factors.opened_for_subject(member) if member is not None else None
     invited = ctx.parts.logins.find(ctx.request.session.get("login", ""))
-    if invited is not None and invited.is_invited and invited.unfinished and roster.still_has(invited.member):
+    if invited is not None and invited.is_invited and invited.unfinished:
         if held is None:
             factors.forget(name)  # the subject's previous user was removed
         member, held = invited.member, Secrets(invited.unfinished.invitation)

@@ -15,6 +15,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from console import languages
+from console.access.audit_log import Outcome, usual_outcome
 from console.access.logins import Login
 from console.errors import RefusedError, not_found
 from console.jobs import Job, Work
@@ -52,6 +53,7 @@ class RequestContext:
             request.cookies.get(LANGUAGE_COOKIE, ""), request.headers.get("accept-language", "")
         )
         self.menu_counts: dict[str, int] = {}  # by the path of a menu item
+        self.recorded: Outcome | None = None  # of the request's last entry in the audit log
         self.next_id = new_id().hex()  # the ID of the forms on the response page
         self.is_refresh = "x-refresh" in request.headers  # the script is refreshing a page that is already open
 
@@ -80,8 +82,11 @@ class RequestContext:
     def start_job(self, key: str, work: Work, *, fresh_s: float = 0.0) -> Job:
         return self.parts.jobs.start(key, self.login.connect, work, fresh_s=fresh_s)
 
-    def record(self, action: str, subject: str = "", detail: str = "") -> None:
-        self.parts.audit_log.add(self.login.name, self.login.role, action, subject, detail)
+    def record(self, action: str, subject: str = "", detail: str = "", outcome: Outcome | None = None) -> None:
+        """Add an entry to the audit log once the outcome is known. `detail` says in words what was viewed or done."""
+        outcome = outcome or usual_outcome(action)
+        self.parts.audit_log.add(self.login.name, self.login.role, action, subject, detail, outcome)
+        self.recorded = outcome
 
     # --- form fields: each method raises RefusedError for invalid input -----------------------------------------------
 

@@ -1,6 +1,7 @@
 """This module routes requests to pages.
 
 A page is a function of a RequestContext, and declares the roles that may open it, so that no guard can be forgotten.
+Likewise, a page that writes no entry to the audit log, or that fails, gets one here.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import logging
 import sqlite3
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
+from functools import partial
 
 from sqlalchemy.exc import SQLAlchemyError
 from starlette.concurrency import run_in_threadpool
@@ -17,9 +19,10 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from console.access.disabled_users import is_disabled
+from console.access.audit_log import Outcome
 from console.errors import RefusedError
 from console.languages import N_
+from console.limits import NOTE_BYTES_MAX
 from console.state import AppState
 from console.web import guards
 from console.web.context import ConfirmationRequiredError, RequestContext
@@ -52,13 +55,14 @@ class PageRoute:
             ctx = RequestContext(parts, request)
             try:
                 guards.admit(request, parts.config.host_names)
-                _recognise(ctx)
+                if session := request.session.get("login", ""):
+                    ctx.found = await run_in_threadpool(parts.logins.find, session, is_use=not ctx.is_refresh)
                 if self.roles is not ANYBODY and not ctx.role:
                     return RedirectResponse("/login", 303)
                 await self._check(ctx)
             except _EXPECTED as error:
-                return _error_page(ctx, _note(ctx, error))
-            return await run_in_threadpool(self._answer, ctx)
+                return await run_in_threadpool(self._finish, ctx, partial(_refuse, ctx, error))
+            return await run_in_threadpool(self._finish, ctx, partial(self._answer, ctx))
 
         return Route(self.path, endpoint, methods=_ALL_METHODS if self.method == "*" else [self.method])
 
@@ -70,6 +74,20 @@ class PageRoute:
             if self.roles is not ANYBODY:
                 check_own_form(ctx)
 
+    def _finish(self, ctx: RequestContext, respond: Callable[[], Response]) -> Response:
+        """Return the response, once the audit log and the session are up to date."""
+        try:
+            response = respond()
+            if ctx.role and self.roles is not ANYBODY:
+                _complete_audit_log(ctx, response.status_code)
+            if ctx.found is not None:
+                ctx.parts.logins.save_notice(ctx.found)
+        except ConfirmationRequiredError as asked:
+            return asked.page
+        except SQLAlchemyError as error:
+            return _refuse(ctx, error)
+        return response
+
     def _answer(self, ctx: RequestContext) -> Response:
         try:
             if ctx.request.method == "GET" and self.roles is not ANYBODY and not ctx.is_refresh:
@@ -79,8 +97,8 @@ class PageRoute:
             if ctx.request.method == "POST" and ctx.role:
                 ctx.parts.menu_counts.clear()
             return response
-        except ConfirmationRequiredError as asked:
-            return asked.page
+        except ConfirmationRequiredError:
+            raise
         except _EXPECTED as error:
             status = _note(ctx, error)
             is_unknown = isinstance(error, UnknownOutcomeError)
@@ -130,16 +148,20 @@ def check_own_form(ctx: RequestContext) -> None:
         )
 
 
-def _recognise(ctx: RequestContext) -> None:
-    """Find the request's session. A session ends when its user is removed, disabled or invited again."""
-    logins, session = ctx.parts.logins, ctx.request.session.get("login", "")
-    login = logins.find(session, is_use=not ctx.is_refresh)
-    if login is not None and (
-        not ctx.parts.roster.still_has(login.member) or is_disabled(ctx.parts.records, login.member)
-    ):
-        logins.end(session)
-    else:
-        ctx.found = login
+def _complete_audit_log(ctx: RequestContext, status: int) -> None:
+    """Record a request that its page has not recorded, a form that failed, or a request that was denied."""
+    is_form, path = ctx.request.method == "POST", ctx.request.url.path[:NOTE_BYTES_MAX]
+    if status < 400:
+        if ctx.recorded is None and (is_form or (status == 200 and not ctx.is_refresh)):
+            ctx.record("submitted" if is_form else "looked", path)
+    elif (is_form or status == 403) and ctx.recorded not in (Outcome.FAILED, Outcome.DENIED):
+        may_be_done = status == 500 or ctx.problem == ctx.say(_UNKNOWN)
+        outcome = Outcome.DENIED if status == 403 else Outcome.UNKNOWN if may_be_done else Outcome.FAILED
+        ctx.record("submitted" if is_form else "asked_for", path, ctx.problem[:NOTE_BYTES_MAX], outcome)
+
+
+def _refuse(ctx: RequestContext, error: Exception) -> Response:
+    return _error_page(ctx, _note(ctx, error))
 
 
 def _note(ctx: RequestContext, error: Exception) -> int:
@@ -162,8 +184,8 @@ def _note(ctx: RequestContext, error: Exception) -> int:
     else:
         ctx.problem = ctx.say(
             N_(
-                "The console could not read or write one of its files. Check whether your change was applied before "
-                "you try again. The console's log has the details."
+                "The console could not read or write its database or a file. Check whether your change was applied "
+                "before you try again. The console's log has the details."
             )
         )
         return 500

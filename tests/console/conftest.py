@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 from console.access import factors
 from console.app import application
 from console.config import load_config
+from console.database.engine import Postgres
 from console.index.search_index import SearchIndex
 from console.records import Records
 from console.state import AppState
@@ -99,14 +100,25 @@ class Served(httpx.BaseTransport):
         return Client(httpx.Client(transport=self, base_url=url))
 
 
+def database_table(place):
+    """Return the part of the configuration that selects a PostgreSQL database, or nothing for a folder."""
+    return f'[database]\nurl = "{place.url}"\n' if isinstance(place, Postgres) else ""
+
+
 @pytest.fixture
-def serve(config_file):
+def database_settings():
+    """Override this with `database_table(place)` to serve the console on both databases."""
+    return ""
+
+
+@pytest.fixture
+def serve(config_file, database_settings):
     """With these lines before and after the usual configuration."""
     made = []
 
     def start(before="", after=""):
         file = config_file.with_name("changed.toml")
-        file.write_text(before + config_file.read_text(encoding="utf-8") + after, encoding="utf-8")
+        file.write_text(before + config_file.read_text(encoding="utf-8") + after + database_settings, encoding="utf-8")
         made.append(Served(file))
         return made[-1]
 

@@ -153,7 +153,7 @@ def test_behind_tls_the_cookie_is_secure(serve, analysts):
 def test_what_fails_behind_the_page_is_shown_and_counted(served, inside, analysts):
     assert "The ledger is not available. Nothing was changed. Try again in a moment." in inside.get("/")
     analysts.write_text("[", encoding="utf-8")
-    assert "could not read or write one of its files" in inside.get("/")
+    assert "could not read or write its database or a file" in inside.get("/")
     for status in ("303", "503", "500"):
         assert served.registry.get_sample_value("kibubu_review_answers_total", {"status": status}) == 1
 

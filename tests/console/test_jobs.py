@@ -2,8 +2,10 @@ import threading
 from contextlib import nullcontext
 
 import pytest
+from kibubu.staff.v1.staff_pb2 import PayInterestResponse
 
 from console import jobs as module
+from console import shared_jobs
 from console.errors import RefusedError
 from console.jobs import Jobs
 from console.languages import say
@@ -13,13 +15,15 @@ from kibubu_client.reasons import METADATA, REASON_KEY, reason
 
 
 @pytest.fixture
-def jobs(monkeypatch):
+def jobs(monkeypatch, records):
     monkeypatch.setattr(module, "JOB_WAIT_S", 0)
-    return Jobs()
+    yield (made := Jobs(records))
+    for job in made._jobs.values():
+        job.ended.wait()
 
 
 @pytest.fixture
-def gate():
+def gate(jobs):
     yield (made := threading.Event())
     made.set()
 
@@ -85,9 +89,9 @@ def test_the_most_that_run_and_one_more(jobs, gate):
 def test_one_more_than_are_kept_takes_the_place_of_the_oldest_that_has_ended(jobs, gate):
     jobs.start("runs", nullcontext, lambda *_: gate.wait())
     for at in range(1, JOBS_MAX):
-        ended(jobs, str(at))
+        ended(jobs, str(at), fresh_s=1)
     assert jobs.find("1") is not None
-    ended(jobs, "more")
+    ended(jobs, "more", fresh_s=1)
     assert [jobs.find(key) is not None for key in ("runs", "1", "2", "more")] == [True, False, True, True]
 
 
@@ -105,3 +109,41 @@ def test_a_job_keeps_the_reason_of_the_form_that_started_it(jobs):
     with reason("Salaries of June"):
         job = ended(jobs, "a", lambda caller, job: METADATA.get())
     assert job.result == ((REASON_KEY, b"Salaries of June"),)
+
+
+def test_another_console_shows_a_running_job_and_does_not_start_it_again(jobs, records, gate, monkeypatch):
+    def work(caller, job):
+        job.done, job.total = 1, 3
+        gate.wait()
+        return PayInterestResponse(paid_minor=5, refused={7: "frozen"})
+
+    monkeypatch.setattr(module, "JOB_REPORT_S", 0.01)
+    job, other = jobs.start("a", nullcontext, work), Jobs(records)
+    while other.start("a", nullcontext, lambda *_: pytest.fail("it ran twice")).total != 3:
+        assert other.find("a").is_running
+    gate.set()
+    job.ended.wait()
+    seen = other.find("a")
+    assert (seen.is_running, seen.result, seen.began_s) == (False, job.result, job.began_s)
+
+
+def test_another_console_shows_a_failure_and_its_own_later_run_replaces_it(jobs, records):
+    def fail(caller, job):
+        raise RefusedError("At most {count}.", count=3)
+
+    ended(jobs, "a", fail)
+    other = Jobs(records)
+    assert say("en", other.find("a").problem) == "At most 3."
+    ended(other, "a")
+    assert (jobs.find("a").problem, jobs.find("a").result) == ("", True)
+
+
+def test_the_job_of_a_silent_console_is_interrupted_and_can_be_started_again(jobs, records, gate, monkeypatch):
+    stalled, other = jobs.start("a", nullcontext, lambda *_: gate.wait() and PayInterestResponse()), Jobs(records)
+    with monkeypatch.context() as changed:
+        changed.setattr(shared_jobs, "JOB_SILENCE_S", -60)
+        assert "interrupted" in say("en", other.find("a").problem)
+        ended(other, "a", lambda *_: PayInterestResponse(paid_minor=2))
+    gate.set()
+    stalled.ended.wait()
+    assert jobs.find("a").result.paid_minor == 2

@@ -1,4 +1,4 @@
-"""This module declares the tables of users' factors, login sessions and the audit log."""
+"""This module declares the tables of users' factors, login sessions, jobs, uploads and the audit log."""
 
 import sqlalchemy as sa
 
@@ -29,6 +29,7 @@ passkeys = sa.Table(
     sa.Column("uses", Int64, nullable=False),
     sa.Index("passkeys_by_name", "name"),
 )
+# The audit log. Triggers refuse every change but an insert.
 trail = sa.Table(
     "trail",
     metadata,
@@ -39,6 +40,50 @@ trail = sa.Table(
     sa.Column("action", Text, nullable=False),
     sa.Column("subject", Text, nullable=False),
     sa.Column("detail", Text, nullable=False),
-    sa.Index("trail_by_subject", "subject"),
-    sa.Index("trail_by_person", "person"),
+    sa.Column("outcome", Text, nullable=False, server_default=""),
+    sa.Column("hash", sa.LargeBinary),
+    sa.Index("trail_by_subject", "subject", "number"),
+    sa.Index("trail_by_person", "person", "number"),
+    sa.Index("trail_by_action", "action", "number"),
+    sa.Index("trail_by_time", "time_ns"),
+)
+# `id` is the hash of the session ID, and only the session ID itself decrypts `sealed` and `notice`.
+logins = sa.Table(
+    "logins",
+    metadata,
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("name", Text, nullable=False),
+    sa.Column("is_finished", sa.Boolean, nullable=False),
+    sa.Column("number", Int64, nullable=False),
+    sa.Column("began_ns", Int64, nullable=False),
+    sa.Column("used_ns", Int64, nullable=False),
+    sa.Column("sealed", sa.LargeBinary, nullable=False),
+    sa.Column("notice", sa.LargeBinary),
+    sa.Column("challenge", sa.LargeBinary),
+)
+login_attempts = sa.Table(
+    "login_attempts",
+    metadata,
+    sa.Column("name", Text, primary_key=True),
+    sa.Column("what", Text, primary_key=True),
+    sa.Column("times_ns", sa.JSON, nullable=False),
+)
+jobs = sa.Table(
+    "jobs",
+    metadata,
+    sa.Column("key", Text, primary_key=True),
+    sa.Column("run", Text, nullable=False),
+    sa.Column("is_running", sa.Boolean, nullable=False),
+    sa.Column("renewed_ms", Int64, nullable=False),
+    sa.Column("progress", sa.LargeBinary, nullable=False),
+)
+pending_uploads = sa.Table(
+    "pending_uploads",
+    metadata,
+    sa.Column("key", Text, primary_key=True),
+    sa.Column("person", Text, nullable=False),
+    sa.Column("time_ns", Int64, nullable=False),
+    sa.Column("name", Text, nullable=False),
+    sa.Column("form", sa.JSON, nullable=False),
+    sa.Column("content", sa.LargeBinary, nullable=False),
 )

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Set
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = "care", "analyst", "finance", "operations", "business"
 AUDITOR = "auditor"  # only reads
-CONSOLE = "review"  # the console's own process, which only reads
+CONSOLE = "review"  # the console's own process, which only reads, and anchors its audit log
 CONNECTOR = "connector"  # the process that calls outside partners
 STAFF = frozenset({CARE, ANALYST, FINANCE, OPERATIONS})
 APPROVERS = frozenset({FINANCE, OPERATIONS})
@@ -59,7 +59,9 @@ grant({
         "GetDocument ListProposals GetProposal DecideProposal": APPROVERS | {CARE},
         "ListApprovals GetApproval": STAFF,
     },
-    "kibubu.staff.v1.StaffService": {ALL_METHODS: {"operator"}, "TextAgain": {CARE}},
+    "kibubu.staff.v1.StaffService": {
+        ALL_METHODS: {"operator"}, "TextAgain": {CARE}, "AnchorAuditLog ListAuditLogAnchors": {CONSOLE},
+    },
     "kibubu.audit.v1.AuditService": {ALL_METHODS: {"operator", "auditor"}},
     "kibubu.admin.v1.AdminService": {ALL_METHODS: {"operator"}, "GetStatus TransferLeadership": {OPERATIONS}},
     "kibubu.business.v1.KeysService": {

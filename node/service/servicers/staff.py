@@ -1,4 +1,4 @@
-"""Implements StaffService: issuing and redeeming float, paying interest, and resending SMS messages."""
+"""Implements StaffService: moving float, paying interest, resending SMS, and anchoring the console's audit log."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from node.service.approvals.allowances import FLOAT, Allowances, Use
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import INTEREST_ATTEMPTS_MAX, TEXT_COPIES_MAX
+from node.service.outputs.audit import console_anchors
 from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.notices import TEXT_COPY
 from node.service.products.treasury import interest
@@ -150,6 +151,21 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
                 "shares: must be for customers, agents and businesses, in ascending order of account number"
             )
         return agreed, shares
+
+    async def AnchorAuditLog(self, request: pb.AnchorAuditLogRequest, context: Any) -> pb.AnchorAuditLogResponse:
+        async with self._guard.call("AnchorAuditLog", context, leader_only=True):
+            command = console_anchors.command_for(request)
+            await self._barrier()
+            if self._store.remembered(command.request_id) is None:
+                await self._admission.submit(commands=[command])
+            return pb.AnchorAuditLogResponse()
+
+    async def ListAuditLogAnchors(
+        self, request: pb.ListAuditLogAnchorsRequest, context: Any
+    ) -> pb.ListAuditLogAnchorsResponse:
+        async with self._guard.call("ListAuditLogAnchors", context):
+            await self._barrier()
+            return console_anchors.page_of(self._store, request.page_token)
 
     async def TextAgain(self, request: pb.TextAgainRequest, context: Any) -> pb.TextAgainResponse:
         async with self._guard.call("TextAgain", context, leader_only=True):

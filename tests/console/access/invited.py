@@ -1,5 +1,7 @@
 """Somebody with an invitation, a browser and an authenticator app."""
 
+import base64
+import json
 import re
 
 import pyotp
@@ -14,9 +16,19 @@ def is_inside(client):
     return client.http.get("/nowhere").status_code == 404
 
 
+def session_of(client):
+    (cookie,) = (one.value for one in client.http.cookies.jar if one.name.startswith("kibubu_review"))
+    return json.loads(base64.b64decode(cookie.partition(".")[0]))["login"]
+
+
+def login_of(served, client):
+    return served.parts.logins.find(session_of(client))
+
+
 def actions(served):
-    """Oldest first."""
-    return [entry["action"] for entry in reversed(served.parts.audit_log.newest())]
+    """Oldest first, without the entries that every page gets."""
+    found = (entry["action"] for entry in reversed(served.parts.audit_log.newest()))
+    return [action for action in found if action not in ("looked", "submitted")]
 
 
 class Invited:

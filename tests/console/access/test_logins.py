@@ -1,25 +1,31 @@
 """When a login ends."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from console.access import logins as module
 from console.access.factors import Secrets
-from console.access.logins import Login, Logins
+from console.access.logins import Logins
 from console.access.roster import Member
+from console.database.tables import access
 from console.limits import IDLE_S, LOGIN_S, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
 from kibubu_admin.access.console_users import CARE, ConsoleUser
 
 
+def member(name):
+    return Member(name, ConsoleUser(CARE, "hash"), Path())
+
+
 class Clocked(Logins):
-    def __init__(self):
-        super().__init__(lambda: self.now_s)
+    def __init__(self, records):
+        roster = SimpleNamespace(find=lambda name, is_by_token: member(name), caller_of=lambda member, key: None)
+        super().__init__(records, roster, lambda: int(self.now_s) * 10**9)
         self.now_s = 0.0
 
     def of(self, name="amina", *, is_finished=True):
-        member = Member(name, ConsoleUser(CARE, "hash"), Path())
-        return self.begin(Login(member, connect=None, unfinished=None if is_finished else Secrets("token")))
+        return self.begin(member(name), unfinished=None if is_finished else Secrets("token")).session
 
     def has_at(self, now_s, session, **how):
         self.now_s = now_s
@@ -30,8 +36,8 @@ class Clocked(Logins):
 
 
 @pytest.fixture
-def logins():
-    return Clocked()
+def logins(records):
+    return Clocked(records)
 
 
 def test_a_login_ends_by_time_however_busy(logins):
@@ -75,3 +81,22 @@ def test_one_login_too_many_of_all_ends_the_oldest(logins, monkeypatch):
 def test_a_password_alone_ends_nobodys_work(logins):
     working, halfway = logins.of(), [logins.of(is_finished=False) for _ in range(PERSON_LOGINS_MAX + 1)]
     assert logins.has([working, *halfway]) == [True, False, *[True] * PERSON_LOGINS_MAX]
+
+
+def test_the_database_alone_reveals_no_key_and_gives_no_login(logins, records):
+    own, other = logins.begin(member("amina"), key=b"private key"), logins.begin(member("baraka"))
+    own.notice = "Your secret", "secret of an API key"
+    logins.save_notice(own)
+    found = logins.find(own.session)
+    assert (found.key, found.notice) == (b"private key", own.notice)
+    with records.transaction() as db:
+        row = db.execute(access.logins.select().where(access.logins.c.name == "amina")).one()
+        db.execute(access.logins.update().values(sealed=row.sealed))
+    assert not [text for text in (own.session, own.form_token, "private", "cHJpdmF0", "secret") if text in repr(row)]
+    assert logins.has([other.session, row.id.hex(), own.session]) == [False, False, True]
+
+
+def test_a_challenge_is_taken_once(logins):
+    login = logins.begin(member("amina"))
+    challenge = logins.new_challenge(login)
+    assert logins.take_challenge(login) == challenge != logins.take_challenge(login)

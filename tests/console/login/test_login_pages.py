@@ -4,12 +4,11 @@ import threading
 
 import pytest
 
-from console.access.login_throttle import LoginThrottle
 from console.app import ROUTES
 from console.limits import PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN, WRONG_TRIES_MAX, WRONG_TRIES_S
 from console.login import login_pages
 from kibubu_admin.access import console_users
-from tests.console.access.invited import PASSWORD, WRONG_PASSWORD, actions, is_inside
+from tests.console.access.invited import PASSWORD, WRONG_PASSWORD, actions, is_inside, login_of
 
 LETTERS = "twiga na ndovu " * 20
 
@@ -37,9 +36,7 @@ def test_the_password_opens_the_persons_own_key_after_a_restart(serve, invite):
     amina = invite(serve()).begin()
     now_ns, amina.served = amina.served.now_ns, serve()
     amina.served.now_ns = now_ns
-    assert is_inside(amina.log_in())
-    (login,) = amina.served.parts.logins._open.values()
-    assert login.key == console_users.own_key(amina.file, "amina", amina.token) != b""
+    assert login_of(amina.served, amina.log_in()).key == console_users.own_key(amina.file, "amina", amina.token) != b""
 
 
 @pytest.mark.parametrize("length", [PASSWORD_CHARACTERS_MIN, PASSWORD_CHARACTERS_MAX])
@@ -130,8 +127,7 @@ def test_a_logout_ends_the_login_for_a_copy_of_the_cookie_too(served, invite):
 
 
 def test_wrong_passwords_lock_out_strangers_for_a_time_and_never_the_own_browser(served, invite):
-    now_s, amina = [0.0], invite(served).begin()
-    served.parts.tries = LoginThrottle(lambda: now_s[0])
+    amina = invite(served).begin()
     for wrong, is_open in ((WRONG_TRIES_MAX - 1, True), (WRONG_TRIES_MAX - 1, True), (WRONG_TRIES_MAX, False)):
         assert {amina.give_password("wrong").last.status_code for _ in range(wrong)} == {401}
         assert is_asked_for_more(amina.give_password()) == is_open
@@ -139,9 +135,9 @@ def test_wrong_passwords_lock_out_strangers_for_a_time_and_never_the_own_browser
     forger.http.cookies.set("kibubu_device_amina", "0" * 64)
     assert WRONG_PASSWORD in amina.give_password(client=forger).last.text
     assert is_asked_for_more(amina.give_password(client=amina.client))
-    now_s[0] = WRONG_TRIES_S - 1
+    served.now_ns += (int(WRONG_TRIES_S) - 1) * 10**9
     assert not is_asked_for_more(amina.give_password())
-    now_s[0] = WRONG_TRIES_S
+    served.now_ns += 10**9
     assert is_asked_for_more(amina.give_password())
 
 

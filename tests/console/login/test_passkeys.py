@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from webauthn.helpers import bytes_to_base64url as encoded
 
-from console.access.login_throttle import LoginThrottle
 from console.limits import PASSKEYS_MAX
 from tests.console.access.invited import PASSWORD, is_inside
+from tests.console.conftest import database_table
 
 URL, REFUSED = "http://localhost:7171", "This passkey was not accepted"
 SITE = hashlib.sha256(b"localhost").digest()
@@ -53,6 +53,11 @@ def begun_with(key, person):
     person.open_invitation()
     person.choose(code="", passkey=key.make(person.client))
     return person
+
+
+@pytest.fixture
+def database_settings(place):
+    return database_table(place)
 
 
 @pytest.fixture
@@ -132,6 +137,6 @@ def test_rubbish_is_no_passkey(served, amina, key):
             assert REFUSED in client.post("/me/passkey", proof=PASSWORD, passkey=one), one
     client = amina.give_password()
     for one in rubbish("get"):
-        served.parts.tries = LoginThrottle()
+        served.parts.tries.was_right("amina", "second factor")
         assert REFUSED in client.post("/login/second", passkey=one), one
     assert not is_inside(client)

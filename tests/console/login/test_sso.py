@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from kibubu_admin.access import console_users
-from tests.console.access.invited import is_inside
+from tests.console.access.invited import is_inside, login_of
 from tests.console.login.provider import Provider, new_key
 
 FAILED, NO_LOGIN = "Single sign-on failed", "is not linked to a login"
@@ -52,10 +52,8 @@ def amina(served, invite, sign_on):
 
 
 def test_the_invitation_ties_a_subject_which_then_signs_on_alone(served, amina, sign_on):
-    assert "has no password to change" in sign_on(served.client(), "subject-1").get("/me")
-    assert {login.key for login in served.parts.logins._open.values()} == {
-        console_users.own_key(amina.file, "amina", amina.token)
-    }
+    assert "has no password to change" in (client := sign_on(served.client(), "subject-1")).get("/me")
+    assert login_of(served, client).key == console_users.own_key(amina.file, "amina", amina.token)
     assert "Invalid invitation or token" in amina.open_invitation(served.client())
     assert amina.give_password("").last.status_code == 401
 

@@ -1,8 +1,86 @@
-"""Add the tables that several consoles share, and the audit log's hash chain."""
+"""Add the tables that several consoles share, and make the audit log an append-only hash chain."""
+
+import sqlalchemy as sa
+from alembic import op
+
+from console.database.audit_chain import FIELDS, hash_of
+from console.database.columns import Int64, Text
+from console.database.engine import is_postgres
 
 revision = "2"
 down_revision = "1"
+_ENTRIES_AT_ONCE = 10_000
+_REFUSAL = "'the audit log is append-only'"
 
 
 def upgrade() -> None:
-    pass
+    op.create_table(
+        "logins",
+        sa.Column("id", sa.LargeBinary, primary_key=True),
+        sa.Column("name", Text, nullable=False),
+        sa.Column("is_finished", sa.Boolean, nullable=False),
+        sa.Column("number", Int64, nullable=False),
+        sa.Column("began_ns", Int64, nullable=False),
+        sa.Column("used_ns", Int64, nullable=False),
+        sa.Column("sealed", sa.LargeBinary, nullable=False),
+        sa.Column("notice", sa.LargeBinary),
+        sa.Column("challenge", sa.LargeBinary),
+    )
+    op.create_table(
+        "login_attempts",
+        sa.Column("name", Text, primary_key=True),
+        sa.Column("what", Text, primary_key=True),
+        sa.Column("times_ns", sa.JSON, nullable=False),
+    )
+    op.create_table(
+        "jobs",
+        sa.Column("key", Text, primary_key=True),
+        sa.Column("run", Text, nullable=False),
+        sa.Column("is_running", sa.Boolean, nullable=False),
+        sa.Column("renewed_ms", Int64, nullable=False),
+        sa.Column("progress", sa.LargeBinary, nullable=False),
+    )
+    op.create_table(
+        "pending_uploads",
+        sa.Column("key", Text, primary_key=True),
+        sa.Column("person", Text, nullable=False),
+        sa.Column("time_ns", Int64, nullable=False),
+        sa.Column("name", Text, nullable=False),
+        sa.Column("form", sa.JSON, nullable=False),
+        sa.Column("content", sa.LargeBinary, nullable=False),
+    )
+    op.add_column("trail", sa.Column("outcome", Text, nullable=False, server_default=""))
+    op.add_column("trail", sa.Column("hash", sa.LargeBinary))
+    for column in ("subject", "person"):
+        op.drop_index(f"trail_by_{column}")
+    for column in ("subject", "person", "action"):
+        op.create_index(f"trail_by_{column}", "trail", [column, "number"])
+    op.create_index("trail_by_time", "trail", ["time_ns"])
+    _chain_entries(op.get_bind())
+    _forbid_changes(op.get_bind())
+
+
+def _chain_entries(db: sa.Connection) -> None:
+    next_entries = sa.text(f"SELECT {', '.join(FIELDS)} FROM trail WHERE number > :number ORDER BY number LIMIT :count")
+    number, previous = 0, b""
+    while entries := db.execute(next_entries, {"number": number, "count": _ENTRIES_AT_ONCE}).mappings().all():
+        hashes = []
+        for entry in entries:
+            number, previous = entry["number"], hash_of(previous, entry)
+            hashes.append({"number": number, "hash": previous})
+        db.execute(sa.text("UPDATE trail SET hash = :hash WHERE number = :number"), hashes)
+
+
+def _forbid_changes(db: sa.Connection) -> None:
+    if is_postgres(db):
+        body = f"$$ BEGIN RAISE EXCEPTION {_REFUSAL}; END $$"
+        op.execute(f"CREATE FUNCTION refuse_audit_log_change() RETURNS trigger LANGUAGE plpgsql AS {body}")
+        op.execute("""CREATE TRIGGER trail_is_append_only BEFORE UPDATE OR DELETE OR TRUNCATE ON trail
+            EXECUTE FUNCTION refuse_audit_log_change()""")
+        return
+    refusal = f"BEGIN SELECT RAISE(ABORT, {_REFUSAL}); END"
+    op.execute(f"CREATE TRIGGER trail_has_no_update BEFORE UPDATE ON trail {refusal}")
+    op.execute(f"CREATE TRIGGER trail_has_no_delete BEFORE DELETE ON trail {refusal}")
+    # REPLACE deletes a row without running the trigger above.
+    op.execute(f"""CREATE TRIGGER trail_has_no_replace BEFORE INSERT ON trail
+        WHEN NEW.number <= (SELECT max(number) FROM trail) {refusal}""")

@@ -75,6 +75,7 @@ async def ledger_and_staff(bank: Watched) -> None:
 async def payments(bank: Watched) -> None:
     me = {"msisdn": bank.me.phone, "currency": "KES"}
     paid = (await bank.write("MakePayment", payment=bank.payment(), pin=PIN)).outcome
+    await bank.write("AnchorAuditLog", entry_number=1, hash=bytes(32))
     await bank.write("TextAgain", "care/neema", request_id=bank.new_id(), position=paid.position, party="payer")
     payers = bank.town.parties([AccountKind.CUSTOMER] * FAST_PATH_FROM, shillings=1_000)
     await bank.write("MakePayments", payments=[{"payment": bank.payment(one), "pin": PIN} for one in payers])

@@ -51,6 +51,16 @@ class StaffServiceStub:
                 request_serializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.TextAgainRequest.SerializeToString,
                 response_deserializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.TextAgainResponse.FromString,
                 _registered_method=True)
+        self.AnchorAuditLog = channel.unary_unary(
+                '/kibubu.staff.v1.StaffService/AnchorAuditLog',
+                request_serializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.AnchorAuditLogRequest.SerializeToString,
+                response_deserializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.AnchorAuditLogResponse.FromString,
+                _registered_method=True)
+        self.ListAuditLogAnchors = channel.unary_unary(
+                '/kibubu.staff.v1.StaffService/ListAuditLogAnchors',
+                request_serializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.ListAuditLogAnchorsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.ListAuditLogAnchorsResponse.FromString,
+                _registered_method=True)
 
 
 class StaffServiceServicer:
@@ -82,6 +92,21 @@ class StaffServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AnchorAuditLog(self, request, context):
+        """Stores the newest hash of the console's audit log, so that later changes to that log can be detected. Repeating the
+        call stores nothing more. An anchor is never replaced or removed.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListAuditLogAnchors(self, request, context):
+        """Lists the anchors of the console's audit log, newest first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_StaffServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -99,6 +124,16 @@ def add_StaffServiceServicer_to_server(servicer, server):
                     servicer.TextAgain,
                     request_deserializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.TextAgainRequest.FromString,
                     response_serializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.TextAgainResponse.SerializeToString,
+            ),
+            'AnchorAuditLog': grpc.unary_unary_rpc_method_handler(
+                    servicer.AnchorAuditLog,
+                    request_deserializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.AnchorAuditLogRequest.FromString,
+                    response_serializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.AnchorAuditLogResponse.SerializeToString,
+            ),
+            'ListAuditLogAnchors': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListAuditLogAnchors,
+                    request_deserializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.ListAuditLogAnchorsRequest.FromString,
+                    response_serializer=kibubu_dot_staff_dot_v1_dot_staff__pb2.ListAuditLogAnchorsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -184,6 +219,60 @@ class StaffService:
             '/kibubu.staff.v1.StaffService/TextAgain',
             kibubu_dot_staff_dot_v1_dot_staff__pb2.TextAgainRequest.SerializeToString,
             kibubu_dot_staff_dot_v1_dot_staff__pb2.TextAgainResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AnchorAuditLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.staff.v1.StaffService/AnchorAuditLog',
+            kibubu_dot_staff_dot_v1_dot_staff__pb2.AnchorAuditLogRequest.SerializeToString,
+            kibubu_dot_staff_dot_v1_dot_staff__pb2.AnchorAuditLogResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListAuditLogAnchors(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.staff.v1.StaffService/ListAuditLogAnchors',
+            kibubu_dot_staff_dot_v1_dot_staff__pb2.ListAuditLogAnchorsRequest.SerializeToString,
+            kibubu_dot_staff_dot_v1_dot_staff__pb2.ListAuditLogAnchorsResponse.FromString,
             options,
             channel_credentials,
             insecure,

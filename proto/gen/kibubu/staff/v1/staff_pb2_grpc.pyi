@@ -46,6 +46,12 @@ class StaffServiceStub:
     """
     TextAgain: _grpc.UnaryUnaryMultiCallable[_staff_pb2.TextAgainRequest, _staff_pb2.TextAgainResponse]
     """Sends the SMS of one feed event again, marked as a copy."""
+    AnchorAuditLog: _grpc.UnaryUnaryMultiCallable[_staff_pb2.AnchorAuditLogRequest, _staff_pb2.AnchorAuditLogResponse]
+    """Stores the newest hash of the console's audit log, so that later changes to that log can be detected. Repeating the
+    call stores nothing more. An anchor is never replaced or removed.
+    """
+    ListAuditLogAnchors: _grpc.UnaryUnaryMultiCallable[_staff_pb2.ListAuditLogAnchorsRequest, _staff_pb2.ListAuditLogAnchorsResponse]
+    """Lists the anchors of the console's audit log, newest first."""
 
 @_typing.type_check_only
 class StaffServiceAsyncStub(StaffServiceStub):
@@ -65,6 +71,12 @@ class StaffServiceAsyncStub(StaffServiceStub):
     """
     TextAgain: _aio.UnaryUnaryMultiCallable[_staff_pb2.TextAgainRequest, _staff_pb2.TextAgainResponse]  # type: ignore[assignment]
     """Sends the SMS of one feed event again, marked as a copy."""
+    AnchorAuditLog: _aio.UnaryUnaryMultiCallable[_staff_pb2.AnchorAuditLogRequest, _staff_pb2.AnchorAuditLogResponse]  # type: ignore[assignment]
+    """Stores the newest hash of the console's audit log, so that later changes to that log can be detected. Repeating the
+    call stores nothing more. An anchor is never replaced or removed.
+    """
+    ListAuditLogAnchors: _aio.UnaryUnaryMultiCallable[_staff_pb2.ListAuditLogAnchorsRequest, _staff_pb2.ListAuditLogAnchorsResponse]  # type: ignore[assignment]
+    """Lists the anchors of the console's audit log, newest first."""
 
 class StaffServiceServicer(metaclass=_abc_1.ABCMeta):
     """Back-office actions for console users, who may not send raw transfers or documents as operators can.
@@ -99,5 +111,23 @@ class StaffServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_staff_pb2.TextAgainResponse, _abc.Awaitable[_staff_pb2.TextAgainResponse]]:
         """Sends the SMS of one feed event again, marked as a copy."""
+
+    @_abc_1.abstractmethod
+    def AnchorAuditLog(
+        self,
+        request: _staff_pb2.AnchorAuditLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_staff_pb2.AnchorAuditLogResponse, _abc.Awaitable[_staff_pb2.AnchorAuditLogResponse]]:
+        """Stores the newest hash of the console's audit log, so that later changes to that log can be detected. Repeating the
+        call stores nothing more. An anchor is never replaced or removed.
+        """
+
+    @_abc_1.abstractmethod
+    def ListAuditLogAnchors(
+        self,
+        request: _staff_pb2.ListAuditLogAnchorsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_staff_pb2.ListAuditLogAnchorsResponse, _abc.Awaitable[_staff_pb2.ListAuditLogAnchorsResponse]]:
+        """Lists the anchors of the console's audit log, newest first."""
 
 def add_StaffServiceServicer_to_server(servicer: StaffServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
