@@ -1,4 +1,4 @@
-"""Defines `kibubu console`, which manages the users of the web console."""
+"""Defines `kibubu console`, which manages the users and the records of the web console."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import click
 
 from cluster import output
+from cluster.commands import console_records
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, cluster_errors
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
@@ -16,10 +17,15 @@ from kibubu_admin.vocabulary import CONSOLE_ROLES, INVITATION_DAYS, RIGHT_NAMES
 
 @click.group()
 def console() -> None:
-    """Manage the users of the web console.
+    """Manage the users and the records of the web console.
 
     Users are customer care, analysts, finance, operations, auditors and the staff of businesses.
     """
+
+
+console.add_command(console_records.backup)
+console.add_command(console_records.import_records)
+console.add_command(console_records.verify_audit_log, "verify-audit-log")
 
 
 @console.command(short_help="Invite a user, or reset a user's login.")

@@ -1,14 +1,15 @@
-"""Generates a host's systemd files: a unit, a user and folders for each service, and the backup timer."""
+"""Generates a host's systemd files: a unit, a user and folders for each service, and the backup timers."""
 
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
 from pathlib import Path
 
-from cluster.host.services import DATA, ETC, NODE, PROGRAM, UNITS, Service
+from cluster.host.services import DATA, ETC, NODE, PROGRAM, SERVICES, UNITS, Service
 
 SYSUSERS = Path("/etc/sysusers.d/kibubu.conf")
 TMPFILES = Path("/etc/tmpfiles.d/kibubu.conf")
+_CONSOLE = SERVICES["review"]
 _HEAD = "# Made by `kibubu host make`. Changes of your own belong in a drop-in: `systemctl edit`.\n"
 # Started inside its folder, Python resolves the release's real path. A running service therefore imports nothing from
 # the next release when `host use` moves the link.
@@ -71,6 +72,9 @@ def system_files(services: Sequence[Service], on_privileged_ports: Container[Ser
     }
     if NODE in services:
         files |= {UNITS / "kibubu-backup.service": _backup_unit(), UNITS / "kibubu-backup.timer": _BACKUP_TIMER}
+    if _CONSOLE in services:
+        name = "kibubu-console-backup"
+        files |= {UNITS / f"{name}.service": _console_backup_unit(), UNITS / f"{name}.timer": _BACKUP_TIMER}
     return files | {
         UNITS / "kibubu.target": _target(services),
         SYSUSERS: "".join(f'u {one.user} - "Kibubu {one.title}" {one.data}\n' for one in services),
@@ -131,6 +135,25 @@ Nice=10
 ReadWritePaths={NODE.data} -/var/backups/kibubu
 StateDirectory=kibubu/backup
 {_identity(NODE)}
+{_SANDBOX}"""
+
+
+def _console_backup_unit() -> str:
+    """Return the unit. It has its own repository, so that the console's user never holds the key to the ledger's."""
+    return f"""{_HEAD}[Unit]
+Description=Kibubu backup of the console
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=oneshot
+EnvironmentFile={ETC}/console-backup.env
+ExecStart={_PYTHON} -m console.maintenance --config {_CONSOLE.config_file} store
+SyslogIdentifier=kibubu-console-backup
+Nice=10
+ReadWritePaths=-/var/backups/kibubu-console
+StateDirectory=kibubu/{_CONSOLE.name}
+{_identity(_CONSOLE)}
 {_SANDBOX}"""
 
 

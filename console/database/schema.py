@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import threading
 from pathlib import Path
 
 import sqlalchemy as sa
@@ -17,15 +18,31 @@ BASELINE = "1"
 # The user_version of a SQLite file. Release 0.2.0 writes the first, and refuses a file that has any later one.
 _RELEASED_FORMAT, _ALEMBIC_FORMAT = 1, 2
 _LATER_RELEASE = "the console's database was written by a later release"
+_ONE_AT_A_TIME = threading.Lock()  # Alembic keeps its state in global variables
 logging.getLogger("alembic").setLevel(logging.WARNING)
 
 
-def migrate(database: Database, revision: str = "head") -> None:
-    """Apply the missing revisions. Raises UnusableDatabaseError for the database of a later release."""
+def _config() -> Config:
     config = Config()
     config.set_main_option("script_location", "console.database:migrations")
+    return config
+
+
+def require_newest(database: Database) -> None:
+    """Raise UnusableDatabaseError unless the database has exactly this release's tables."""
+    with database.reading() as db:
+        found = MigrationContext.configure(db).get_current_revision()
+    if found != ScriptDirectory.from_config(_config()).get_current_head():
+        raise UnusableDatabaseError(
+            "the console's database is empty or belongs to another release; start the console of this release first"
+        )
+
+
+def migrate(database: Database) -> None:
+    """Apply the missing revisions. Raises UnusableDatabaseError for the database of a later release."""
+    config = _config()
     known = [script.revision for script in ScriptDirectory.from_config(config).walk_revisions()]
-    with database.transaction("schema") as db:
+    with _ONE_AT_A_TIME, database.transaction("schema") as db:
         config.attributes["connection"] = db
         file_format = db.exec_driver_sql("PRAGMA user_version").scalar_one() if isinstance(database.place, Path) else 0
         found = MigrationContext.configure(db).get_current_revision()
@@ -35,7 +52,7 @@ def migrate(database: Database, revision: str = "head") -> None:
             return
         if file_format == _RELEASED_FORMAT:
             _adopt_released_tables(db, config)
-        command.upgrade(config, revision)
+        command.upgrade(config, "head")
         if not database.is_postgres:
             db.exec_driver_sql(f"PRAGMA user_version = {_ALEMBIC_FORMAT}")
 

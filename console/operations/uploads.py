@@ -17,7 +17,9 @@ from console.errors import RefusedError
 from console.finance.floats import outlet_in_form
 from console.jobs import Job
 from console.languages import N_
+from console.limits import LEDGER_DEADLINE_S, UPLOAD_KEPT_S
 from console.operations import batches
+from console.pending_uploads import PendingUpload
 from console.web.context import RequestContext
 from console.web.downloads import attachment
 from console.web.guards import Upload
@@ -57,8 +59,12 @@ def _upload(ctx: RequestContext) -> Response:
     kind = "paybill" if ctx.text("kind") == "paybill" else "till"
     upload, payer, letters = ctx.file(), outlet_in_form(ctx, kind), ctx.currency.letters
     batch_id = f"{ctx.today:%Y%m%d}-{ctx.request_id[-5:].hex()}"
-    named = (batch_id, f"{kind}:{ctx.text('number').replace(' ', '')}", letters)
-    ctx.start_job(_key(ctx, batch_id), partial(_read, upload, saved_as(ctx), bool(ctx.text("doubles")), payer, named))
+    form = {
+        "payer": f"{kind}:{ctx.text('number').replace(' ', '')}", "payer_account": payer.SerializeToString().hex(),
+        "currency": letters, "decimal_mark": saved_as(ctx).decimal_mark, "doubles": ctx.text("doubles"),
+    }  # fmt: skip
+    ctx.parts.uploads.keep(ctx.login.name, _key(ctx, batch_id), PendingUpload(upload.name, upload.content, form))
+    ctx.record("uploaded", f"/bulk/{batch_id}", upload.name[:200])
     return ctx.done(f"/bulk/uploads/{batch_id}")
 
 
@@ -105,10 +111,16 @@ def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: J
 
 
 def _job(ctx: RequestContext) -> Job:
-    job = ctx.parts.jobs.find(_key(ctx, ctx.in_path("batch")))
-    if job is None:
+    """Return the job that reads the stored file. Each console reads the file for itself."""
+    key = _key(ctx, batch_id := ctx.in_path("batch"))
+    if (job := ctx.parts.jobs.find(key)) is not None:
+        return job
+    if (kept := ctx.parts.uploads.find(ctx.login.name, key)) is None:
         raise RefusedError(N_("This upload has expired. Upload the file again."), status=404)
-    return job
+    form, payer = kept.form, ledger_pb2.Account.FromString(bytes.fromhex(kept.form["payer_account"]))
+    options = Upload(kept.name, kept.content), ReadOptions(decimal_mark=form["decimal_mark"]), bool(form["doubles"])
+    work = partial(_read, *options, payer, (batch_id, form["payer"], form["currency"]))
+    return ctx.start_job(key, work, fresh_s=UPLOAD_KEPT_S)
 
 
 @pages.get("/bulk/uploads/{batch}", _ROLES)
@@ -128,7 +140,10 @@ def _draft(ctx: RequestContext) -> Response:
 
 @pages.post("/bulk/uploads/{batch}", _ROLES, back=_draft)
 def _sign(ctx: RequestContext) -> Response:
-    draft, batch_id = _job(ctx).result, ctx.in_path("batch")
+    job, batch_id = _job(ctx), ctx.in_path("batch")
+    if not job.ended.wait(LEDGER_DEADLINE_S):  # another console showed the draft, and this one is still reading it
+        raise RefusedError(N_("The console is still reading this file. Try again in a moment."), status=503)
+    draft = job.result
     if draft is None or not draft.rows:
         raise RefusedError(N_("There is nothing to pay in this file."))
     if draft.submission.salaries.table.problems and not ctx.text("leave_out"):

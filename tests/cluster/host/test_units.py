@@ -61,7 +61,7 @@ def test_every_unit_is_little_exposed(units: Path) -> None:
     scores = {name: float(score) for name, score in re.findall(r"exposure level for (\S+): ([\d.]+)", report)}
     print(scores)
     assert scores.pop("plain.service") > 9
-    assert len(scores) == len(SERVICES) + 1
+    assert len(scores) == len(SERVICES) + 2  # the two backup units
     assert max(scores.values()) <= EXPOSURE_MAX
 
 

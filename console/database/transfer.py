@@ -1,0 +1,103 @@
+"""This module copies the console's records between a SQLite file and the configured database.
+
+A backup is such a file, whichever database it comes from, so restoring one and moving to PostgreSQL are the same step.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import sqlalchemy as sa
+
+from console.database.engine import Database, UnusableDatabaseError, is_postgres
+from console.database.schema import migrate
+from console.database.tables import access, metadata
+
+_ROWS_AT_ONCE = 1_000
+_FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
+_TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads)
+Counts = dict[str, int]  # rows, by table
+
+
+def export_file(records: Database, path: Path) -> Counts:
+    """Write one moment of the records to a new file, which appears only when it is complete."""
+    if path.exists():
+        raise FileExistsError(f"{path} exists already")
+    with tempfile.TemporaryDirectory(dir=path.parent, prefix=".kibubu-") as folder:
+        (partial := Path(folder) / path.name).touch(0o600)
+        with closing(Database(partial, pragmas=["synchronous = FULL"])) as copy:
+            migrate(copy)
+            with records.reading() as source, copy.transaction() as target:
+                counts = _copy(source, target)
+        partial.rename(path)
+    return counts
+
+
+def import_file(path: Path, records: Database) -> Counts | None:
+    """Copy a file of this or an earlier release into unused records, completely or not at all.
+
+    The file stays as it is. Returns None if it was imported before. Raises UnusableDatabaseError if the records have
+    other content.
+    """
+    with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
+        _duplicate(path, duplicate := Path(folder) / "console.sqlite")
+        with closing(Database(duplicate)) as copy:
+            migrate(copy)
+            with copy.reading() as source, records.transaction("schema") as target:
+                if _was_imported(source, target):
+                    return None
+                if used := [table.name for table in _tables() if table is not access.secret and _count(target, table)]:
+                    raise UnusableDatabaseError(
+                        f"the console's database already has other records (in {', '.join(used)}), so nothing was "
+                        "imported; configure an empty database"
+                    )
+                for table in (access.secret, *_TRANSIENT):
+                    target.execute(table.delete())
+                return _copy(source, target)
+
+
+def _duplicate(path: Path, duplicate: Path) -> None:
+    try:
+        with (
+            closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)) as source,
+            closing(sqlite3.connect(duplicate)) as target,
+        ):
+            source.execute("SELECT value FROM secret, trail LIMIT 0")
+            source.backup(target)
+    except sqlite3.Error as error:
+        raise UnusableDatabaseError(f"{path} is not a readable console.sqlite or backup: {error}") from error
+
+
+def _was_imported(source: sa.Connection, target: sa.Connection) -> bool:
+    """Return whether the target has the source's secret and its whole audit log, which records every change."""
+    secret, trail = sa.select(access.secret.c.value), access.trail
+    head = source.execute(sa.select(trail.c.number, trail.c.hash).order_by(trail.c.number.desc()).limit(1)).first()
+    has_head = head is None or target.scalar(sa.select(trail.c.hash).where(trail.c.number == head.number)) == head.hash
+    return bool(has_head and source.scalar(secret) == target.scalar(secret))
+
+
+def _tables() -> list[sa.Table]:
+    return [table for table in metadata.sorted_tables if table not in _TRANSIENT]
+
+
+def _count(db: sa.Connection, table: sa.Table) -> int:
+    return db.execute(sa.select(sa.func.count()).select_from(table)).scalar_one()
+
+
+def _copy(source: sa.Connection, target: sa.Connection) -> Counts:
+    counts = {}
+    for table in _tables():
+        at_once = _FILES_AT_ONCE if "content" in table.c else _ROWS_AT_ONCE
+        in_order = table.select().order_by(*table.primary_key).execution_options(yield_per=at_once)
+        for rows in source.execute(in_order).mappings().partitions():
+            target.execute(table.insert(), [dict(row) for row in rows])
+        counts[table.name], copied = _count(source, table), _count(target, table)
+        if copied != counts[table.name]:
+            raise UnusableDatabaseError(f"{table.name}: {copied} of {counts[table.name]} rows arrived, so none is kept")
+        if is_postgres(target) and (numbered := table.autoincrement_column) is not None and copied:
+            sequence = sa.func.pg_get_serial_sequence(table.name, numbered.name)
+            target.execute(sa.select(sa.func.setval(sequence, sa.func.max(numbered))))
+    return counts

@@ -1,0 +1,122 @@
+"""Back up, import or verify the console's records: `python -m console.maintenance --config FILE ACTION`.
+
+`kibubu console` and a host's backup timer run this program. It prints its result as JSON.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from contextlib import closing
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from sqlalchemy.exc import SQLAlchemyError
+
+from console.access.audit_anchors import anchors_in_ledger, verify
+from console.config import ConsoleConfig, load_config
+from console.database.engine import Database, Postgres
+from console.database.schema import require_newest
+from console.database.transfer import export_file, import_file
+from console.limits import LEDGER_DEADLINE_S
+from console.records import FILE_NAME, Records
+from kibubu_admin.access.certificates import TlsPaths
+from kibubu_admin.calls import Caller, ask_leader
+from kibubu_client import KibubuError
+from kibubu_process.config import ConfigError
+
+_TAG = "kibubu-console"
+_KEPT = ("--keep-hourly=48", "--keep-daily=35", "--keep-monthly=120")
+
+
+class MaintenanceError(Exception):
+    pass
+
+
+def _place(config: ConsoleConfig) -> Path | Postgres:
+    if config.place is None:
+        raise MaintenanceError("this console has no records, because neither data_dir nor database.url is set")
+    return config.place
+
+
+def _existing(config: ConsoleConfig) -> Database:
+    """Open the records without creating or migrating them, because a console of an earlier release may be running."""
+    place = _place(config)
+    if isinstance(place, Path) and not (place := place / FILE_NAME).exists():
+        raise MaintenanceError(f"{place} does not exist")
+    records = Database(place)
+    try:
+        require_newest(records)
+    except SQLAlchemyError:
+        records.close()
+        raise
+    return records
+
+
+def back_up(config: ConsoleConfig, path: Path) -> dict[str, Any]:
+    with closing(_existing(config)) as records:
+        return {"rows": export_file(records, path)}
+
+
+def store(config: ConsoleConfig) -> dict[str, Any]:
+    """Add a backup to the restic repository that the environment names, and expire old backups."""
+    with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
+        done = back_up(config, path := Path(folder) / FILE_NAME)
+        with path.open("rb") as file:
+            _restic("backup", "--stdin", f"--stdin-filename={FILE_NAME}", f"--tag={_TAG}", stdin=file)
+    _restic("unlock")  # removes only the locks of processes that have died
+    _restic("forget", f"--tag={_TAG}", "--prune", *_KEPT)
+    return done
+
+
+def _restic(*words: str, stdin: Any = subprocess.DEVNULL) -> None:
+    done = subprocess.run(["restic", "--no-cache", *words], stdin=stdin, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise MaintenanceError(f"restic {words[0]}: {done.stderr.strip()}")
+
+
+def take_in(config: ConsoleConfig, path: Path) -> dict[str, Any]:
+    if isinstance(place := _place(config), Path):
+        place.mkdir(parents=True, exist_ok=True, mode=0o700)
+    with closing(Records(place)) as records:
+        counts = import_file(path, records)
+    return {"was_imported_before": counts is None, "rows": counts or {}}
+
+
+def verify_audit_log(config: ConsoleConfig, since_ns: int) -> dict[str, Any]:
+    tls = TlsPaths(ca=config.file.tls.ca, cert=config.file.tls.cert, key=config.file.tls.key)
+    with (
+        closing(_existing(config)) as records,
+        Caller(config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True) as caller,
+    ):
+        return asdict(verify(records, anchors_in_ledger(partial(ask_leader, caller), since_ns)))
+
+
+def main(arguments: list[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(prog="python -m console.maintenance", description=__doc__)
+    parser.add_argument("--config", type=Path, required=True, help="the console's TOML configuration file")
+    actions = parser.add_subparsers(required=True)
+    actions.add_parser("store").set_defaults(action=store)
+    for name, action in (("backup", back_up), ("import", take_in)):
+        (subparser := actions.add_parser(name)).set_defaults(action=action)
+        subparser.add_argument("path", type=Path)
+    (subparser := actions.add_parser("verify")).set_defaults(action=verify_audit_log)
+    subparser.add_argument("--since-ns", type=int, default=0)
+    given = vars(parser.parse_args(arguments))
+    try:
+        print(json.dumps(given.pop("action")(load_config(given.pop("config")), **given)))  # noqa: T201
+    except (MaintenanceError, ConfigError, SQLAlchemyError, KibubuError, OSError) as error:
+        print(" ".join(str(getattr(error, "orig", error)).split()), file=sys.stderr)  # noqa: T201
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os.umask(0o077)
+    sys.exit(main())

@@ -1,0 +1,149 @@
+"""Moving the records to PostgreSQL, backing them up and restoring them."""
+
+import json
+import shutil
+import subprocess
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from cluster.commands.console_records import backup, import_records
+from console import maintenance
+from console.access.audit_anchors import verify
+from console.access.audit_log import AuditLog
+from console.database import transfer
+from console.database.tables import bank, metadata
+from console.records import Records
+from tests.console.access.invited import is_inside
+from tests.console.conftest import database_table
+from tests.console.database.released import released_file
+
+
+@pytest.fixture
+def database_settings(place):
+    return database_table(place)
+
+
+@pytest.fixture
+def config(config_file, database_settings):
+    (file := config_file.with_name("own.toml")).write_text(config_file.read_text() + database_settings)
+    return file
+
+
+@pytest.fixture
+def run(config, capsys):
+    def call(*words):
+        code = maintenance.main(["--config", str(config), *map(str, words)])
+        printed = capsys.readouterr()
+        return printed.err if code else json.loads(printed.out)
+
+    return call
+
+
+@pytest.fixture
+def released(tmp_path):
+    (folder := tmp_path / "released").mkdir()
+    released_file(folder)
+    return folder / "console.sqlite"
+
+
+def contents(place):
+    with closing(Records(place)) as records, records.reading() as db:
+        return {name: sorted(db.execute(table.select()).all(), key=repr) for name, table in metadata.tables.items()}
+
+
+def test_a_released_file_is_imported_whole_and_stays_as_it_is(run, released, place):
+    before = released.read_bytes()
+    counts = run("import", released)["rows"]
+    assert released.read_bytes() == before
+    assert contents(place) == (migrated := contents(released.parent))
+    assert counts["trail"] == len(migrated["trail"]) >= 2
+
+
+def test_new_rows_follow_the_imported_ones_and_a_repeated_import_changes_nothing(run, released, place):
+    run("import", released)
+    with closing(Records(place)) as records:
+        AuditLog(records, int).add("amina", "care", "looked")
+        assert verify(records, []).problems == []
+        with records.transaction() as db:
+            line = dict(db.execute(bank.bank_lines.select().where(bank.bank_lines.c.number == 2)).mappings().one())
+            del line["number"]
+            assert db.scalar(bank.bank_lines.insert().values(line).returning(bank.bank_lines.c.number)) == 3
+    before = contents(place)
+    assert run("import", released)["was_imported_before"]
+    assert contents(place) == before
+
+
+def test_a_file_that_was_used_after_its_import_is_refused(run, released, place):
+    run("import", released)
+    with closing(Records(released.parent)) as records:
+        AuditLog(records, int).add("amina", "care", "looked")
+    before = contents(place)
+    assert "already has other records" in run("import", released)
+    assert contents(place) == before
+
+
+def test_an_import_that_loses_a_row_keeps_nothing_and_can_be_repeated(run, released, place, monkeypatch):
+    before, count, counted = contents(place), transfer._count, []
+
+    def planted(db, table):
+        counted.append(table.name)
+        return count(db, table) - (counted[-2:] == ["trail", "trail"])
+
+    with monkeypatch.context() as changed:
+        changed.setattr(transfer, "_count", planted)
+        assert "rows arrived" in run("import", released)
+    assert contents(place) == before
+    assert not run("import", released)["was_imported_before"]
+
+
+@pytest.mark.parametrize("content", [None, b"", b"rubbish " * 100])
+def test_a_file_without_records_is_refused(run, tmp_path, content):
+    if content is not None:
+        (tmp_path / "file").write_bytes(content)
+    assert "is not a readable console.sqlite" in run("import", tmp_path / "file")
+
+
+def test_a_backup_restores_logins_and_the_audit_log_but_no_session(run, served, invite, tmp_path):
+    assert is_inside(invite(served).begin().client)
+    run("backup", copy := tmp_path / "copy.sqlite")
+    assert copy.stat().st_mode & 0o077 == 0
+    assert "exists already" in run("backup", copy)
+    (restored := tmp_path / "restored").mkdir()
+    with closing(Records(restored)) as records:
+        transfer.import_file(copy, records)
+    assert contents(restored) == contents(served.parts.config.place) | {"logins": []}
+
+
+def test_a_backup_neither_creates_nor_migrates_the_records(run, place, tmp_path, database_settings):
+    if not database_settings:
+        assert "does not exist" in run("backup", tmp_path / "copy")
+        released_file(place)
+    assert "start the console" in run("backup", tmp_path / "copy")
+
+
+@pytest.mark.long
+@pytest.mark.skipif(shutil.which("restic") is None, reason="restic is not installed")
+def test_the_timed_backup_is_restored_from_restic(run, released, place, tmp_path, monkeypatch):
+    monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "repository"))
+    monkeypatch.setenv("RESTIC_PASSWORD", "password")
+    run("import", released)
+    assert "restic backup" in run("store")
+    subprocess.run(["restic", "--no-cache", "init"], check=True, capture_output=True)
+    assert run("store")["rows"]["factors"] == 1
+    dump = ["restic", "--no-cache", "dump", "latest", "/console.sqlite"]
+    (restored := tmp_path / "restored").mkdir()
+    (restored / "console.sqlite").write_bytes(subprocess.run(dump, check=True, capture_output=True).stdout)
+    assert contents(restored) == contents(place)
+
+
+@pytest.mark.long
+def test_the_commands_report_what_they_did(config, released, tmp_path):
+    def said(command, path):
+        return CliRunner().invoke(command, [str(path), "--config", str(config)]).output
+
+    assert "Imported" in said(import_records, released)
+    assert "Wrote" in said(backup, tmp_path / "copy")
+    assert "imported before" in said(import_records, tmp_path / "copy")
+    assert "exists already" in said(backup, tmp_path / "copy")
