@@ -58,9 +58,9 @@ _SEARCHES = (
     "1,234.00 yesterday", "0712000001 500", "wanjiku 500 yesterday", "123456 777.77 yesterday", "123456 777.77",
 )  # fmt: skip
 _PAGES = {
-    "care": ("/accounts/7", f"/accounts/{BUSY}", "/approvals"),
-    "finance": ("/books", "/revenue", "/trust", "/float"),
-    "operations": ("/nodes", "/bulk"),
+    "care": ("/accounts/7", f"/accounts/{BUSY}", "/approvals", "/transactions"),
+    "finance": ("/books", "/revenue", "/commission", "/trust", "/float"),
+    "operations": ("/overview", "/outlets", "/nodes", "/bulk"),
     "business": ("/business/today", "/business/pay"),
 }
 
