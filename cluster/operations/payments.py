@@ -27,6 +27,7 @@ _OUTGOING = (
     _P.PAYMENT_KIND_PAY_UTILITY, _P.PAYMENT_KIND_SEND_TO_WALLET, _P.PAYMENT_KIND_SEND_TO_BANK,
     _P.PAYMENT_KIND_SETTLE_TO_BANK,
 )  # fmt: skip
+_NOT_FOUND_OUTSIDE = "check --institution, the number, or for settle the registered bank account"
 QUESTIONS = {
     _P.QUESTION_STRANGER: 'did a stranger, or "customer care", tell you to pay this? 1 yes, 2 no, 9 check it',
     _P.QUESTION_MONEY_BACK: "did somebody say that money came by mistake, and ask for it? 1 yes, 2 no, 9 check it",
@@ -79,6 +80,8 @@ def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePa
     if payment.kind in _OUTGOING:
         outgoing = rails_pb2.QuoteOutgoingPaymentRequest(payment=payment)
         answer = caller.leader(lambda c: rails_pb2_grpc.DestinationsServiceStub(c).QuoteOutgoingPayment, outgoing).quote
+        if answer.status_name == "payee_not_found":
+            raise RefusedError(answer.status_name, _NOT_FOUND_OUTSIDE)
     else:
         request = _P.QuotePaymentRequest(payment=payment)
         answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).QuotePayment, request)
