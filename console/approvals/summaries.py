@@ -13,6 +13,7 @@ KINDS = {
     "tier": N_("Change tier"), "number": N_("Detach a number"), "unfreeze": N_("Unfreeze"), "unblock": N_("Unblock"),
     "close": N_("Close the account"), "flags": N_("Account settings"), "transfer": N_("Transfer by the operator"),
     "fraud_list": N_("Fraud list"),
+    "issue": N_("Issue float"), "redemption": N_("Redeem float"),
 }  # fmt: skip
 _DOCUMENTS = {
     "tariff": N_("Tariff {key}"), "tiers": N_("Tiers"), "rates": N_("Exchange rate {key}"),

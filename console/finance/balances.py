@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date
 
-import msgspec
-
 from console import labels
+from console.finance.bank.coverage import Obligation
 from console.finance.bank.matching import EPOCH
 from console.index import queries
 from console.languages import N_
@@ -41,21 +40,6 @@ class BalanceRow:
     @property
     def closing_minor(self) -> int:
         return self.opening_minor - self.debits_minor + self.credits_minor
-
-
-class Obligation(msgspec.Struct, frozen=True):
-    """What the trust account must cover. Signed reports store it."""
-
-    issued_minor: int
-    partners_minor: (
-        int  # debit balances of partners: e-money whose cash is with a partner, and not in the trust account
-    )
-    overdrawn_minor: int  # commission and other expenses beyond the fees that the operator has kept
-    sandbox_minor: int = 0  # test money, which is not counted
-
-    @property
-    def total_minor(self) -> int:
-        return self.issued_minor + self.partners_minor + self.overdrawn_minor
 
 
 def obligation_of(rows: Sequence[BalanceRow]) -> Obligation:

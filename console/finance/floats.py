@@ -108,8 +108,8 @@ def _move(ctx: RequestContext) -> Response:
     scope, kind = Scope.of(ctx), ctx.text("kind")
     bank, account = BankEvidence(scope), outlet_in_form(ctx, kind)
     amount_minor, reference, evidence = _terms(ctx, bank)
-    # If the line was used under this very reference, the ledger either repeats its answer or refuses.
-    is_repeat = any(one.used_for == normalise(reference) for one in evidence.lines)
+    # If the line was matched with float under this very reference, the ledger repeats its answer or refuses.
+    is_repeat = any(one.used_for == normalise(reference) and bank.line(one.number).settlement for one in evidence.lines)
     if evidence.verdict == TAKEN and not is_repeat:
         raise RefusedError(N_("This bank line has already been used. Nothing was changed."), field="reference")
     who = f"{account.name} {ctx.text('number') if kind in OUTLETS else ''}".strip()
@@ -125,7 +125,7 @@ def _move(ctx: RequestContext) -> Response:
         N_("Redeem this e-money?") if is_out else N_("Issue this e-money?"), facts, here,
         remark=_remark(bank, evidence),
     )  # fmt: skip
-    if evidence.verdict == FOUND and not (is_repeat and evidence.lines[0].settlement):
+    if evidence.verdict == FOUND and not is_repeat:
         scope.require_index(scope.today)  # It must show any float for this line under another reference.
         bank.reserve(evidence.lines[0].number, reference, _recent_float(ctx))
     request = staff_pb2.MoveFloatRequest(
@@ -135,7 +135,7 @@ def _move(ctx: RequestContext) -> Response:
     answer = ctx.ask(request)
     if answer.status_name in _CONFLICTS:
         raise RefusedError(_CONFLICTS[answer.status_name], field="reference", reference=reference)
-    detail = f"{amount} {'redeemed from' if is_out else 'issued to'} {who}, bank reference {reference}"
+    detail = f"{'Redemption' if is_out else 'Float'} of {amount} for {who}, bank reference {reference}"
     if answer.status_name == "waits_for_another_person":
         ctx.record("proposed", f"/proposals/{answer.proposal_id}", f"{detail}: {ctx.reason}".removesuffix(": "))
         return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))

@@ -8,8 +8,9 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.errors import not_found
-from console.finance.balances import Obligation, balance_rows, obligation_of
+from console.finance.balances import balance_rows, obligation_of
 from console.finance.bank.accounts import BankAccounts
+from console.finance.bank.coverage import Obligation
 from console.finance.bank.reports import Report, Reports, Signed
 from console.finance.bank.scope import Scope
 from console.languages import N_

@@ -14,9 +14,10 @@ from kibubu.business.v1 import operations_pb2
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.config.v1 import config_pb2
 
+from console.database.tables.bank import bank_adjustments
 from console.database.tables.care import account_notes, user_requests
 from console.errors import RefusedError
-from console.limits import COUNT_DEADLINE_S, COUNT_FRESH_S, USER_REQUEST_DAYS
+from console.limits import ADJUSTMENT_DAYS_MAX, COUNT_DEADLINE_S, COUNT_FRESH_S, USER_REQUEST_DAYS
 from console.web.context import RequestContext
 from kibubu_admin.access.console_users import AUDITOR, BUSINESS, CARE, FINANCE, OPERATIONS, secret_of
 from kibubu_admin.calls import method_for
@@ -37,7 +38,16 @@ def menu_counts(ctx: RequestContext) -> dict[str, int]:
         with suppress(KibubuError, RefusedError):
             counts = _of_business(ctx) if ctx.role == BUSINESS else _of_staff(ctx)
         cache[key] = time.monotonic() + COUNT_FRESH_S, counts
-    return counts | _in_database(ctx)
+    counts = counts | _in_database(ctx)
+    if ctx.role in (FINANCE, OPERATIONS) and (adjustments := _bank_adjustments(ctx)):
+        counts["/approvals"] = counts.get("/approvals", 0) + adjustments
+    return counts
+
+
+def _bank_adjustments(ctx: RequestContext) -> int:
+    since_ns, c = ctx.parts.time_ns() - ADJUSTMENT_DAYS_MAX * 86_400 * 10**9, bank_adjustments.c
+    with ctx.parts.records.reading() as db:
+        return db.execute(sa.select(sa.func.count()).where(c.state == "pending", c.time_ns > since_ns)).scalar_one()
 
 
 def _of_staff(ctx: RequestContext) -> dict[str, int]:

@@ -90,7 +90,7 @@ class BankAccounts:
         c = bank_lines.c
         return sa.and_(c.currency == self._letters, c.bank_account == name, c.entry.is_(None))
 
-    def files(self, before: int, count: int) -> Sequence[sa.Row[Any]]:
+    def files(self, before: int, count: int) -> Sequence[sa.Row[int, str, str, int, str]]:
         c = bank_files.c
         query = sa.select(c.number, c.name, c.sha256, c.time_ns, c.person).where(c.currency == self._letters)
         with self._scope.records.reading() as db:

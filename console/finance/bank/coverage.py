@@ -57,6 +57,19 @@ class BankPosition(msgspec.Struct, frozen=True):
         return sum(one.balance_minor for one in self.balances)
 
 
+class Obligation(msgspec.Struct, frozen=True):
+    """What the trust account must cover. Signed reports store it."""
+
+    issued_minor: int
+    partners_minor: int  # partners' debit balances: e-money whose cash is with a partner
+    overdrawn_minor: int  # commission and other expenses beyond the fees that the operator has kept
+    sandbox_minor: int = 0  # test money, which is not counted
+
+    @property
+    def total_minor(self) -> int:
+        return self.issued_minor + self.partners_minor + self.overdrawn_minor
+
+
 def position_on(scope: Scope, day: date) -> BankPosition:
     """Return the banks' position at the end of a day. For today, it is the position at the time of the statements."""
     book, balances, gaps = BankAccounts(scope), [], []

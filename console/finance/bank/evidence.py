@@ -15,7 +15,7 @@ from typing import Any
 
 import sqlalchemy as sa
 
-from console.database.tables.bank import bank_lines
+from console.database.tables.bank import bank_lines, settlements
 from console.errors import RefusedError
 from console.finance.bank import matching
 from console.finance.bank.matches import Matches, line_of
@@ -87,8 +87,9 @@ class BankEvidence:
 
     def line(self, number: int) -> Line:
         """Return a line that is unmatched, or that was matched with its own float. Raises RefusedError."""
-        found = self._lines(bank_lines.c.number == number)
-        if not found or found[0].used_for.startswith(FOR_INTEREST) or (found[0].settlement and not found[0].used_for):
+        is_own = sa.exists().where(settlements.c.number == bank_lines.c.settlement, settlements.c.rule == "float")
+        found = self._lines(bank_lines.c.number == number, bank_lines.c.settlement.is_(None) | is_own)
+        if not found or found[0].used_for.startswith(FOR_INTEREST):
             raise RefusedError(_IS_USED)
         return found[0]
 
@@ -139,14 +140,14 @@ class BankEvidence:
         return [entry for _, entry in pairs]
 
     def of_interest(self, key: str, first_day: date, last_day: date, earned_minor: int) -> Evidence:
-        """Return the credits that the banks describe as interest, or else a credit of exactly the amount."""
+        """Return the unused credits that the banks describe as interest, in the period or soon after it."""
         c, own = bank_lines.c, FOR_INTEREST + key
         lines = self._lines(c.used_for == own) or self._lines(
             c.day.between(first_day, last_day + _NEAR), c.amount_minor > 0, c.settlement.is_(None), c.used_for == ""
         )
         named = [one for one in lines if one.used_for or _INTEREST.search(f"{one.reference} {one.text}")]
         within = [one for one in named if one.day <= last_day + timedelta(days=1)]
-        exact = [one for one in (*named, *lines) if one.amount_minor == earned_minor][:1]
+        exact = [one for one in named if one.amount_minor == earned_minor][:1]
         for candidates in (named, within, exact):
             if sum(one.amount_minor for one in candidates) == earned_minor:
                 return Evidence(FOUND, candidates)

@@ -11,8 +11,7 @@ import sqlalchemy as sa
 
 from console.database.tables.bank import bank_reports
 from console.errors import RefusedError
-from console.finance.balances import Obligation
-from console.finance.bank.coverage import BankPosition, position_on
+from console.finance.bank.coverage import BankPosition, Obligation, position_on
 from console.finance.bank.matches import Filter, Matches, sum_minor
 from console.finance.bank.scope import Scope
 from console.languages import N_

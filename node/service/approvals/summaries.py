@@ -36,6 +36,7 @@ TITLES = {
     "overdraft": "Overdraft limit", "pin": "New PIN", "tier": "Change tier", "number": "Detach a number",
     "unfreeze": "Unfreeze", "unblock": "Unblock", "close": "Close the account", "flags": "Account settings",
     "transfer": "Transfer by the operator", "fraud_list": "Fraud list",
+    "issue": "Issue float", "redemption": "Redeem float",
 }  # fmt: skip
 
 
@@ -214,11 +215,16 @@ def _of_float(store: LedgerStore, transfers: Records) -> Summary | None:
     if (movement := float_movement(store, transfers)) is None:
         return None
     amount, reference = money_text(movement.ledger, abs(movement.amount_minor)), movement.bank_reference
-    if movement.amount_minor > 0:
-        what = f"Issue {amount} of e-money to {account_text(store, int(transfers[0]['credit_account']))}"
-    else:
-        what = f"Redeem {amount} of e-money from {account_text(store, int(transfers[0]['debit_account']))}"
-    return Summary(what, "", f"{what}\n" + (f"Bank reference: {reference}\n" if reference else "No bank reference\n"))
+    is_issue = movement.amount_minor > 0
+    account = int(transfers[0]["credit_account" if is_issue else "debit_account"])
+    how = f"Issue {amount} of e-money to" if is_issue else f"Redeem {amount} of e-money from"
+    what, party = f"{how} {account_text(store, account)}", _party(store, account)
+    facts = (
+        Fact("Amount", amount), Fact("Pay to", party) if is_issue else Fact("Debited from", party),
+        Fact("Bank reference", reference or "Not recorded"),
+    )  # fmt: skip
+    proposed = f"{what}\n" + (f"Bank reference: {reference}\n" if reference else "No bank reference\n")
+    return Summary(what, "", proposed, "issue" if is_issue else "redemption", f"{amount}, {party}", facts)
 
 
 def _of_transfers(store: LedgerStore, transfers: Records) -> Summary:

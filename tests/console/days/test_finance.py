@@ -179,6 +179,7 @@ def test_a_deposit_becomes_float_once_and_the_trust_account_is_reconciled(desk, 
     assert "another person must approve it" in finance.approve(write_off)
     desk.log_in("operations")
     desk.go("/approvals")
+    assert desk.text('header a[href="/approvals"]') != "Approvals"  # It has a count.
     desk.follow("Write-off")
     assert "Difference KES -35.00" in desk.see("approvals-write-off")
     desk.press('[value="approve"]')

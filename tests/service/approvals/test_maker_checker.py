@@ -47,7 +47,7 @@ PRODUCT_POLICY = ProposalPolicy(
 )
 SUMMARIES = {
     "configuration": "document rates KES/UGX",
-    "float": "Issue KES 500.00 of e-money to Agent",
+    "float": "Issue float: KES 500.00, Agent",
     "transfer": "Transfer by the operator: KES 500.00",
     "motto": "Motto: Haba na haba",
     "reversal": "Return KES 500.00 from ",

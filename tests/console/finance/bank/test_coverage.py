@@ -6,10 +6,10 @@ from contextlib import closing, suppress
 import pytest
 
 from console.errors import RefusedError
-from console.finance.balances import BalanceRow, Obligation, obligation_of
+from console.finance.balances import BalanceRow, obligation_of
 from console.finance.bank import coverage
 from console.finance.bank.accounts import BankAccounts
-from console.finance.bank.coverage import latest_position, position_on
+from console.finance.bank.coverage import Obligation, latest_position, position_on
 from console.finance.bank.reports import Reports
 from console.index.search_index import SearchIndex
 from console.limits import STATEMENT_AGE_DAYS_MAX

@@ -38,6 +38,16 @@ def test_a_line_with_two_references_is_used_under_one(bank):
         evidence.reserve(line.number, "BANK000123", [])
 
 
+def test_a_line_that_was_matched_after_its_request_was_rejected_cannot_be_used(bank):
+    bank.take(statement(0, (10, 500, "Deposit FT26359")))
+    evidence, (line,) = BankEvidence(bank.scope), bank.matches.open_lines()
+    evidence.reserve(int(line.id), "FT26359", [])
+    bank.issue("i", 10, 500, "another reference")
+    bank.match([line], ["i"])
+    with pytest.raises(RefusedError, match="already been used"):
+        evidence.line(int(line.id))
+
+
 def test_each_line_has_its_own_reference_and_matches_its_float_on_any_day(bank):
     texts = ("Cash", "Cash", "By FT26359", "By FT26359", "", "")
     bank.take(
@@ -55,7 +65,7 @@ def test_each_line_has_its_own_reference_and_matches_its_float_on_any_day(bank):
 
 
 def test_an_interest_line_justifies_one_period_and_no_float(bank):
-    bank.take(statement(0, (10, 600, "Credit interest"), (10, 300, "INTÉRÊTS"), (11, 50, "Deposit")))
+    bank.take(statement(0, (10, 600, "Credit interest"), (10, 300, "INTÉRÊTS"), (11, 900, "Deposit")))
     evidence = BankEvidence(bank.scope)
     assert evidence.of_interest("KES/1", day(1), day(9), 90_000).verdict == DIFFERS
     found = evidence.of_interest("KES/1", day(1), day(9), 900)
