@@ -1,1 +1,1 @@
-"""This package reads the tables that users upload, as CSV or .xlsx. Start at `table.read_table`."""
+"""This package reads the tables that users upload, as CSV, .xlsx or .xls. Start at `table.read_table`."""

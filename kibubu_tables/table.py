@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, TextIO, TypeVar
 
 from kibubu_client.amounts import currencies_named
-from kibubu_tables import limits, text_files, values, workbooks
+from kibubu_tables import limits, text_files, values, workbooks, xls_files
 from kibubu_tables.header import Cells, Column, Header, best_header, folded, name_and_unit, spellings
 from kibubu_tables.problems import Problem, TableError, quoted
 
@@ -31,6 +31,7 @@ class ReadOptions:
     encoding: str = ""
     decimal_mark: str = ""
     sheet: str = ""
+    names_flags: bool = True  # whether error messages may suggest command-line flags
 
 
 AS_FOUND = ReadOptions()
@@ -77,7 +78,8 @@ class Table:
             return values.amount_minor(text, letters, decimal_mark)
         except values.AmbiguousError as error:
             mark = "comma" if re.search(r"[0-9]\.[0-9]", text) else "point"
-            raise ValueError(f"{error}, or pass --decimal-mark {mark} if the first is meant") from error
+            way = f"pass --decimal-mark {mark}" if self._saved.names_flags else f"choose the decimal {mark}"
+            raise ValueError(f"{error}, or {way} if the first is meant") from error
 
     def _decimal_mark(self, column: Column, letters: str) -> str:
         title = self.header.titles[self.places[column]]
@@ -146,7 +148,7 @@ def says_total(cell: str) -> bool:
 
 
 def read_table(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FOUND) -> Table:
-    """Read a CSV or .xlsx file into a `Table`. Raise TableError if the file as a whole is unusable."""
+    """Read a CSV file or a workbook into a `Table`. Raise TableError if the file as a whole is unusable."""
     known = (*columns, PROBLEM)
     separator, cells = _opened(path, known, saved)
     lines = list(_cleaned(_within_limits(cells)))
@@ -173,17 +175,33 @@ def read_table(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FO
     return table
 
 
-def _opened(path: Path, columns: Sequence[Column], saved: ReadOptions) -> tuple[str, Iterator[Cells]]:
+def read_lines(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FOUND) -> tuple[str, list[Line]]:
+    """Return the separator and all non-empty lines of a table whose header may be unknown or absent.
+
+    `columns` only help to find the separator and the sheet.
+    """
+    separator, cells = _opened(path, columns, saved, needs_header=False)
+    return separator, list(_cleaned(_within_limits(cells)))
+
+
+def _opened(
+    path: Path, columns: Sequence[Column], saved: ReadOptions, *, needs_header: bool = True
+) -> tuple[str, Iterator[Cells]]:
     with path.open("rb") as file:
         content = file.read(limits.FILE_BYTES_MAX + 1)
     if len(content) > limits.FILE_BYTES_MAX:
         raise TableError(f"{path.name}: at most {limits.FILE_BYTES_MAX:,} bytes")
     if workbooks.is_workbook(content):
-        return ",", workbooks.sheet_lines(path, columns, saved.sheet, limits.FILLED_LINES_MAX)
-    text = text_files.decoded(content, saved.encoding).rstrip()
+        return ",", workbooks.sheet_lines(
+            path, columns, saved.sheet, limits.FILLED_LINES_MAX, names_flags=saved.names_flags
+        )
+    text = text_files.decoded(content, saved.encoding, names_flags=saved.names_flags).rstrip()
+    if xls_files.is_markup_table(text):
+        return "\t", xls_files.markup_lines(text)  # Unlike a comma, a tab implies no decimal mark.
     if max(text.count("\n"), text.count("\r")) >= limits.LINES_MAX:
         raise TableError(f"{path.name}: at most {limits.LINES_MAX:,} lines")
-    separator, _ = text_files.layout_of(text[: text_files.HEAD_BYTES], columns)
+    head = text[: text_files.HEAD_BYTES]
+    separator = text_files.layout_of(head, columns)[0] if needs_header else text_files.separator_of(head, columns)
     return separator, text_files.lines_of(text, separator)
 
 

@@ -1,6 +1,6 @@
-"""Reads one sheet of an .xlsx file as lines of text.
+"""Reads one sheet of an .xlsx or .xls workbook as lines of text.
 
-openpyxl streams the sheet, so a distant cell costs no memory, and parses it with defusedxml.
+openpyxl streams an .xlsx sheet, so a distant cell costs no memory, and parses it with defusedxml.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-from kibubu_tables import limits
+from kibubu_tables import limits, xls_files
 from kibubu_tables.header import Cells, Column, best_header
 from kibubu_tables.problems import TableError, quoted
 
@@ -34,19 +34,28 @@ def is_bomb(packed_bytes: int, unpacked_bytes: int) -> bool:
 
 
 def sheet_lines(
-    path: Path, columns: Sequence[Column], sheet: str = "", filled_max: int = limits.LINES_MAX
+    path: Path,
+    columns: Sequence[Column],
+    sheet: str = "",
+    filled_max: int = limits.LINES_MAX,
+    *,
+    names_flags: bool = False,
 ) -> Iterator[Cells]:
     """Yield the lines of the named sheet, or else of the sheet that has the columns. Raise TableError on failure."""
     import openpyxl  # slow to import, and most tables are text
 
     try:
+        with path.open("rb") as file:
+            if file.read(len(_OLD_EXCEL)) == _OLD_EXCEL:
+                yield from _lines(_chosen(xls_files.binary_sheets(path.read_bytes()), columns, sheet, names_flags))
+                return
         _check_archive(path, filled_max)
         with path.open("rb") as file, warnings.catch_warnings(action="ignore"):  # warnings about unknown styles
             book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
-            yield from _lines(_chosen(book.worksheets, columns, sheet))
+            yield from _lines(_chosen(book.worksheets, columns, sheet, names_flags))
     except TableError:
         raise
-    except Exception as error:  # a damaged file can make openpyxl raise anything
+    except Exception as error:  # a damaged file can make either library raise anything
         raise TableError(
             f"{path.name}: is not a readable .xlsx file: save it as .xlsx or CSV, without a password; if "
             "it is a ZIP archive: unpack it first"
@@ -83,43 +92,50 @@ def _check_sheet(xml: bytes, filled_max: int) -> None:
         raise TableError(f"cell {cell}: a formula without its value: open the file in a spreadsheet and save it")
 
 
-def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str) -> Any:
+def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str, names_flags: bool) -> Any:
     if len(sheets) > limits.SHEETS_MAX:
         raise TableError(f"a workbook has at most {limits.SHEETS_MAX} sheets")
     shown = [one for one in sheets if one.sheet_state == "visible"]
     if name:
         found = [one for one in shown if one.title.strip().casefold() == name.strip().casefold()]
     else:
-        found = [one for one in shown if not best_header(_lines(one), columns).missing(columns)] or shown[:1]
+        found = [one for one in shown if not best_header(_lines(one), columns).missing(columns)] or _first_filled(shown)
     if len(found) != 1:
         titles = ", ".join(quoted(one.title) for one in found or shown)
         if not found:
-            missing = (
-                f"--sheet: there is no visible sheet {quoted(name)}" if name else "the workbook has no visible sheet"
-            )
+            missing = f"there is no visible sheet {quoted(name)}" if name else "the workbook has no visible sheet"
+            missing = f"--sheet: {missing}" if name and names_flags else missing
             raise TableError(f"{missing}; the visible sheets are {titles}" if titles else missing)
-        raise TableError(f"several sheets match: {titles}. Choose one with --sheet, or save it as a file of its own")
+        advice = "Choose one with --sheet, or save it" if names_flags else "Save the right one"
+        raise TableError(f"several sheets match: {titles}. {advice} as a file of its own")
     return found[0]
 
 
+def _first_filled(sheets: list[Any]) -> list[Any]:
+    return next(([one] for one in sheets if any(any(cells) for _, cells in _lines(one))), sheets[:1])
+
+
 def _lines(sheet: Any) -> Iterator[Cells]:
-    sheet.reset_dimensions()  # some programs state a wrong size, and rows beyond it would be lost
-    for number, cells in enumerate(sheet.iter_rows(), 1):
+    if isinstance(sheet, xls_files.BinarySheet):
+        rows = sheet.rows()
+    else:
+        sheet.reset_dimensions()  # some programs state a wrong size, and rows beyond it would be lost
+        rows = ([(cell.value, cell.number_format or "") for cell in row] for row in sheet.iter_rows())
+    for number, cells in enumerate(rows, 1):
         if number > limits.LINES_MAX or len(cells) > limits.COLUMNS_MAX:
             raise TableError(f"line {number}: at most {limits.LINES_MAX:,} lines of {limits.COLUMNS_MAX} columns")
-        yield number, [_text(cell) for cell in cells]
+        yield number, [_text(*cell) for cell in cells]
 
 
-def _text(cell: Any) -> str:
-    value = cell.value
+def _text(value: object, number_format: str) -> str:
     if isinstance(value, datetime):
         return value.isoformat(" ").removesuffix(" 00:00:00")
     if isinstance(value, bool) or not isinstance(value, int | float):
         return "" if value is None else str(value)
     number = Decimal(f"{value:.15g}")  # a spreadsheet keeps 15 digits, so 0.1 + 0.2 is 0.3 there
-    if "%" in cell.number_format:
+    if "%" in number_format:
         return f"{number.scaleb(2):f}%"
     # A fourth decimal shows that the point in 1.234 is not a thousands separator.
     text = f"{number:f}0" if number.as_tuple().exponent == -3 else f"{number:f}"
-    currency = _SHOWN_CURRENCY.search(cell.number_format)
+    currency = _SHOWN_CURRENCY.search(number_format)
     return f"{currency[1] or currency[2]} {text}" if currency else text

@@ -26,4 +26,4 @@ def as_file(upload: Upload) -> Iterator[Path]:
 
 
 def saved_as(ctx: RequestContext) -> ReadOptions:
-    return ReadOptions(decimal_mark={"point": ".", "comma": ","}.get(ctx.text("decimal_mark"), ""))
+    return ReadOptions(decimal_mark={"point": ".", "comma": ","}.get(ctx.text("decimal_mark"), ""), names_flags=False)

@@ -65,10 +65,10 @@ def read_salaries(path: Path, currency: str, saved: ReadOptions = AS_FOUND, *, a
         if len(found.read) >= ROWS_MAX:
             raise TableError(f"line {line.number}: a batch has at most {ROWS_MAX:,} rows")
         sums.add(amount_minor)
-        found.read.append((line, _row(table, line, amount_minor, currency)))
+        found.read.append((line, _row(table, line, amount_minor, currency, saved)))
     if not allow_duplicates:
         payees = ((line, row.payee) for line, row in found.read)
-        refuse_doubles(table, PHONE, payees, " (--allow-duplicates lets it pass)")
+        refuse_doubles(table, PHONE, payees, " (--allow-duplicates lets it pass)" if saved.names_flags else "")
     refuse_doubles(table, CORRECTS, ((line, row.corrects) for line, row in found.read))
     table.problems.sort(key=lambda problem: problem.column != PHONE.name)
     if any(values.EXPONENT.fullmatch(table.text(line, AMOUNT)) for line in table.lines):
@@ -76,7 +76,7 @@ def read_salaries(path: Path, currency: str, saved: ReadOptions = AS_FOUND, *, a
     return found
 
 
-def _row(table: Table, line: Line, amount_minor: int | None, currency: str) -> bulk_pb2.Row:
+def _row(table: Table, line: Line, amount_minor: int | None, currency: str, saved: ReadOptions) -> bulk_pb2.Row:
     reference, named, at = table.text(line, REFERENCE), table.text(line, CURRENCY), table.places[AMOUNT]
     if amount_minor == 0:
         table.refuse(line, AMOUNT, "the amount must be more than zero")
@@ -86,7 +86,8 @@ def _row(table: Table, line: Line, amount_minor: int | None, currency: str) -> b
         rule = f"at most {REFERENCE_CHARACTERS_MAX} characters that can be printed, is {quoted(reference)}"
         table.refuse(line, REFERENCE, rule)
     if named and currency not in currencies_named(named):
-        table.refuse(line, CURRENCY, f"must be the batch's, {currency} (--currency), is {quoted(named)}")
+        flag = " (--currency)" if saved.names_flags else ""
+        table.refuse(line, CURRENCY, f"must be the batch's, {currency}{flag}, is {quoted(named)}")
     return bulk_pb2.Row(
         payee=phone(table, line, currency) or "", amount_minor=amount_minor or 0, reference=reference,
         corrects=table.text(line, CORRECTS).lower(),

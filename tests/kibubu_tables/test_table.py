@@ -132,3 +132,23 @@ def test_the_file_of_faulty_lines_changes_no_identifier(tmp_path):
     table.refuse(table.lines[0], phone, "unknown")
     table.write_errors(written, {})
     assert written.getvalue().splitlines()[1] == "phone: unknown,254 712 000001,14235678901"
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"name,fee\n\x81\x8d\x8f,1\n", b"name;fee\na;1.234\n", workbook(a=[["name", "fee"]], b=[["name", "fee"]])],
+    ids=["encoding", "decimal mark", "sheet"],
+)
+def test_only_a_command_line_is_told_about_flags(tmp_path, content):
+    name, fee = Column("name", is_needed=True), Column("fee")
+    (tmp_path / "a").write_bytes(content)
+
+    def read(options):
+        table = read_table(tmp_path / "a", [name, fee], options)
+        table.amount_minor(table.lines[0], fee, "KES")
+        table.check()
+
+    for names_flags in (True, False):
+        with pytest.raises(TableError) as raised:
+            read(ReadOptions(names_flags=names_flags))
+        assert (" --" in str(raised.value)) == names_flags
