@@ -23,7 +23,7 @@ from console.approvals import proposals, reversals
 from console.business import callbacks, payouts, today
 from console.care import accounts, payment_pages, search, statements
 from console.errors import not_found
-from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, trust
+from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust
 from console.fraud import findings, held
 from console.index.follower import Follower
 from console.limits import LOGIN_S
@@ -45,6 +45,7 @@ _MODULES = (
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
     suspense, partners, bank_accounts,
     statements, findings, listing, overview, users,
+    statement_import,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()

@@ -20,7 +20,7 @@ _NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3"
 _EDGE = (*_HTTP_SERVER, "redis", "smpplib", "certifi", "falcon", "swagger-ui-bundle", "aiohttp", "aiohappyeyeballs")
 _CONSOLE = (
     *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
-    "webauthn", "authlib", "httpx2", "sqlalchemy", "alembic", "psycopg",
+    "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg",
 )  # fmt: skip
 _FRAUD = (*_MODEL, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
 LIBRARIES = {
@@ -42,7 +42,12 @@ _OF_CODE = {
     "cluster.bench": "bench", "cluster.chaos": "bench", "kibubu_admin.reports.statement_pdf": "pdf",
     "fraud": "training", "node": "node", "console": "console",
 }  # fmt: skip
-_LIBRARY_OF_MODULE = {"fpdf": "fpdf2", "sklearn": "scikit-learn", "grpc_reflection": "grpcio-reflection"}
+_LIBRARY_OF_MODULE = {
+    "fpdf": "fpdf2",
+    "mt940": "mt-940",
+    "sklearn": "scikit-learn",
+    "grpc_reflection": "grpcio-reflection",
+}
 
 
 def missing(extra: str) -> list[str]:

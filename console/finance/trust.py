@@ -10,19 +10,17 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.database.tables.bank import bank_files
-from console.errors import RefusedError, not_found
+from console.errors import not_found
 from console.finance.balances import balance_rows, obligation_of
 from console.finance.bank import matching
 from console.finance.bank.accounts import BankAccounts
 from console.finance.bank.adjustments import Adjustments
-from console.finance.bank.camt import is_xml, read_camt
 from console.finance.bank.coverage import latest_position
 from console.finance.bank.matches import EVERYTHING, Matches
 from console.finance.bank.matching import Item
 from console.finance.bank.merging import BankAccount
 from console.finance.bank.scope import Scope
-from console.finance.bank.statement import Statement, account_form
-from console.finance.bank.table import read_bank_table
+from console.finance.bank.statement import Statement
 from console.finance.match_pages import APPROVERS, filter_in_query, number_in_path
 from console.languages import N_
 from console.limits import PAGE_ROWS, SHEET_ROWS_MAX
@@ -30,7 +28,6 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, attachment, download
 from console.web.routes import Pages
-from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE
 
 pages = Pages()
@@ -60,7 +57,7 @@ def _here(ctx: RequestContext) -> str:
 
 
 @pages.get("/trust", _ROLES)
-def _trust(ctx: RequestContext) -> Response:
+def trust_page(ctx: RequestContext) -> Response:
     scope = Scope.of(ctx)
     # After a refused form, the fields are that form's and not the filter's.
     matches, wanted = Matches(scope), filter_in_query(ctx) if ctx.request.method == "GET" else EVERYTHING
@@ -98,30 +95,7 @@ def _download(ctx: RequestContext, lines: Sequence[Item], entries: Sequence[Item
     return download(Sheet(f"unmatched-{currency.letters}", heading, titles, rows), ctx.text("as"))
 
 
-@pages.post("/trust/statement", _ROLES, back=_trust, takes_file=True)
-def _take_in(ctx: RequestContext) -> Response:
-    """Import a statement file. A file with several currencies must be imported once for each."""
-    statements = _statements(ctx)
-    own = [one for one in statements if one.currency == ctx.currency.letters]
-    if not own:
-        raise RefusedError(N_("This statement is in {currency}."), field="file", currency=statements[0].currency)
-    new, matched = import_statements(ctx, own, ctx.file().name, ctx.file().content)
-    return ctx.done(_here(ctx), N_("New lines: {new}. Auto-matched: {matched}."), new=new, matched=matched)
-
-
-def _statements(ctx: RequestContext) -> list[Statement]:
-    upload = ctx.file()
-    if is_xml(upload.content):
-        return read_camt(upload.content)
-    account = account_form(ctx.needed("bank_account", 64))
-    if not account:
-        raise RefusedError(N_("This field is required."), field="bank_account")
-    order = ctx.text("order") if ctx.text("order") in ("day", "month") else ""
-    with as_file(upload) as path:
-        return [read_bank_table(path, account, ctx.currency.letters, saved_as(ctx), order)]
-
-
-@pages.post("/trust/match", _ROLES, back=_trust)
+@pages.post("/trust/match", _ROLES, back=trust_page)
 def _match(ctx: RequestContext) -> Response:
     return ctx.done(_here(ctx), N_("Auto-matched: {matched}."), matched=Matches(Scope.of(ctx)).auto_match())
 
@@ -132,7 +106,7 @@ def _made_or_requested(ctx: RequestContext, adjustment: int, said: str) -> Respo
     return ctx.done(_here(ctx), said)
 
 
-@pages.post("/trust/settle", _ROLES, back=_trust)
+@pages.post("/trust/settle", _ROLES, back=trust_page)
 def _settle(ctx: RequestContext) -> Response:
     lines, entries = (
         {name.removeprefix(side) for name in ctx.form if name.startswith(side)} for side in ("line:", "issue:")
@@ -141,7 +115,7 @@ def _settle(ctx: RequestContext) -> Response:
     return _made_or_requested(ctx, adjustment, N_("The items were matched."))
 
 
-@pages.post("/trust/remove", _ROLES, back=_trust)
+@pages.post("/trust/remove", _ROLES, back=trust_page)
 def _remove(ctx: RequestContext) -> Response:
     scope, name = Scope.of(ctx), ctx.needed("name")
     ctx.confirm(
@@ -162,7 +136,7 @@ def _close(ctx: RequestContext) -> Response:
     return _made_or_requested(ctx, adjustment, N_("The change has been applied."))
 
 
-@pages.post("/trust/open", _ROLES, back=_trust)
+@pages.post("/trust/open", _ROLES, back=trust_page)
 def _open_again(ctx: RequestContext) -> Response:
     BankAccounts(Scope.of(ctx)).set_closed(ctx.text("name"), None)
     return ctx.done(_here(ctx), N_("The change has been applied."))

@@ -6,14 +6,22 @@ The elements that it reads have the same names in every version.
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+from collections.abc import Iterable, Sequence
 from datetime import date
 from decimal import Decimal
 from xml.etree.ElementTree import Element, ParseError
 
 from defusedxml import DefusedXmlException, ElementTree
 
-from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement, account_form, check_line_count
+from console.finance.bank.statement import (
+    STATEMENTS_MAX,
+    TEXT_CHARACTERS_MAX,
+    BankLine,
+    Page,
+    Statement,
+    account_form,
+    check_line_count,
+)
 from kibubu_client.amounts import whole_minor
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.saved_text import unicode_encoding
@@ -21,13 +29,13 @@ from kibubu_tables.problems import TableError, quoted
 from kibubu_tables.text_files import decoded
 from kibubu_tables.values import AMOUNT_MINOR_MAX, cleaned
 
-STATEMENTS_MAX = 2_000  # in one file: enough for a year of daily statements of a few accounts
 TAGS_MAX = 4_000_000  # more than a real statement file can contain
 _AMOUNT = re.compile(r"\+?(?:[0-9]{1,18}(?:\.[0-9]{0,5})?|\.[0-9]{1,5})")
 _DECLARATION = re.compile(r"""\s*<\?xml[^>]{0,200}?(?:encoding\s*=\s*["']([\w.-]+)["'][^>]{0,200})?\?>""")
 _ENTRY, _STATEMENT = (re.compile(rf"<(?:[\w.-]{{1,40}}:)?{name}[\s>/]") for name in ("Ntry", "Stmt"))
 _REFERENCES = ("Ref", "EndToEndId", "NtryRef", "AcctSvcrRef")  # the payer's own reference first
-_WORDS = ("Nm", "Ustrd", "AddtlRmtInf", "AddtlTxInf", "AddtlNtryInf", *_REFERENCES, "InstrId", "TxId")
+# The bank's own reference comes first, so that a cut never removes it: float is issued under it.
+_WORDS = ("AcctSvcrRef", "Nm", "Ustrd", "AddtlRmtInf", "AddtlTxInf", "AddtlNtryInf", *_REFERENCES, "InstrId", "TxId")
 _OTHER_KINDS = {"BkToCstmrAcctRpt": "camt.052, an intraday report", "BkToCstmrDbtCdtNtfctn": "camt.054, a notification"}
 
 
@@ -35,25 +43,21 @@ def is_xml(content: bytes) -> bool:
     return content[:1_024].replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xff\xfe \t\r\n").startswith(b"<")
 
 
-def read_camt(content: bytes) -> list[Statement]:
-    """Return the file's statements, with their pages joined. Raises TableError."""
+def camt_pages(content: bytes) -> list[Page]:
+    """Return the file's statements, or their pages, each checked against its balances. Raises TableError."""
     root = _parsed(content)
     elements = [one for message in root.iter("BkToCstmrStmt") for one in message.findall("Stmt")]
     if not elements:
         other = next((f"is {kind}" for tag, kind in _OTHER_KINDS.items() if any(True for _ in root.iter(tag))), "")
         raise TableError(f"this XML {other or 'has no BkToCstmrStmt/Stmt'}: it must be a statement, camt.053")
-    statements: list[Statement] = []
+    pages = []
     for element in elements:
         try:
-            statement, goes_on = _statement(element)
-            statement.check()
+            pages.append(_page(element))
+            pages[-1].statement.check()
         except TableError as error:
             raise TableError(f"Stmt {quoted(_text(element, 'Id'))}: {error}") from None
-        if goes_on and statements and _is_next_page(statements[-1], statement):
-            statements[-1] = _with_page(statements[-1], statement)
-        else:
-            statements.append(statement)
-    return statements
+    return pages
 
 
 def _parsed(content: bytes) -> Element:
@@ -94,8 +98,7 @@ def _decoded(content: bytes) -> str:
     return "\n" * declared[0].count("\n") + text[declared.end() :] if declared else text
 
 
-def _statement(element: Element) -> tuple[Statement, bool]:
-    """Return a statement, and whether it continues an earlier page. Pages are linked by interim balances."""
+def _page(element: Element) -> Page:
     balances: dict[str, list[Element]] = {}
     for balance in element.findall("Bal"):
         code = _text(balance, "Tp/CdOrPrtry/Cd") or _text(balance, "Tp/CdOrPrtry/Prtry")
@@ -117,17 +120,8 @@ def _statement(element: Element) -> tuple[Statement, bool]:
     days = [last_day if is_of_the_one_before else _day(opening, "Dt"), last_day, *(line.day for line in lines)]
     ends = _signed(opening, currency), _signed(closing, currency)
     goes_on = openings is interim or _text(opening, "Tp/SubTp/Cd") == "INTM"
-    return Statement(account, currency, min(days), max(days), *ends, lines), goes_on
-
-
-def _is_next_page(one: Statement, page: Statement) -> bool:
-    return (one.bank_account, one.currency, one.closing_minor) == (page.bank_account, page.currency, page.opening_minor)
-
-
-def _with_page(one: Statement, page: Statement) -> Statement:
-    one.lines.extend(page.lines)
-    first_day, last_day = min(one.first_day, page.first_day), max(one.last_day, page.last_day)
-    return replace(one, first_day=first_day, last_day=last_day, closing_minor=page.closing_minor)
+    # A file that ends at an interim balance is accepted, because some banks send each page as a file of its own.
+    return Page(Statement(account, currency, min(days), max(days), *ends, lines), goes_on, is_continued=False)
 
 
 def _lines(statement: Element, currency: str) -> list[BankLine]:
@@ -144,20 +138,57 @@ def _lines(statement: Element, currency: str) -> list[BankLine]:
 
 def _line(entry: Element, currency: str) -> BankLine:
     """Return an entry as a line. The credit/debit indicator gives the direction of a reversal too."""
-    found: dict[str, list[str]] = {tag: [] for tag in _WORDS}
-    for element in entry.iter():
+    day = _day(entry, "ValDt" if entry.find("BookgDt") is None else "BookgDt")
+    amount_minor, payments = _signed(entry, currency), entry.findall("NtryDtls/TxDtls")
+    if len(payments) < 2:
+        return BankLine(day, amount_minor, *_words(entry, entry.iter()))
+    # The reference of one payment must not match the whole batch.
+    reference, text = _words(entry, entry)
+    amounts_minor = [_payment_minor(one, _text(entry, "CdtDbtInd"), currency) for one in payments]
+    if not all(amounts_minor) or sum(amounts_minor) != amount_minor:  # for example, the bank has deducted a charge
+        return BankLine(day, amount_minor, reference, text)
+    parts, entry_reference = [], _text(entry, "AcctSvcrRef")
+    for number, (payment, minor) in enumerate(zip(payments, amounts_minor, strict=True), 1):
+        own_reference, own_text = _words(payment, payment.iter())
+        if entry_reference and not _text(payment, "Refs/AcctSvcrRef"):  # as the connector names a notified deposit
+            own_text = f"{entry_reference}/part {number} {own_text}".strip()[:TEXT_CHARACTERS_MAX]
+        parts.append(BankLine(day, minor, own_reference, own_text))
+    return BankLine(day, amount_minor, reference, text, tuple(parts))
+
+
+def _words(whole: Element, identifying: Iterable[Element]) -> tuple[str, str]:
+    """Return the best reference among the `identifying` elements, and all the other text in `whole`."""
+    reference = next(iter(_texts(identifying, _REFERENCES)), "")
+    text = " ".join(dict.fromkeys(word for word in _texts(whole.iter(), _WORDS) if word != reference))
+    return reference[:TEXT_CHARACTERS_MAX], text[:TEXT_CHARACTERS_MAX]
+
+
+def _texts(elements: Iterable[Element], tags: Sequence[str]) -> list[str]:
+    found: dict[str, list[str]] = {tag: [] for tag in tags}
+    for element in elements:
         if element.tag in found and (word := cleaned(element.text or "")) not in ("", "NOTPROVIDED", "NONREF"):
             found[element.tag].append(word)
-    reference = next((word for tag in _REFERENCES for word in found[tag]), "")
-    text = " ".join(dict.fromkeys(word for words in found.values() for word in words if word != reference))
-    day = _day(entry, "ValDt" if entry.find("BookgDt") is None else "BookgDt")
-    return BankLine(day, _signed(entry, currency), reference[:TEXT_CHARACTERS_MAX], text[:TEXT_CHARACTERS_MAX])
+    return [word for words in found.values() for word in words]
+
+
+def _payment_minor(payment: Element, side_of_entry: str, currency: str) -> int:
+    """Return the signed amount of one payment of a batch, or 0 if it is not stated in the account's currency."""
+    side = _text(payment, "CdtDbtInd") or side_of_entry
+    for path in ("Amt", "AmtDtls/TxAmt/Amt", "AmtDtls/InstdAmt/Amt"):
+        amount = payment.find(path)
+        if amount is not None and amount.get("Ccy", currency) == currency:
+            return (_minor((amount.text or "").strip(), currency) or 0) * {"CRDT": 1, "DBIT": -1}.get(side, 0)
+    return 0
+
+
+def _minor(text: str, currency: str) -> int | None:
+    minor = whole_minor(Decimal(text), CURRENCIES[currency].exponent) if _AMOUNT.fullmatch(text) else None
+    return None if minor is None or minor > AMOUNT_MINOR_MAX else minor
 
 
 def _signed(element: Element, currency: str) -> int:
     text, side = _text(element, "Amt"), _text(element, "CdtDbtInd")
-    minor = whole_minor(Decimal(text), CURRENCIES[currency].exponent) if _AMOUNT.fullmatch(text) else None
-    if minor is None or minor > AMOUNT_MINOR_MAX:
+    if (minor := _minor(text, currency)) is None:
         raise TableError(f"Amt: must be an amount in {currency}, is {quoted(text)}")
     if (named := element.findall("Amt")[0].get("Ccy", currency)) != currency:
         raise TableError(f"Amt: must be in {currency}, is in {quoted(named)}")

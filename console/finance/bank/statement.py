@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from datetime import date
 from typing import NamedTuple
 
@@ -13,6 +14,7 @@ from kibubu_tables.header import folded
 from kibubu_tables.problems import TableError
 
 TEXT_CHARACTERS_MAX = 500
+STATEMENTS_MAX = 2_000  # in one file: enough for a year of daily statements of a few accounts
 _YEAR_MIN, _YEAR_MAX = 2000, 2200
 
 
@@ -36,7 +38,7 @@ class Statement:
 
     def check(self) -> None:
         """Raise TableError unless the size and dates are valid and the lines add up to the closing balance."""
-        check_line_count(len(self.lines))
+        check_line_count(sum(len(line.parts) or 1 for line in self.lines))
         if not _YEAR_MIN <= self.first_day.year <= self.last_day.year <= _YEAR_MAX:
             raise TableError(f"the statement's dates must lie in the years {_YEAR_MIN} to {_YEAR_MAX}")
         reached_minor = self.opening_minor + sum(line.amount_minor for line in self.lines)
@@ -54,6 +56,39 @@ class Statement:
         lines = sorted((line.day.toordinal(), line.amount_minor) for line in self.lines)
         content = (self.currency, self.bank_account, self.first_day, self.last_day, self.opening_minor, lines)
         return hashlib.blake2b(repr(content).encode(), digest_size=16).digest()
+
+
+class Page(NamedTuple):
+    """A statement, or a part of one that is linked to the other parts by interim balances."""
+
+    statement: Statement
+    continues_earlier: bool
+    is_continued: bool
+
+
+def joined_pages(pages: Iterable[Page]) -> list[Statement]:
+    """Join the pages of each statement. Raise TableError if a statement lacks its next page."""
+    joined: list[Page] = []
+    for page in pages:
+        if page.continues_earlier and joined and _is_next_page(joined[-1].statement, page.statement):
+            one, more = joined[-1].statement, page.statement
+            one.lines.extend(more.lines)
+            days = min(one.first_day, more.first_day), max(one.last_day, more.last_day)
+            whole = replace(one, first_day=days[0], last_day=days[1], closing_minor=more.closing_minor)
+            joined[-1] = Page(whole, joined[-1].continues_earlier, page.is_continued)
+        else:
+            joined.append(page)
+    for statement, _, is_continued in joined:
+        if is_continued:
+            raise TableError(
+                f"the statement of {statement.bank_account} stops at an interim balance on {statement.last_day}: "
+                "its next page is missing"
+            )
+    return [page.statement for page in joined]
+
+
+def _is_next_page(one: Statement, page: Statement) -> bool:
+    return (one.bank_account, one.currency, one.closing_minor) == (page.bank_account, page.currency, page.opening_minor)
 
 
 def check_line_count(count: int) -> None:

@@ -328,3 +328,20 @@ def test_interest_is_paid_by_rule(desk, town, at_desk, tomorrow):
         "/interest/shares", currency="UGX", **{"from": str(today), "to": str(today)}, earned="500", percent="90"
     )
     assert "already pays interest for some of these days" in again
+
+
+def test_a_table_of_an_unknown_bank_is_described_in_the_preview(desk, tmp_path):
+    (table := tmp_path / "benki.csv").write_text(
+        "Benki Yetu\n\nSiku;Aina;Maneno;Tawi;Pesa\n02/11/2026;Kutoa;Ada ya mwezi;Voi;300,50\n"
+        "03/11/2026;Kuweka;Amana FT26307QX71 Duka la Otieno;Voi;1.500,00\nUkurasa 1\n"
+    )
+    desk.log_in("finance")
+    desk.go("/trust?currency=TZS")
+    desk.send("#statement", file=table, bank_account="0123456")
+    assert "choose the date format" in desk.see("finance-import-unknown")
+    side = desk.one('[name^="column2_"]').get_attribute("name")
+    desk.send("#layout", order="day", **{side: "side"})
+    desk.send("#layout", side_kutoa="debit", side_kuweka="credit", opening="1000", closing="2199.50")
+    assert "The balances add up" in desk.see("finance-import-preview")
+    desk.press('[value="import"]')
+    assert "New lines: 2" in desk.text()

@@ -5,10 +5,14 @@ from datetime import date
 import pytest
 
 from console.finance.bank import camt
-from console.finance.bank.camt import STATEMENTS_MAX, is_xml, read_camt
-from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement
+from console.finance.bank.camt import STATEMENTS_MAX, camt_pages, is_xml
+from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement, joined_pages
 from console.limits import BANK_LINES_MAX
 from kibubu_tables.problems import TableError
+
+
+def read_camt(content):
+    return joined_pages(camt_pages(content))
 
 
 def balance(code, amount, day, more="", side="CRDT"):
@@ -48,7 +52,7 @@ CLEAN = document(
     )
 )  # fmt: skip
 LINES = [
-    BankLine(date(2026, 11, 2), 150_000, "FT1", "Café & Sons Float B1"),
+    BankLine(date(2026, 11, 2), 150_000, "FT1", "B1 Café & Sons Float"),
     BankLine(date(2026, 11, 3), -25_050, "", ""),
 ]
 RIGHT = Statement("0123456", "KES", date(2026, 11, 2), date(2026, 11, 3), 100_000, 224_950, LINES)
@@ -146,3 +150,35 @@ def test_the_most_tags_and_one_more(monkeypatch):
     assert read_camt(BODY.encode()) == [RIGHT]
     with pytest.raises(TableError, match="tags"):
         read_camt(BODY.replace("<Id>S1", "<a/><Id>S1").encode())
+
+
+def payment(reference, amount, more=""):
+    return f"<TxDtls><Refs><EndToEndId>{reference}</EndToEndId></Refs>{amount}{more}</TxDtls>"
+
+
+def batch_of(*payments):
+    details = f"<AcctSvcrRef>B1</AcctSvcrRef><NtryDtls>{''.join(payments)}</NtryDtls>"
+    (read,) = read_camt(document(stmt(balance("OPBD", 0, 2), balance("CLBD", 30, 2), entry(30, 2, details))).encode())
+    return read
+
+
+def test_a_batch_entry_has_its_payments_as_parts():
+    read = batch_of(
+        payment("DEP1", '<Amt Ccy="KES">10</Amt>'),
+        payment("DEP2", '<AmtDtls><TxAmt><Amt Ccy="KES">25</Amt></TxAmt></AmtDtls>', "<AddtlTxInf>Duka</AddtlTxInf>"),
+        payment("FEE", '<Amt Ccy="KES">5</Amt><CdtDbtInd>DBIT</CdtDbtInd>'),
+    )
+    (line,) = read.lines
+    assert line[1:3] == (3_000, "B1")
+    assert [part[1:4] for part in line.parts] == [
+        (1_000, "DEP1", "B1/part 1"),
+        (2_500, "DEP2", "B1/part 2 Duka"),
+        (-500, "FEE", "B1/part 3"),
+    ]
+    assert read.digest() == batch_of().digest()
+
+
+@pytest.mark.parametrize("second", ['<Amt Ccy="KES">21</Amt>', '<Amt Ccy="USD">20</Amt>', "<Amt>x</Amt>", ""])
+def test_a_batch_whose_payments_do_not_add_up_stays_whole(second):
+    (line,) = batch_of(payment("DEP1", '<Amt Ccy="KES">10</Amt>'), payment("DEP2", second)).lines
+    assert line[1:] == (3_000, "B1", "DEP1 DEP2", ())
