@@ -1,4 +1,4 @@
-"""Opens partners' accounts, and gives the demo its partners, routes and a registered bank account."""
+"""Opens partners' accounts, and gives the demo its partners, routes and registered bank accounts."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
 
+from cluster.setup import sandbox
 from cluster.setup.demo import MERCHANTS
 from cluster.setup.first_accounts import ISSUANCE, FirstAccount, SeedError, create_accounts, look_up
 from cluster.setup.system_accounts import TIERS_FILE
@@ -30,7 +31,6 @@ from kibubu_client.errors import InvalidRequestError
 ROUTES_FILE = TIERS_FILE.with_name("rails.toml")
 PREPAID_MINOR = 5_000_000  # KES 50,000.00 with each prepaid partner
 ROUTES_WAIT_S = 30.0
-TILL_BANK_ACCOUNT = "0100123456"
 _APPROVER = "demo-approver"
 
 
@@ -72,7 +72,7 @@ def seed(layout: Layout, caller: Caller) -> None:
         return
     prepaid = [airtime_account("africastalking"), airtime_account("reloadly"), settlement_account("vtpass")]
     numbers = open_accounts(caller, [*prepaid, *map(settlement_account, ("bank", "switch")), suspense_account()])
-    issuance, till = look_up(caller, [("system", ISSUANCE), (MERCHANTS[0].key, MERCHANTS[0].value)])
+    (issuance,) = look_up(caller, [("system", ISSUANCE)])
     transfers = [
         ledger_pb2.Transfer(
             id=fixed_id(f"prepay {one.value}"), debit_account=numbers[one.value],
@@ -86,7 +86,10 @@ def seed(layout: Layout, caller: Caller) -> None:
         if result.status != STATUS_OK:
             raise SeedError(f"prepayment of a partner: {result.status_name}")
     put_routes(caller, ROUTES_FILE.read_bytes())
-    _register_bank_account(layout, caller, till)
+    for number in (MERCHANTS[0].value, sandbox.TILL):
+        (till,) = look_up(caller, [("till", number)])
+        if till.account_number:  # A demo may have no sandbox.
+            _register_bank_account(layout, caller, till, f"0100{number}")
 
 
 def put_routes(caller: Caller, body: bytes) -> None:
@@ -110,9 +113,9 @@ def put_routes(caller: Caller, body: bytes) -> None:
         raise SeedError(f"routes: {answer.status_name}")
 
 
-def _register_bank_account(layout: Layout, caller: Caller, till: ledger_pb2.Account) -> None:
+def _register_bank_account(layout: Layout, caller: Caller, till: ledger_pb2.Account, number: str) -> None:
     """A bank account always needs a second approver, so the demo has an operator for this purpose."""
-    account = rails_pb2.BankAccount(institution="bank", account=TILL_BANK_ACCOUNT, name=till.name)
+    account = rails_pb2.BankAccount(institution="bank", account=number, name=till.name)
     request = rails_pb2.ProposeBankAccountRequest(account_number=till.account_number, bank_account=account)
     proposal_id = caller.leader(lambda c: rails_pb2_grpc.RailsServiceStub(c).ProposeBankAccount, request).proposal_id
     named = config_pb2.GetProposalRequest(proposal_id=proposal_id)

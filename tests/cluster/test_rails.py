@@ -13,7 +13,7 @@ from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
 from cluster.operations import lifecycle
 from cluster.setup.demo import DEMO_PIN, FLOAT_MINOR, OPENING_MINOR
 from cluster.setup.first_accounts import LEDGER_UGX, look_up
-from cluster.setup.partners import PREPAID_MINOR, TILL_BANK_ACCOUNT
+from cluster.setup.partners import PREPAID_MINOR
 from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.layout import CONNECTORS, Layout, free_port_base
 from kibubu_admin.nodes import processes
@@ -28,7 +28,7 @@ from tests.cluster.test_watching import needs_a_connector, questions_of
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 PAYER, OTHER, TILL_PHONE = "254712000001", "254712000002", "254712000201"
 DELIVERED, FAILING, LATER = "254712000555", "254733000998", "254733000556"
-METER, FAILING_ACCOUNT = "45010000555", "0100000998"
+METER, FAILING_ACCOUNT, TILL_BANK_ACCOUNT = "45010000555", "0100000998", "0100123456"
 
 
 @pytest.fixture
@@ -80,6 +80,11 @@ def test_every_payment_is_delivered_once_or_refunded_despite_crashes(demo: Layou
             return {one.state for one in listed.payments}
 
         receive_from_every_partner(demo, operator)
+        named = rails_pb2.GetBankAccountRequest(
+            account_number=look_up(operator, [("till", "600000")])[0].account_number
+        )
+        registered = operator.leader(lambda c: rails_pb2_grpc.DestinationsServiceStub(c).GetBankAccount, named)
+        assert registered.bank_account.account == "0100600000"  # that of the API sandbox's till
         pay(demo, "wallet", OTHER, "256700000555", 200, "--institution", "uganda")
         buy(demo, DELIVERED, 50)
         buy(demo, FAILING, 30)
