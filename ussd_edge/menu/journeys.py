@@ -6,49 +6,17 @@ the end. menus.py decides which items a phone is shown.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
 from kibubu_client.amounts import typed_minor
 from kibubu_client.currencies import Currency
 from ussd_edge.menu import abroad, fields, texts
-from ussd_edge.menu.fields import AMOUNT, NUMBER, PIN, Field, payee_of
+from ussd_edge.menu.fields import AMOUNT, NUMBER, Field, payee_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.texts import N_
-
-
-class Caller(Struct, frozen=True, gc=False):
-    """The calling phone's number, without +, and the currency of this edge."""
-
-    number: str
-    currency: Currency
-
-
-MakeOrder = Callable[[Sequence[str], Caller], Order]
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Journey:
-    """A sequence of input fields, followed by the field `last`, which is usually the PIN. `order` builds a payment from
-    the fields. services.py implements the journeys that have no `order`.
-    """
-
-    item: str
-    fields: tuple[Field, ...] = ()
-    order: MakeOrder | None = None
-    last: Field = PIN
-    needs_account: bool = True
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Menu:
-    """A list of items. `title` heads its screen, and `item` is its line in the parent menu."""
-
-    item: str
-    title: str
-    items: tuple[Menu | Journey, ...]
+from ussd_edge.menu.tree import Caller, Journey, MakeOrder, Menu
 
 
 def _payee_and_amount(kind: Kind) -> MakeOrder:
@@ -159,9 +127,17 @@ ACCOUNT = Menu(N_("My account"), N_("My account"), (
 ))  # fmt: skip
 AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER, SETTLE_FLOAT))
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT, SETTLE))
+
+SAVINGS = Menu(N_("Savings"), N_("Savings"), ())
+
+OVERDRAFT = Menu(N_("Overdraft"), N_("Overdraft"), ())
+
+STANDING_ORDERS = Menu(N_("Standing orders"), N_("Standing orders"), ())
+
+SAVE_AND_BORROW = Menu(N_("Save and borrow"), N_("Save and borrow"), (SAVINGS, OVERDRAFT, STANDING_ORDERS))
 HOME = Menu("", texts.BRAND, (
     SEND, PAY_TILL, PAY_BILL, AIRTIME, BALANCE, LANGUAGE, WITHDRAW, SEND_VOUCHER, ACCOUNT, AGENT, BUSINESS, SEND_ABROAD,
-    PAY_AGAIN, LOCK, HELP, OPEN_ACCOUNT, NOT_ME, PAY_UTILITY, SEND_TO_WALLET, SEND_TO_BANK,
+    PAY_AGAIN, LOCK, HELP, OPEN_ACCOUNT, NOT_ME, PAY_UTILITY, SEND_TO_WALLET, SEND_TO_BANK, SAVE_AND_BORROW,
 ))  # fmt: skip
 OF_KIND = {
     Kind.SEND_MONEY: SEND, Kind.PAY_TILL: PAY_TILL, Kind.PAY_BILL: PAY_BILL, Kind.BUY_AIRTIME: OTHER_AIRTIME,
@@ -174,10 +150,10 @@ NUMBERINGS: Mapping[str, Mapping[str, str]] = {
     "classic": {},
     "withdraw_second": {
         "2": "7", "3": "4", "4": "2", "5": "3", "6": "5", "7": "9", "8": "6", "18": "8", "19": "18", "20": "19",
-        "21": "20",
+        "21": "20", "22": "21",
     },
 }  # fmt: skip
-_KEYS = tuple(str(number) for number in range(1, 21))  # ASCII digits only, without leading zeros
+_KEYS = tuple(str(number) for number in range(1, 22))  # ASCII digits only, without leading zeros
 
 
 def path_to(journey: Journey, menu: Menu = HOME) -> tuple[str, ...]:

@@ -10,11 +10,11 @@ from ussd_edge.menu import fields, texts
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import Answer, Profile, Rails
 from ussd_edge.menu.asks import Asking, AskProfile, AskRails
-from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
+from ussd_edge.menu.tree import Journey, Menu
 from ussd_edge.menu.words import Words
 
 BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported lost
@@ -24,13 +24,28 @@ _FOR_EVERY_ACCOUNT: Items = (
     j.SEND, j.PAY_TILL, j.PAY_BILL, j.BALANCE, j.LANGUAGE, j.WITHDRAW, j.SEND_VOUCHER, j.ACCOUNT, j.SEND_ABROAD, j.LOCK,
     j.HELP,
 )  # fmt: skip
-_THROUGH_PARTNERS: Items = (j.AIRTIME, j.PAY_UTILITY, j.SEND_TO_WALLET, j.SEND_TO_BANK)
+_THROUGH_PARTNERS: Items = (j.AIRTIME, j.PAY_UTILITY, j.SEND_TO_WALLET, j.SEND_TO_BANK, j.SAVE_AND_BORROW)
+# The node's name for the product behind each item of "Save and borrow".
+_PRODUCTS = dict(zip(j.SAVE_AND_BORROW.items, ("savings", "overdraft", "standing_orders"), strict=True))
+
+
+def _with_all_below(node: Menu | Journey) -> Items:
+    below = node.items if isinstance(node, Menu) else ()
+    return (node, *(one for item in below for one in _with_all_below(item)))
+
+
+def _has_product(*names: str) -> Callable[[Rails], bool]:
+    return lambda rails: not rails.products.isdisjoint(names)
+
+
 # What each item needs in order to be listed.
 _PROVIDERS: Mapping[Menu | Journey, Callable[[Rails], object]] = {
     **dict.fromkeys((j.AIRTIME, *j.AIRTIME.items), lambda rails: rails.has_airtime),
     **dict.fromkeys((j.PAY_UTILITY, j.TOKENS), lambda rails: rails.billers),
     j.SEND_TO_WALLET: lambda rails: rails.wallets,
     **dict.fromkeys((j.SEND_TO_BANK, j.SETTLE, j.SETTLE_FLOAT), lambda rails: rails.banks),
+    j.SAVE_AND_BORROW: _has_product(*_PRODUCTS.values()),
+    **{node: _has_product(name) for item, name in _PRODUCTS.items() for node in _with_all_below(item)},
 }
 _RAILS, _NO_PARTNERS = AskRails(), Rails()
 _WELCOME = N_("Welcome to Kibubu. To register, take your ID to any agent.")
@@ -59,7 +74,8 @@ def home(at: MenuState) -> Asking[View]:
     else:
         rails = (yield _RAILS).rails
         listed = _NO_PARTNERS if profile.is_known and profile.is_agent else rails  # float leaves only by a settlement
-        offered = rails.has_airtime, bool(listed.billers), bool(listed.wallets), bool(listed.banks)
+        has_products = _is_offered(j.SAVE_AND_BORROW, listed)
+        offered = rails.has_airtime, bool(listed.billers), bool(listed.wallets), bool(listed.banks), has_products
         lines = (
             *_of_pin(words, profile),
             texts.BRAND,

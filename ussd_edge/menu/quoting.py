@@ -12,12 +12,13 @@ from kibubu_client import phones
 from ussd_edge.menu import fields, journeys, menus, payment_texts, texts
 from ussd_edge.menu.answers import NO_CASH, Answer, Institution, Offer
 from ussd_edge.menu.asks import AskIdentity, Asking, AskOffer, AskQuote, AskRails, AskReturnable
-from ussd_edge.menu.journeys import Journey, path_to, place_of
+from ussd_edge.menu.journeys import path_to, place_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
+from ussd_edge.menu.tree import Journey
 
 INSTEAD, DISPUTE = "1", "2"
 _OTHER_PROVIDER = "2"  # 1 is the released key for a voucher

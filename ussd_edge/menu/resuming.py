@@ -22,6 +22,7 @@ from ussd_edge.menu.paging import NEXT, Screen
 from ussd_edge.menu.session import read_inputs, run_menu, screen_of
 from ussd_edge.menu.state import GO_ON, MenuState, Phone, initial_state
 from ussd_edge.menu.texts import N_
+from ussd_edge.menu.tree import Journey
 from ussd_edge.menu.words import Words
 
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
@@ -114,7 +115,7 @@ def _unfinished(at: MenuState, words: Words, *, was_tried: bool) -> Asking[str]:
     item = (journeys.AIRTIME if node in journeys.AIRTIME.items else node).item or journeys.OPEN_ACCOUNT.item
     sentence = N_("Not confirmed yet: {what}.") if was_tried else N_("Not finished: {what}.")
     recap = words.say(sentence, what=words(item).rstrip("?"))
-    if not (isinstance(node, journeys.Journey) and node.order):
+    if not (isinstance(node, Journey) and node.order):
         return recap
     return (yield from _with_last_payment(words, f"{recap} {words(texts.NOT_PAID)}"))
 

@@ -26,12 +26,13 @@ from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import BUSY_READING, LANGUAGES, LOCKED, N_, NO_TOKENS
+from ussd_edge.menu.tree import Journey, Menu
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
 
 STATEMENT_LINES = 5
 Service = Callable[[MenuState, str], Asking[Mark]]
-_QUESTIONS: Mapping[j.Journey | j.Menu, str] = {
+_QUESTIONS: Mapping[Journey | Menu, str] = {
     j.REFUSE_A_REQUEST: N_("Decline request {number}?"),
     j.LOCK: N_("Block {number}? Only customer care can unblock it."),
     j.ASK_FOR_PAYMENT: N_("Request {amount} from {number}?"),
@@ -134,7 +135,7 @@ def _stop(at: MenuState, number: str) -> Asking[Mark]:
     return paying.stopped(at, (yield AskStopNumbered(int(number))))
 
 
-_SERVICES: Mapping[j.Journey | j.Menu, Service] = {
+_SERVICES: Mapping[Journey | Menu, Service] = {
     j.BALANCE: _reading(account_texts.balance),
     j.STATEMENT: _reading(account_texts.statement, STATEMENT_LINES),
     j.VOUCHER_SECRET: _reading(account_texts.vouchers, with_vouchers=True),

@@ -36,12 +36,13 @@ from ussd_edge.menu import (
 )
 from ussd_edge.menu.answers import Offer
 from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskPaymentRequests, AskProfile
-from ussd_edge.menu.journeys import Menu, place_of
+from ussd_edge.menu.journeys import place_of
 from ussd_edge.menu.marks import Input, InputResult, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.state import BACK, GO_ON, HOME, MenuState, Phone, initial_state, last_view
 from ussd_edge.menu.texts import LANGUAGES, N_
+from ussd_edge.menu.tree import Menu
 
 _NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_not_found"))
 

@@ -10,11 +10,12 @@ from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
 from ussd_edge.menu.asks import Asking, AskInputResult, AskOffer
 from ussd_edge.menu.fields import Field
-from ussd_edge.menu.journeys import Caller, Place, place_of
+from ussd_edge.menu.journeys import Place, place_of
 from ussd_edge.menu.marks import Challenged, Input, InputResult, Mark, StaleQuote, Stoppable, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, View, pages
 from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.tree import Caller
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
