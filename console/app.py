@@ -20,6 +20,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from console.access.audit_anchors import keep_anchoring
 from console.approvals import proposals, reversals
+from console.audit import log_pages
 from console.business import callbacks, payouts, today
 from console.care import accounts, payment_pages, search, statements
 from console.errors import not_found
@@ -44,7 +45,7 @@ _MODULES = (
     match_pages, report_pages,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
     suspense, partners, bank_accounts,
-    statements, findings, listing, overview, users,
+    statements, findings, listing, overview, users, log_pages,
     statement_import,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}

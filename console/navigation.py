@@ -16,7 +16,9 @@ _PAYMENTS, _USERS, _TRAIL = ("/transactions", N_("Payments")), ("/users", N_("Us
 _OUTLETS = "/outlets", N_("Agents and tills")
 MENUS = {
     CARE: (_SEARCH, _PAYMENTS, ("/complaints", N_("Complaints")), _APPROVALS, _OUTGOING),
-    ANALYST: (_HELD, ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH),
+    ANALYST: (
+        _HELD, ("/decisions", N_("Past decisions")), ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH,
+    ),
     AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
     BY_TOKEN: (_HELD,),
     FINANCE: (

@@ -6,7 +6,7 @@ The database refuses to change or delete an entry, and each entry's hash covers 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import Any
 
@@ -72,11 +72,12 @@ class AuditLog:
 
     def newest(
         self, *, subject: str = "", person: str = "", action: str = "", outcome: str = "", from_ns: int = 0,
-        to_ns: int = 0, before: int = 0, count: int = LONG_LIST_MAX,
+        to_ns: int = 0, before: int = 0, count: int = LONG_LIST_MAX, role: str = "", actions: Sequence[str] = (),
     ) -> list[sa.RowMapping]:  # fmt: skip
         """Return the matching entries, newest first. `before` is an entry's number, and `to_ns` is exclusive."""
-        equal = {"subject": subject, "person": person, "action": action, "outcome": outcome}
+        equal = {"subject": subject, "person": person, "action": action, "outcome": outcome, "role": role}
         wanted = [trail.c[name] == str(value) for name, value in equal.items() if value]
+        wanted += [trail.c.action.in_(actions)] if actions else []
         wanted += [trail.c.time_ns >= min(from_ns, _INTEGER_MAX)] if from_ns > 0 else []
         wanted += [trail.c.time_ns < min(max(to_ns, 0), _INTEGER_MAX)] if to_ns else []
         wanted += [trail.c.number < min(before, _INTEGER_MAX)] if before else []

@@ -6,6 +6,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1 import review_pb2
 from starlette.responses import Response
 
+from console.access.audit_log import Outcome
 from console.errors import RefusedError
 from console.languages import N_
 from console.web.allowances import allowances_minor
@@ -56,7 +57,8 @@ def _decide(ctx: RequestContext) -> Response:
     status, here = ctx.ask(request).status, f"/reversals/{payment_id.hex()}"
     if status not in (Status.OK, Status.WAITS_FOR_ANOTHER_PERSON):
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
-    ctx.record("approved" if approve else "refused", here, ctx.reason)
+    outcome = Outcome.DONE if status == Status.OK else Outcome.PENDING
+    ctx.record("approved" if approve else "refused", here, ctx.reason, outcome)
     if status == Status.WAITS_FOR_ANOTHER_PERSON:  # the payer requested it, so two members of staff must approve
         return ctx.done(here, N_("The request is pending approval."))
     done = N_("The money was returned to the payer.") if approve else N_("The money stays with the recipient.")

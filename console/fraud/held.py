@@ -6,6 +6,7 @@ from kibubu.config.v1 import config_pb2
 from kibubu.review.v1 import review_pb2
 from starlette.responses import Response
 
+from console.access.audit_log import Outcome
 from console.errors import RefusedError
 from console.fraud import cases, charts
 from console.fraud.findings import LISTS
@@ -103,7 +104,10 @@ def _decide(ctx: RequestContext) -> Response:
     cases.release(ctx, held.payment_id)  # a second analyst may have to agree
     detail = f"{money(held.currency, held.amount_minor)}, {held.payer.name} → {held.payee.name}: {request.comment}"
     ctx.record(
-        "approved" if name == "release" else "refused", f"/payments/{request.payment_id.hex()}", detail.rstrip(": ")
+        "approved" if name == "release" else "refused",
+        f"/payments/{request.payment_id.hex()}",
+        detail.rstrip(": "),
+        Outcome.PENDING if response.analysts_missing else Outcome.DONE,
     )
     done = N_("The payment was released.") if name == "release" else N_("The payment was rejected.")
     waits = N_("Your review was recorded. Another analyst must agree.")

@@ -1,4 +1,4 @@
-"""This module serves a user's own password and passkey settings, and the audit log for operations staff."""
+"""This module serves a user's own password and passkey settings."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from console.login.login_pages import new_password, with_device_mark
 from console.navigation import EVERYBODY
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import AUDITOR, OPERATIONS
 
 pages = Pages()
 
@@ -53,11 +52,3 @@ def _proved(ctx: RequestContext, field: str) -> Secrets:
         raise RefusedError(N_("Wrong password, or too many attempts."), field=field)
     tries.was_right(member.name, "at the desk")
     return held
-
-
-@pages.get("/trail", (OPERATIONS, AUDITOR))
-def _trail(ctx: RequestContext) -> Response:
-    person, before = ctx.text("person").lower(), ctx.number("before", high=1 << 62) if ctx.text("before") else 0
-    entries = ctx.parts.audit_log.newest(person=person, before=before)
-    ctx.record("looked", "/trail", person)
-    return ctx.page("access/trail.html", entries=entries, person=person)

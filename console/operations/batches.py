@@ -21,6 +21,7 @@ from kibubu_admin.access.console_users import FINANCE, OPERATIONS
 from kibubu_admin.bulk import batches
 from kibubu_admin.bulk.preview import BatchPreview, Payee, payer_of, review_of
 from kibubu_admin.calls import Caller
+from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
 
 pages = Pages()
@@ -93,7 +94,7 @@ def _review(ctx: RequestContext) -> Response:
     return ctx.page(
         "operations/batch.html", batch=batch, job=job, seen=seen, paying=paying, waits=waits, is_own=is_own,
         bulk=batches, payer=payer_of(ctx.caller, batch), state=STATES[batch.state], CHANGES=CHANGES,
-        paging=paging, is_approved=batch.state == bulk_pb2.BATCH_STATE_APPROVED,
+        by_offset=paging.by_offset, is_approved=batch.state == bulk_pb2.BATCH_STATE_APPROVED,
         may_decide=waits and (not is_own or allowances_minor(ctx, currency)["bulk"] >= batch.total_minor),
     )  # fmt: skip
 
@@ -114,8 +115,9 @@ def _download(ctx: RequestContext, seen: BatchOverview) -> Response:
         for one in seen.review.rows
     ]
     titles = (N_("Row"), N_("Phone"), N_("Name"), N_("Reference"), N_("Amount"), N_("State"), N_("Receipt"))
+    response = download(Sheet(batch.batch_id, batch.batch_id, [*map(ctx.say, titles)], rows), ctx.text("as"))
     ctx.record("downloaded", f"/bulk/{batch.batch_id}")
-    return download(Sheet(batch.batch_id, batch.batch_id, [*map(ctx.say, titles)], rows), ctx.text("as"))
+    return response
 
 
 @pages.post("/bulk/{batch}", _ROLES, back=_review)
@@ -134,16 +136,28 @@ def _decide(ctx: RequestContext) -> Response:
         )
     if status != bulk_pb2.BULK_STATUS_OK:
         raise refused_by_ledger(batches.SENTENCES.get(status, str(status)))
-    ctx.record("approved" if approve else "refused", f"/bulk/{batch.batch_id}")
+    ctx.record(
+        "approved" if approve else "refused",
+        f"/bulk/{batch.batch_id}",
+        f"{_described(batch)}; {ctx.reason}".rstrip("; "),
+    )
     return _go_on(ctx) if approve else ctx.done(f"/bulk/{batch.batch_id}", N_("The request was rejected."))
 
 
 @pages.post("/bulk/{batch}/pay", _ROLES, back=_review)
 def _go_on(ctx: RequestContext) -> Response:
     batch = _batch(ctx)
-    ctx.record("paid", f"/bulk/{batch.batch_id}")
-    ctx.start_job(f"pay {batch.batch_id}", partial(_pay, batch))
-    return ctx.done(f"/bulk/{batch.batch_id}")
+
+    def paid(tally: batches.BatchProgress) -> str:
+        return f"{money(batch.currency, tally.paid_minor)} in all, {tally.paid} of {batch.rows} rows"
+
+    here = f"/bulk/{batch.batch_id}"
+    ctx.start_recorded_job(f"pay {batch.batch_id}", partial(_pay, batch), "paid", here, _described(batch), paid)
+    return ctx.done(here)
+
+
+def _described(batch: bulk_pb2.Batch) -> str:
+    return f"{money(batch.currency, batch.total_minor)} from {batch.payer}, {batch.rows} rows"
 
 
 def _pay(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> batches.BatchProgress:

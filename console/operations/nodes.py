@@ -13,6 +13,7 @@ from kibubu.admin.v1 import admin_pb2
 from kibubu.admin.v1.admin_pb2_grpc import AdminServiceStub
 from starlette.responses import Response
 
+from console.access.audit_log import Outcome
 from console.errors import RefusedError
 from console.jobs import Job, Work
 from console.languages import N_
@@ -89,8 +90,7 @@ def _begin(ctx: RequestContext, work: Work, action: str, detail: str) -> Respons
     running = ctx.parts.jobs.find(_JOB)
     if running is not None and running.is_running:
         raise RefusedError(N_("Another restart or leadership transfer is in progress. Try again when it has finished."))
-    ctx.record(action, "/nodes", detail)
-    ctx.start_job(_JOB, work)
+    ctx.start_recorded_job(_JOB, work, action, "/nodes", detail)
     return ctx.done("/nodes")
 
 
@@ -138,5 +138,5 @@ def _rebuild_index(ctx: RequestContext) -> Response:
     remark = N_("Until the rebuild finishes, you can search by receipt or number, but not by name or amount.")
     ctx.confirm(N_("Rebuild the search index?"), [], "/nodes", remark=remark)
     ctx.parts.index.request_rebuild()
-    ctx.record("restarted", "/nodes", "index")
+    ctx.record("restarted", "/nodes", "search index", Outcome.PENDING)
     return ctx.done("/nodes", N_("The search index is being rebuilt."))

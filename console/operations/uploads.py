@@ -23,6 +23,7 @@ from console.pending_uploads import PendingUpload
 from console.web.context import RequestContext
 from console.web.downloads import attachment
 from console.web.guards import Upload
+from console.web.paging import by_offset
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE, OPERATIONS
@@ -135,7 +136,7 @@ def _draft(ctx: RequestContext) -> Response:
     signing = ctx.parts.jobs.find(f"submit {batch_id}")
     if signing is not None and signing.result is not None:
         return ctx.done(f"/bulk/{batch_id}", N_("The request is pending approval."))
-    return ctx.page("operations/upload.html", job=job, draft=job.result, signing=signing)
+    return ctx.page("operations/upload.html", job=job, draft=job.result, signing=signing, by_offset=by_offset)
 
 
 @pages.post("/bulk/uploads/{batch}", _ROLES, back=_draft)
@@ -148,6 +149,11 @@ def _sign(ctx: RequestContext) -> Response:
         raise RefusedError(N_("There is nothing to pay in this file."))
     if draft.submission.salaries.table.problems and not ctx.text("leave_out"):
         raise RefusedError(N_("Fix the file, or tick the box to skip the lines with errors."), field="leave_out")
-    ctx.record("proposed", f"/bulk/{batch_id}", draft.file_name[:200])
-    ctx.start_job(f"submit {batch_id}", lambda caller, job: replace(draft.submission, caller=caller).submit())
+    ctx.start_recorded_job(
+        f"submit {batch_id}",
+        lambda caller, job: replace(draft.submission, caller=caller).submit(),
+        "proposed",
+        f"/bulk/{batch_id}",
+        draft.file_name[:200],
+    )
     return ctx.done(f"/bulk/uploads/{batch_id}")

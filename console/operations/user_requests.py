@@ -12,6 +12,7 @@ import sqlalchemy as sa
 from kibubu.business.v1 import keys_pb2
 from kibubu.business.v1.keys_pb2 import Key
 
+from console.access.audit_log import Outcome
 from console.database.columns import insert_new
 from console.database.tables.care import user_requests
 from console.errors import RefusedError, not_found
@@ -51,7 +52,7 @@ def submit(ctx: RequestContext, name: str, role: str, key: Key) -> str:
         if db.execute(others).first() is not None:
             raise RefusedError(N_("A request for this name is already pending."), field="name")
         if insert_new(db, user_requests, row):
-            ctx.record("requested_user", "/users", f"{name} {role} {key.business}".strip())
+            ctx.record("requested_user", "/users", f"{name} {role} {key.business}".strip(), Outcome.PENDING)
     return code_start
 
 

@@ -7,8 +7,9 @@ from __future__ import annotations
 import hashlib
 import re
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from datetime import date, timedelta
+from functools import partial
 from typing import Any
 
 from starlette.requests import Request
@@ -27,6 +28,7 @@ from console.web.guards import Upload
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.ids import new_id
 from kibubu_client.currencies import CURRENCIES, Currency, currency_of
+from kibubu_client.errors import UnknownOutcomeError
 from kibubu_client.phones import normalised
 from kibubu_tables import values
 
@@ -81,6 +83,29 @@ class RequestContext:
 
     def start_job(self, key: str, work: Work, *, fresh_s: float = 0.0) -> Job:
         return self.parts.jobs.start(key, self.login.connect, work, fresh_s=fresh_s)
+
+    def start_recorded_job(
+        self, key: str, work: Work, action: str, subject: str, detail: str, result: Callable[[Any], str] = lambda _: ""
+    ) -> Job:
+        """Start a job. The audit log gets a pending entry now, and one with the outcome when the job ends.
+
+        `result` describes what the job returned.
+        """
+        add = partial(self.parts.audit_log.add, self.login.name, self.login.role, action, subject)
+
+        def recorded(caller: Caller, job: Job) -> Any:
+            try:
+                returned = work(caller, job)
+            except Exception as error:
+                outcome = Outcome.UNKNOWN if isinstance(error, UnknownOutcomeError) else Outcome.FAILED
+                add(f"{detail}: {error}"[:NOTE_BYTES_MAX], outcome)
+                raise
+            if usual_outcome(action) is Outcome.DONE:
+                add(result(returned) or detail, Outcome.DONE)
+            return returned
+
+        self.record(action, subject, detail, Outcome.PENDING)
+        return self.start_job(key, recorded)
 
     def record(self, action: str, subject: str = "", detail: str = "", outcome: Outcome | None = None) -> None:
         """Add an entry to the audit log once the outcome is known. `detail` says in words what was viewed or done."""

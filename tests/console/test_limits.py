@@ -5,7 +5,7 @@ from datetime import date, timedelta
 import pytest
 from kibubu.config.v1 import config_pb2
 
-from console.limits import LONG_LIST_MAX, REPORT_DAYS_MAX
+from console.limits import PAGE_ROWS, REPORT_DAYS_MAX
 from console.web.context import RequestContext
 
 LAST = date(2026, 12, 31)
@@ -32,10 +32,10 @@ def test_the_years_of_a_day(served, invite, day, status):
 
 def test_the_trail_goes_on_behind_its_longest_page(served, invite):
     client = invite(served, "amina", "operations").begin().client
-    for number in range(LONG_LIST_MAX + 1):
+    for number in range(PAGE_ROWS + 1):
         served.parts.audit_log.add("baraka", "care", "searched", "/search", f"word-{number}.")
     newest = client.get("/trail", person="baraka")
-    assert (newest.count("word-"), "word-0." in newest) == (LONG_LIST_MAX, False)
-    (last,) = served.parts.audit_log.newest(person="baraka")[-1:]
+    assert (newest.count("word-"), "word-0." in newest) == (PAGE_ROWS, False)
+    (last,) = served.parts.audit_log.newest(person="baraka", count=PAGE_ROWS)[-1:]
     assert f"before={last['number']}" in client.last.text
     assert client.get("/trail", person="baraka", before=last["number"]).count("word-") == 1

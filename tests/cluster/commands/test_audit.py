@@ -47,12 +47,13 @@ def test_lists_who_did_what_and_why(layout: Layout) -> None:
     kibubu(layout, "transfer", WANJIKU, OTIENO, 1234, "--as", "amina", "--reason", "Ticket 4711\u202e")
     kibubu(layout, "--reason", "lost phone", "account", "freeze", WANJIKU)
     kibubu(layout, "account", "thaw", WANJIKU)
-    thawed, _, frozen, change, moved, transfer = kibubu(layout, "audit").splitlines()
+    thawed, _, frozen, change, recorded, moved, transfer = kibubu(layout, "audit").splitlines()
     assert "operator/operator  UpdateAccounts" in thawed
     assert thawed.endswith("no reason given")
     assert "operator/operator  UpdateAccounts" in frozen
     assert frozen.endswith("reason: lost phone")
     assert change.endswith(f"{WANJIKU}: ok")
+    assert "account_freeze" in recorded
     assert moved.endswith("reason: Ticket 4711\\u202e")
     assert "transfer of KES 1,234.00 from" in transfer
     assert reasons(layout, "--person", "amina") == ["Ticket 4711\u202e"]

@@ -9,8 +9,14 @@ import pytest
 
 from kibubu_admin.ids import new_id
 from node.ledger.columns import AccountKind
+from tests.console.conftest import database_table
 
 HOUR_NS = 3_600 * 10**9
+
+
+@pytest.fixture
+def database_settings(place):
+    return database_table(place)
 
 
 @pytest.fixture

@@ -48,7 +48,7 @@ def test_the_money_has_not_arrived(desk, town):
     assert "Nothing was found" in desk.see("care-nothing-found")
 
     desk.go(account)
-    desk.press(".card:nth-of-type(2) td a")
+    desk.press("#unsuccessful td a")
     assert "The payer saw: “Insufficient balance" in desk.see("care-story-refused")
 
     desk.go(story)
@@ -111,13 +111,51 @@ def test_freeze_thaw_unblock_and_a_new_pin(desk, town, at_desk):
     assert signed.count("care") == 4
 
     desk.send("#tier", tier=2, changed_reason="No ID seen")
-    assert "tier 2, Kenya, basic a payment: KES 5,000.00" in desk.see("approvals-own-proposal")
+    assert "tier 2, Kenya, basic; a payment: KES 5,000.00" in desk.see("approvals-own-proposal")
     assert town.account(phone).usage.tier == 1
     assert "The change has been applied." in at_desk("operations").approve(desk.path)
     assert town.account(phone).usage.tier == 2
     assert re.search(
-        rf"care Customer care viewed {account} Akinyi Odhiambo", at_desk("operations").get("/trail", person="care")
+        r"care Customer care viewed .{0,20}Akinyi Odhiambo", at_desk("operations").get("/trail", person="care")
     )
+
+
+def test_statement_complaint_sim_swap_id_and_closure(desk, town, at_desk):
+    phone, paybill = town.customer("Halima Yusuf"), town.outlet("paybill", "Maji Safi")
+    receipt = town.pay(phone, paybill, 150_000, "PAY_BILL", reference="METER-4471").receipt
+    account = f"/accounts/{town.account(phone).account_number}"
+    desk.log_in("care")
+    desk.go("/transactions?reference=meter-4471")
+    desk.shows(receipt, reloads=True)
+    desk.search("meter-4471")
+    assert receipt in desk.text(".above")
+
+    desk.go(account)
+    desk.send("#identity", id_number="23456789", born="1990-12-31", corrected_id_reason="Seen at the shop")
+    desk.search("23456789")
+    assert desk.path == account
+    desk.send("#sim", swapped_sim_reason="Lost SIM")
+    desk.send("#note", note="The water company has not seen the payment", is_complaint=True)
+    at_desk("analyst").post(f"{account}/freeze", froze_reason="Mule account, police case open")
+    desk.browser.refresh()
+    assert re.search("Frozen by analyst .*: Mule account.* SIM swapped", desk.see("care-account-frozen"))
+    desk.send("#thaw", thawed_reason="The customer asked")
+    assert "Reason for the freeze Mule account" in desk.see("approvals-unfreeze")
+
+    desk.go(account)
+    desk.follow("Choose a period")
+    assert re.search(rf"{receipt} .*METER-4471.* -1,500.00", desk.see("care-statement"))
+    desk.follow("Complaints")
+    assert (desk.text('nav [href="/complaints"] .count'), "water company" in desk.see("care-complaints")) == ("1", True)
+    desk.follow("Halima Yusuf")
+    field = desk.one(".resolve .field input").get_attribute("name")
+    desk.send(".resolve", **{field: "The company found it"})
+    assert desk.all('nav [href="/complaints"] .count') == []
+
+    desk.search(town.customer("Omari Said", 0))
+    desk.send("#close", closed_reason="Leaving the country")
+    desk.press("#confirm button")
+    assert desk.text("h1") == "Omari Said Closed"
 
 
 def test_by_keyboard_alone_and_in_each_language(desk, town):
@@ -126,7 +164,11 @@ def test_by_keyboard_alone_and_in_each_language(desk, town):
     desk.until_next_page(ActionChains(desk.browser).send_keys(phone, Keys.ENTER).perform)
     ActionChains(desk.browser).send_keys(Keys.TAB).perform()
     assert desk.browser.switch_to.active_element.text == "Skip to content"
-    keys = (Keys.ENTER, *[Keys.TAB] * 3, Keys.ENTER, Keys.TAB, "Asked for it", Keys.ENTER)
+    ActionChains(desk.browser).send_keys(Keys.ENTER).perform()
+    for _ in range(12):
+        if desk.browser.switch_to.active_element.text != "Freeze":
+            ActionChains(desk.browser).send_keys(Keys.TAB).perform()
+    keys = (Keys.ENTER, Keys.TAB, "Asked for it", Keys.ENTER)
     desk.until_next_page(ActionChains(desk.browser).send_keys(*keys).perform)
     assert "The account is frozen" in desk.text()
     english = desk.text()
@@ -157,12 +199,13 @@ def hold(town, tmp_path):
 
 
 def test_an_analyst_reads_and_releases(desk, town, hold):
-    _, payee, receipt = hold(2_000_000)
+    payer, payee, receipt = hold(2_000_000)
     before_minor = town.account(payee).balance_minor
     desk.log_in("analyst")
     assert "the hold-list names payer or payee" in desk.see("analyst-queue")
     desk.follow("20,000.00")
-    desk.see("analyst-payment")
+    desk.press('#case [value="take"]')
+    assert re.search("Chebet Rono .{10} Hold list.* Taken by analyst", desk.see("analyst-payment"))
     assert len(desk.all("svg.history circle")) >= 4
     assert desk.all("svg.links path.paid")
     desk.fill("#verdict", comment="called him: his sister")
@@ -179,6 +222,15 @@ def test_an_analyst_reads_and_releases(desk, town, hold):
     desk.search(receipt)
     desk.shows("Chebet Rono received KES 20,000.00.")
     assert [one.text for one in desk.all(".story b")][:3] == ["Initiated", "Fraud check", "On hold"]
+    desk.follow("Fraud label")
+    desk.send("#label", '[value="fraud"]', comment="The sister does not exist")
+    assert "Decided by analyst" in desk.see("analyst-label")
+    desk.follow("Fraud lists")
+    desk.send("#list", phone=payee, verdict="refuse", reason="A mule")
+    assert f"+{payee} Block list" in desk.see("analyst-lists")
+    assert town.pay(payer, payee, 5_000).status_name == "refused_by_fraud_check"
+    desk.follow("Past decisions")
+    assert re.search("changed a fraud list.*as fraud.*his sister", desk.see("analyst-decisions"))
     desk.press("header button")
     desk.go("/payments")
     assert desk.path == "/login"

@@ -124,3 +124,65 @@ def test_a_new_till_and_its_key_need_two(desk, town, at_desk):
     assert town.kibubu("api", "key", "list", "duka-jipya").strip() == "no keys"
     desk.go("/trail?person=operations")
     assert "revoked" in desk.see("operations-trail")
+
+
+def test_overview_float_and_payments(desk, town):
+    payer, payee = town.customer("Nafula Wekesa"), town.customer("Kiprono Bett")
+    agent = town.outlet("agent", "Wakala wa Soko", 7_654_300)
+    receipt = town.pay(payer, payee, 250_000).receipt
+    town.pay(payer, payee, 9_900_000)
+    town.pay(payer, payee, 5_000, pin="1357")
+    desk.log_in("operations")
+    desk.shows("pin wrong", "#failures", reloads=True)
+    desk.see("operations-overview")
+    assert len(desk.all("svg.bars rect")) >= 5
+    desk.follow("30 days")
+    desk.follow("pin wrong")
+    assert ("Nafula Wekesa" in desk.text(), "insufficient funds" in desk.text()) == (True, False)
+    desk.follow("Payments")
+    desk.send("#filters", account=payer)
+    assert receipt in desk.see("payments")
+    desk.follow("Agents and tills")
+    assert re.search(rf"Wakala wa Soko {agent} .{{0,40}}76,543.00", desk.see("operations-agents"))
+
+
+def test_two_people_invite_a_colleague(desk, at_desk):
+    desk.log_in("operations")
+    desk.follow("Users")
+    desk.send("#invite", name="mwajuma", role="care", audit_reason="Joins on Monday")
+    first_half = desk.text(".secret")
+    desk.see("operations-users")
+    desk.log_in("finance")
+    assert desk.text('nav [href="/users"] .count') == "1"
+    desk.follow("Users")
+    desk.see("operations-users-approval")
+    desk.press('.decide [value="approve"]')
+    code = f"{first_half} {desk.text('.secret')}"
+    assert "Invited Expires" in desk.text("#users")
+    desk.forget()
+    desk.go("/login")
+    desk.send("#invited", token=code)
+    assert desk.path == "/welcome"
+    operations = at_desk("operations")
+    operations.get("/users")
+    operations.post("/users/disable", user="mwajuma")
+    assert "mwajuma Customer care Disabled" in operations.confirm()
+    desk.log_in("business")
+    desk.follow("Users")
+    assert "mwajuma" not in desk.see("business-users")
+
+
+def test_an_auditor_reads_and_exports_the_log(desk, town, at_desk):
+    account = f"/accounts/{town.account(town.customer('Barasa Wanyama')).account_number}"
+    care = at_desk("care")
+    care.get(account)
+    care.post(f"{account}/freeze", froze_reason="Lost phone")
+    desk.log_in("auditor")
+    desk.see("auditor-log")
+    desk.send("#filters", person="care", action="froze")
+    assert ("Lost phone" in desk.text("table"), "viewed" in desk.text("table")) == (True, False)
+    auditor = at_desk("auditor")
+    assert "Lost phone" in auditor.get(desk.one(".downloads a").get_attribute("href"))
+    desk.press("table a")
+    assert (desk.path, desk.all("main form[method=post]")) == (account, [])
+    desk.see("auditor-account")

@@ -4,6 +4,12 @@ import pytest
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision
+from tests.console.conftest import database_table
+
+
+@pytest.fixture
+def database_settings(place):
+    return database_table(place)
 
 
 @pytest.fixture

@@ -6,8 +6,14 @@ import pytest
 
 from kibubu_admin.access import console_users
 from tests.console.access.invited import Invited, is_inside
+from tests.console.conftest import database_table
 
 DAY_NS = 86_400 * 10**9
+
+
+@pytest.fixture
+def database_settings(place):
+    return database_table(place)
 
 
 @pytest.fixture
