@@ -78,6 +78,7 @@ class ProviderHttp:
             async with self._session.request(
                 request.method, request.url, headers=request.headers, data=request.body, timeout=self._timeout,
                 allow_redirects=False, auto_decompress=False,
+                skip_auto_headers=("Accept",),  # Mojaloop refuses a callback with aiohttp's default, */*.
             ) as response:  # fmt: skip
                 body = bytearray()
                 async for chunk in response.content.iter_any():

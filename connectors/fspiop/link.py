@@ -153,7 +153,10 @@ class Link:
 
     async def send(self, request: Request) -> None:
         """Make a request that moves no money. Raises a ProviderError unless it is accepted."""
-        answer = await self.http.call(request)
+        try:
+            answer = await self.http.call(request)
+        except ProviderError as error:
+            raise ProviderError(f"{request.url.origin()}: {error}") from error
         if not answer.is_success:
             raise ProviderError(f"{request.url.origin()} answered {described(answer)}")
 

@@ -184,7 +184,7 @@ class Payee:
         )  # fmt: skip
 
     async def _record(self, incoming: pb.Incoming) -> pb.Received:
-        """Return the permanent result of the first transfer with this ID. Raises a ProviderError if there is none."""
+        """Return the permanent result of the first transfer with this ID. Raises a ProviderError if it is unknown."""
         problem = "the leader did not answer"
         for pause_s in (0.0, *LEDGER_PAUSES_S):
             await asyncio.sleep(pause_s)

@@ -1,6 +1,6 @@
 """Sends a payment to another provider: the party look-up, the quote, the transfer and its status queries.
 
-Whichever connector queries a transfer needs its ID, expiry and condition. The first two follow from the claim. The
+Whichever connector queries a transfer needs its ID, expiry and condition. The claim determines the first two. The
 condition is stored with the payment, as its memo, before the transfer leaves.
 """
 
@@ -40,13 +40,14 @@ TIME_LEFT_NS_MIN = 10 * 10**9  # A transfer that would expire sooner is not sent
 NOT_FOUND_MARGIN_NS = 30 * 10**9  # after the expiry, for a transfer that the partner was still recording
 _NAMESPACE = uuid.UUID("5d1c6a0e-7b53-4f0b-9a57-0c8f4e2b6d91")
 
-# The codes that end a transfer. An error callback does not say which request it answers, so a code that could describe
-# a status query or a duplicated request is not among them. Nor are 4000 and 5000, which may hide a time-out.
+# The codes that end a transfer. An error callback does not say which request it answers, so codes that could be about a
+# status query or a duplicate are left out, such as those for permissions. So are 4000 and 5000, which may be time-outs.
 _FINAL_CODES = frozenset((
-    "3202", "3203", "3204", "3205", "3302", "3303",
-    "4001", "4100", "4101", "4102", "4103", "4200", "4300", "4400",
-    "5001", "5100", "5101", "5102", "5103", "5104", "5105", "5106", "5200", "5300", "5400",
+    "3302", "3303", "4001", "4100", "4101", "4102", "4103", "4200",
+    "5001", "5100", "5101", "5102", "5103", "5104", "5105", "5106", "5200", "5400",
 ))  # fmt: skip
+# After a status query, a partner could also use these for a transfer that it has not received yet.
+_NOT_FOUND_CODES = (Code.PARTY_NOT_FOUND, Code.QUOTE_NOT_FOUND)
 # In the HTTP answer to the transfer itself, these say that the request was not accepted.
 _REQUEST_CODES = (Code.UNACCEPTABLE_VERSION, Code.INVALID, Code.MALFORMED, Code.MISSING_ELEMENT, Code.INVALID_SIGNATURE)
 
@@ -113,7 +114,10 @@ class Payer:
     async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
         waiter, condition = self._sending[claim.payment_id]
         if answer.is_success or waiter.callback.done():
-            return result_of(await waiter.callback, condition)
+            callback = await waiter.callback
+            if (error := callback.error) and error.error_code in _NOT_FOUND_CODES:
+                return Result(pb.OUTCOME_FAILED, str(error))
+            return result_of(callback, condition)
         error, detail = error_in(answer), described(answer)
         is_invalid = error is not None and error.error_code in _REQUEST_CODES and 400 <= answer.status < 500
         if is_invalid or answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):

@@ -49,6 +49,7 @@ class Scheme(Rig):
         self.disturb: Callable[[Request], Reply | None] = lambda request: Reply.NORMAL  # None holds the request back
         self.busy = 0  # calls in flight
         self.ports: dict[str, int] = {}
+        self._tasks: list[set[asyncio.Task[None]]] = []
         self.adapters: dict[str, Fspiop] = {}
         self.exchange = hub.Hub(node, **settings)
         self.exchange.load(PLAN)
@@ -63,12 +64,21 @@ class Scheme(Rig):
     def clock_ns(self) -> int:
         return self.exchange.leader.now_ns
 
-    async def restart(self) -> None:
-        """Kill the connectors wherever they are, and start the first one again."""
-        for adapter in self.adapters.values():
-            for task in adapter.link.tasks:
+    async def kill(self) -> None:
+        """Stop the connectors wherever they are."""
+        self.ports = {}
+        while True:  # asyncio leaks a connection that arrives while its server closes, so wait for those in flight.
+            for task in [task for tasks in self._tasks for task in tasks]:
                 task.cancel()
+            if not self.busy:
+                break
+            await asyncio.sleep(0.001)
+        await asyncio.gather(*(task for tasks in self._tasks for task in tasks), return_exceptions=True)
+        self._tasks = []
         await self.process.aclose()
+
+    async def restart(self) -> None:
+        await self.kill()
         self.connector = await self.start(FIRST)
 
     async def start(self, name: str, others: tuple[str, ...] = ()) -> Connector:
@@ -89,13 +99,7 @@ class Scheme(Rig):
         self.process.push_async_callback(partner.close)
         app = inbound_app(partner, Listener(LOOPBACK, None, frozenset()), metrics)
         self.ports[name] = await self.process.enter_async_context(serving(app, LOOPBACK))
-
-        async def cancel_calls() -> None:
-            for task in connector.calls:
-                task.cancel()
-            await asyncio.gather(*connector.calls, return_exceptions=True)
-
-        self.process.push_async_callback(cancel_calls)
+        self._tasks += [connector.calls, partner.adapter.link.tasks]
         return connector
 
     async def _call_leader(self, method: str, request: Any) -> Any:
@@ -121,8 +125,10 @@ class Scheme(Rig):
 
     async def post(self, request: Request, http: ProviderHttp | None = None) -> Answer:
         """Deliver a request undisturbed."""
-        if port := self.ports.get(request.url.host or ""):
-            request = replace(request, url=request.url.with_host("127.0.0.1").with_port(port))
+        if (host := request.url.host) in (FIRST, SECOND):
+            if host not in self.ports:
+                raise NoAnswerError("the connector is down")
+            request = replace(request, url=request.url.with_host("127.0.0.1").with_port(self.ports[host]))
         self.busy += 1
         try:
             return await _CALL(http or self.wallets.http, request)
@@ -193,4 +199,5 @@ async def running(node: OneNode, monkeypatch: pytest.MonkeyPatch, **settings: An
         try:
             yield scheme
         finally:
+            await scheme.kill()
             await scheme.wallets.close()

@@ -85,6 +85,15 @@ async def test_a_party_look_up_names_the_customer_and_our_fsp_id(scheme: Scheme)
     assert code_of(await scheme.ask("GET", f"/quotes/{ID}")) == Code.QUOTE_NOT_FOUND
 
 
+async def test_a_callback_has_no_accept_header(scheme: Scheme, monkeypatch: pytest.MonkeyPatch) -> None:
+    accepted = list[str | None]()
+    monkeypatch.setattr(
+        link.Link, "deliver", lambda _, callback, request: accepted.append(request.headers.get("Accept"))
+    )
+    await scheme.ask("GET", PATH)
+    assert accepted == [None]
+
+
 async def test_a_repeat_and_a_query_get_the_first_callback_even_after_the_expiry(scheme: Scheme) -> None:
     message = await quoted(scheme)
     assert code_of(await scheme.ask("GET", PATH)) == Code.TRANSFER_NOT_FOUND

@@ -112,7 +112,8 @@ def test_transfer_ids_are_uuids_that_never_change_and_differ_between_clusters() 
 @pytest.mark.parametrize(
     ("code", "is_final"),
     [(code, True) for code in ("3204", "3302", "3303", "4001", "5105", "5200", "5400")]
-    + [(code, False) for code in ("1001", "2001", "2004", "3100", "3105", "3106", "3208", "4000", "5000", "5999")],
+    + [(code, False) for code in ("1001", "2001", "2004", "3100", "3105", "3106", "3208", "4000", "5000", "5999")]
+    + [(code, False) for code in ("3203", "4300", "5300")],
 )
 async def test_only_an_error_that_ends_the_transfer_refunds(scheme: Scheme, code: str, is_final: bool) -> None:
     await send_and_hold(scheme)
@@ -132,6 +133,18 @@ async def test_only_an_error_that_ends_the_transfer_refunds(scheme: Scheme, code
 async def test_a_result_without_the_fulfilment_charges_nobody(scheme: Scheme, result: Message, state: int) -> None:
     await send_and_hold(scheme)
     assert await call_back(scheme, result) == state
+
+
+async def test_party_not_found_in_answer_to_a_query_refunds_nothing(scheme: Scheme) -> None:
+    await send_and_hold(scheme)
+    await scheme.restart()
+    await scheme.exchange.wait(10)
+    scheme.disturb = lambda request: None if is_result(request) else Reply.NORMAL
+    await scheme.work()
+    assert len(scheme.connector.calls) == 1
+    scheme.disturb = lambda request: Reply.NORMAL
+    assert await call_back(scheme, Error(ErrorInformation("3204"))) == pb.STATE_SENDING
+    assert not scheme.connector.calls
 
 
 async def test_only_the_payees_provider_or_the_switch_can_end_a_transfer(scheme: Scheme) -> None:
@@ -225,9 +238,10 @@ async def test_an_old_not_found_that_arrives_after_the_expiry_refunds_nothing(sc
     await scheme.restart()
     await scheme.exchange.wait(200)
     await scheme.work()
+    (query,) = scheme.connector.calls
     await scheme.post(not_found)
-    await scheme.settle_down()
-    assert await scheme.connector.report()
+    await query
+    await scheme.connector.report()
     assert (await scheme.state(1), scheme.delivered()) == (pb.STATE_SENDING, ["254733000007"])
 
 
