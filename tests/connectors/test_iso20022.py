@@ -88,9 +88,10 @@ class AgreeableLeader:
 
 @cache
 def _schema(version: str) -> xmlschema.XMLSchema:
-    if not (folder := os.environ.get(SCHEMAS_VARIABLE)):
+    folder = Path(os.environ.get(SCHEMAS_VARIABLE) or Path(__file__).parents[3] / "shared/reference/schemas")
+    if not folder.is_dir():
         pytest.skip(f"{SCHEMAS_VARIABLE} names no folder with ISO's schemas, such as iso20022/{version}.xsd")
-    return xmlschema.XMLSchema(Path(folder) / "iso20022" / f"{version}.xsd")
+    return xmlschema.XMLSchema(folder / "iso20022" / f"{version}.xsd")
 
 
 def validate(message: bytes) -> str:
