@@ -44,11 +44,12 @@ def pytest_collection_modifyitems(items):
 
 def _turn(item):
     """The unhurried lane first installs and compiles what clusters will need. It ends with the seeds, which can
-    use all processors. The console's days share a cluster, so they come together, and the morning after ends them."""
+    use all processors. The console's days share a cluster for each database, so they come together, and the morning
+    after ends them."""
     if item.nodeid.startswith("tests/guards/"):  # these share a cluster too
-        return 4
+        return 6
     if item.nodeid.startswith("tests/console/days/"):
-        return 2 + ("tomorrow" in item.fixturenames)
+        return 2 + 2 * ("postgresql" in item.name) + ("tomorrow" in item.fixturenames)
     if item.nodeid.startswith(_INSTALLING) and item.get_closest_marker("unhurried"):
         return -1
     return int(item.nodeid.startswith("tests/simulation/test_seeds.py"))

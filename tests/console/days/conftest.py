@@ -2,6 +2,7 @@
 
 import itertools
 import shutil
+from contextlib import ExitStack
 
 import httpx
 import pytest
@@ -16,10 +17,15 @@ from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup import demo
 from kibubu_admin.calls import operator_caller
 from kibubu_admin.ids import new_id
-from kibubu_admin.layout import Layout, free_port_base
+from kibubu_admin.layout import REVIEW, Layout, free_port_base
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import answers_http
+from kibubu_admin.nodes.services import start_service
 from kibubu_admin.vocabulary import AccountKind
 from tests.cluster.command import kibubu
+from tests.cluster.phone import wait_for
 from tests.console.client import Client
+from tests.console.conftest import database_table
 from tests.console.days.desk import AXE, Desk
 
 _numbers = itertools.count(1)
@@ -62,17 +68,33 @@ class Town:
         return kibubu(self.layout, *arguments, fails=fails)
 
 
-@pytest.fixture(scope="package")
-def town(tmp_path_factory):
+def move_to(layout, database):
+    """Move the running console to PostgreSQL, as the manual says."""
+    processes.stop(layout.pid_file(REVIEW))
+    with layout.config_file(REVIEW).open("a", encoding="utf-8") as file:
+        file.write(f"\n{database_table(database)}")
+    assert "Imported" in kibubu(layout, "console", "import", str(layout.data_dir(REVIEW) / "console.sqlite"))
+    start_service(layout, REVIEW)
+    wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
+
+
+@pytest.fixture(scope="package", params=["sqlite", "postgresql"])
+def town(request, tmp_path_factory):
+    """Every day runs on both databases (`-k sqlite` selects one). Each has its own ledger, because a day uses up names
+    and references."""
     layout = Layout(home=tmp_path_factory.mktemp("console"), port_base=free_port_base())
+    opened = ExitStack()
     try:
         lifecycle.up(layout, lambda _: None, with_prometheus=False)
+        if request.param == "postgresql":
+            move_to(layout, opened.enter_context(request.getfixturevalue("postgres_server").database()))
         with operator_caller(layout, deadline_s=20) as caller:
             fraud_mode.change(caller, fraud_mode.WATCH, "test")  # whom the model asks depends on the hour
             yield Town(layout, caller)
         assert " ERROR " not in layout.log_file("review").read_text(encoding="utf-8")
     finally:
         lifecycle.down(layout, lambda _: None)
+        opened.close()
 
 
 @pytest.fixture(scope="package")
