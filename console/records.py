@@ -6,9 +6,6 @@ Unlike the search index, they cannot be rebuilt.
 from __future__ import annotations
 
 import secrets
-import sqlite3
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import sqlalchemy as sa
@@ -42,15 +39,3 @@ class Records(Database):
             if (value := db.scalar(sa.select(secret.c.value))) is None:
                 db.execute(secret.insert().values(value=(value := secrets.token_bytes(32))))
             return bytes(value)
-
-    @contextmanager
-    def open(self) -> Iterator[sqlite3.Connection]:
-        """Open a transaction on SQLite's own connection. New code uses `transaction` or `reading`."""
-        with self.transaction() as db:
-            connection = db.connection.driver_connection
-            assert isinstance(connection, sqlite3.Connection)
-            previous, connection.row_factory = connection.row_factory, sqlite3.Row
-            try:
-                yield connection
-            finally:
-                connection.row_factory = previous

@@ -47,9 +47,10 @@ def _turn(item):
     use all processors. The console's days share a cluster for each database, so they come together, and the morning
     after ends them."""
     if item.nodeid.startswith("tests/guards/"):  # these share a cluster too
-        return 6
+        return 8
     if item.nodeid.startswith("tests/console/days/"):
-        return 2 + 2 * ("postgresql" in item.name) + ("tomorrow" in item.fixturenames)
+        late = 2 if "tomorrow" in item.fixturenames else "pair" in item.fixturenames  # a pair adds bank statements
+        return 2 + 3 * ("postgresql" in item.name) + late
     if item.nodeid.startswith(_INSTALLING) and item.get_closest_marker("unhurried"):
         return -1
     return int(item.nodeid.startswith("tests/simulation/test_seeds.py"))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hmac
 import logging
-import sqlite3
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial
@@ -35,7 +34,7 @@ from kibubu_tables.problems import TableError
 Page = Callable[[RequestContext], Response]
 ANYBODY = None
 _ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
-_EXPECTED = (RefusedError, KibubuError, TableError, ConsoleUserError, sqlite3.Error, SQLAlchemyError)
+_EXPECTED = (RefusedError, KibubuError, TableError, ConsoleUserError, SQLAlchemyError)
 _UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
 _MAY_BE_DONE = "may_be_done"  # marks a form that was sent before with an unknown outcome
 _log = logging.getLogger("kibubu.console")
