@@ -166,7 +166,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--accounts", type=int, default=10_000_000)
     parser.add_argument("--payments", type=int, default=50_000_000)
-    parser.add_argument("--intake", type=int, default=500_000, help="how many more payments the index takes in")
+    parser.add_argument("--intake", type=int, default=500_000, help="how many more payments the index imports")
     parser.add_argument("--postgresql", action="store_true", help="start PostgreSQL in FOLDER, instead of using SQLite")
     parser.add_argument("--index-only", action="store_true", help="start no cluster, and measure no pages")
     parser.add_argument(

@@ -1,7 +1,7 @@
 """This module anchors the audit log in the ledger, and verifies the log against its hash chain and those anchors.
 
 Somebody who controls the console's database can change entries and compute the chain again, or cut off its end. The
-ledger keeps every anchor for ever, so the earlier anchors then no longer fit.
+ledger keeps every anchor permanently, so the earlier anchors then no longer fit.
 """
 
 from __future__ import annotations

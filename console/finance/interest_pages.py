@@ -32,6 +32,7 @@ from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_admin.access.console_users import FINANCE
 from kibubu_admin.calls import Caller, ask_leader
+from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
 
 pages = Pages()
@@ -206,8 +207,10 @@ def _pay(ctx: RequestContext) -> Response:
     require_checked(ctx, agreed.key, agreed.body.decode())
     shares = check_of(ctx, agreed.key, agreed.body.decode()).job.result
     reserve_evidence(ctx, agreed.key, agreed.body.decode())
-    ctx.record("paid", f"/interest/{agreed.key}")
-    ctx.start_job(f"interest {agreed.key}", partial(_pay_pages, shares))
+    ctx.start_recorded_job(
+        f"interest {agreed.key}", partial(_pay_pages, shares), "paid", f"/interest/{agreed.key}", _narrative(agreed),
+        lambda paid: f"{money(shares.terms.currency.letters, paid.paid_minor)}, {len(paid.refused):,} refused",
+    )  # fmt: skip
     return ctx.done(f"/interest/{agreed.key}")
 
 

@@ -56,7 +56,7 @@ def _for_each(db: sa.Connection, statement: str, names: Mapping[int, str]) -> No
 
 
 def find(db: sa.Connection, words: Sequence[str], count: int, before: int) -> Sequence[int]:
-    """Return the newest accounts whose names have all these words or, if there are none, words that begin so.
+    """Return the newest accounts whose names have all these words or, failing that, words that begin so.
 
     The words come from `words_of`, so they contain only letters and digits. Unless `before` is 0, only lower account
     numbers are returned.
