@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import random
 import statistics
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 
@@ -159,15 +161,26 @@ def _pages(position: int, accounts: int, payments: int) -> Iterator[bytes]:
 
 def measure_intake(index: SearchIndex, accounts: int, payments: int, server_cpu_s: Callable[[], float]) -> str:
     """Decode pages and write them as the follower does when it is behind, and return a summary line."""
+
+    def write(batch: writer.Batch) -> None:
+        with index.writing() as db:
+            batch.write(db, time.time_ns())
+
+    sys.setswitchinterval(0.001)  # as in the console
     with index.reading() as db:
         position = db.execute(sa.select(tables.cursor.c.position)).scalar_one()
     encoded = list(_pages(position, accounts, payments))
     began_s, own_s, server_s = time.perf_counter(), time.process_time(), server_cpu_s()
-    for at in range(0, len(encoded), PAGES_AT_ONCE_MAX):
-        pages = [feed.FollowResponse.FromString(one) for one in encoded[at : at + PAGES_AT_ONCE_MAX]]
-        numbers = writer.accounts_in(event for page in pages for event in page.events)
-        with index.writing() as db:
-            writer.take_pages(db, pages, numbers, time.time_ns())
+    with ThreadPoolExecutor(1) as pool:
+        writing: Future[object] = pool.submit(int)
+        for at in range(0, len(encoded), PAGES_AT_ONCE_MAX):
+            pages = [feed.FollowResponse.FromString(one) for one in encoded[at : at + PAGES_AT_ONCE_MAX]]
+            numbers = writer.accounts_in(event for page in pages for event in page.events)
+            with index.reading(60) as db:
+                batch = writer.prepare(db, pages, numbers)
+            writing.result()
+            writing = pool.submit(write, batch)
+        writing.result()
     took_s, own_s, server_s = time.perf_counter() - began_s, time.process_time() - own_s, server_cpu_s() - server_s
     count = len(encoded) * _PAYMENTS_IN_PAGE
     return (

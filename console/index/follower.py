@@ -32,7 +32,7 @@ _NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
 _REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
 _MARKS_MAX = 60
 PAGES_AT_ONCE_MAX = 16  # pages that are read ahead, and written in one transaction
-_PRUNE_EVERY_S = 600.0
+_PREPARE_S_MAX, _PRUNE_EVERY_S = 60.0, 600.0
 _log = logging.getLogger("kibubu.console")
 
 
@@ -44,7 +44,6 @@ class Follower:
         self._index, self._leader, self._time_ns = index, leader, time_ns
         self._retention_months = retention_months
         self._accounts = self._reread = self._as_of_ns = 0
-        self._place = (0, 0)  # the cursor as this follower last saw it
         self._looked_s = self._prune_at_s = 0.0
         # the leader's log position, and when it was read
         self._marks: deque[tuple[int, int]] = deque(maxlen=_MARKS_MAX)
@@ -84,24 +83,29 @@ class Follower:
             await asyncio.sleep(LOOK_EVERY_S)
 
     async def _follow(self, turn: int) -> None:
-        """Write pages until the index must be rebuilt. The next pages are read while the previous ones are written."""
-        position, offset = await asyncio.to_thread(self._resume)
+        """Write pages until the index must be rebuilt. Reading, preparing and writing overlap."""
+        start = await asyncio.to_thread(self._resume)
         self._marks.clear()
         self._looked_s = 0.0
         channels = self._leader.channels
-        feed = Feed(channels, position, offset, notices=True, first_node=turn, brief=True, spares_leader=True)
+        feed = Feed(channels, *start, notices=True, first_node=turn, brief=True, spares_leader=True)
         ahead: asyncio.Queue[feed_pb2.FollowResponse | Exception] = asyncio.Queue(PAGES_AT_ONCE_MAX)
         reader = asyncio.create_task(_read(feed, ahead))
+        writing: asyncio.Task[bool] | None = None
         try:
-            needs_rebuild = False
-            while not (needs_rebuild or self._index.is_damaged):
+            while not self._index.is_damaged:
                 read = [await ahead.get(), *(ahead.get_nowait() for _ in range(ahead.qsize()))]
                 if isinstance(read[-1], Exception):
                     raise read[-1]
-                needs_rebuild = await self._take([page for page in read if not isinstance(page, Exception)])
+                pages = [page for page in read if not isinstance(page, Exception)]
+                batch = await self._prepare(pages)
+                if writing is not None and await writing:
+                    return
+                as_of_ns = max(map(self._complete_until_ns, pages))
+                writing, start = asyncio.create_task(asyncio.to_thread(self._write, batch, start, as_of_ns)), batch.end
         finally:
             reader.cancel()
-            await asyncio.gather(reader, return_exceptions=True)
+            await asyncio.gather(reader, *filter(None, [writing]), return_exceptions=True)
 
     def _resume(self) -> tuple[int, int]:
         """Rebuild the index if somebody has asked for that, and return where the feed continues."""
@@ -112,20 +116,18 @@ class Follower:
         with self._index.writing() as db:
             cursor = db.execute(tables.cursor.select()).one()
             self._accounts = db.scalar(sa.select(sa.func.max(tables.accounts.c.number))) or 0
-        self._as_of_ns, self._place = cursor.as_of_ns, (cursor.position, cursor.offset)
-        return self._place
+        self._as_of_ns = cursor.as_of_ns
+        return cursor.position, cursor.offset
 
-    async def _take(self, pages: Sequence[feed_pb2.FollowResponse]) -> bool:
-        """Write the pages, and return whether somebody has asked for a rebuild."""
+    async def _prepare(self, pages: Sequence[feed_pb2.FollowResponse]) -> writer.Batch:
+        def prepare() -> writer.Batch:
+            with self._index.reading(_PREPARE_S_MAX) as db:
+                return writer.prepare(db, pages, numbers)
+
         numbers = await asyncio.to_thread(writer.accounts_in, (event for page in pages for event in page.events))
         if max(numbers, default=0) > self._accounts or time.monotonic() >= self._looked_s + LOOK_EVERY_S:
             await self._look_at_accounts()
-        as_of_ns = max(map(self._complete_until_ns, pages))
-        needs_rebuild = await asyncio.to_thread(self._write_pages, pages, numbers, as_of_ns)
-        self._trouble = ""
-        if self._retention_months and time.monotonic() >= self._prune_at_s:
-            await asyncio.to_thread(self._prune)
-        return needs_rebuild
+        return await asyncio.to_thread(prepare)
 
     def _complete_until_ns(self, page: feed_pb2.FollowResponse) -> int:
         """Return the time up to which the index is complete once it has this page.
@@ -137,13 +139,16 @@ class Follower:
             times_ns.append(page.applied_timestamp_ns - 1)
         return max(times_ns + [event.timestamp_ns - 1 for event in page.events[-1:]])
 
-    def _write_pages(self, pages: Sequence[feed_pb2.FollowResponse], numbers: set[int], as_of_ns: int) -> bool:
+    def _write(self, batch: writer.Batch, start: tuple[int, int], as_of_ns: int) -> bool:
+        """Write a batch that begins at `start`, and return whether somebody has asked for a rebuild."""
         with self._index.writing() as db:
             cursor = db.execute(tables.cursor.select()).one()
-            if (cursor.position, cursor.offset) != self._place:  # another console held the lease, and released it
+            if (cursor.position, cursor.offset) != start:  # another console held the lease, and released it
                 raise LeaseLostError
-            writer.take_pages(db, pages, numbers, as_of_ns)
-        self._as_of_ns, self._place = as_of_ns, (pages[-1].next_position, pages[-1].next_offset)
+            batch.write(db, as_of_ns)
+        self._as_of_ns, self._trouble = as_of_ns, ""
+        if self._retention_months and time.monotonic() >= self._prune_at_s:
+            self._prune()
         return bool(cursor.needs_rebuild)
 
     def _prune(self) -> None:

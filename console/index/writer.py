@@ -109,33 +109,34 @@ def accounts_in(events: Iterable[feed.Event]) -> set[int]:
     return numbers
 
 
-def take_pages(
-    db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Collection[int], as_of_ns: int
-) -> None:
-    """Write consecutive pages and the cursor. `numbers` are the pages' accounts, which the index must already have."""
-    known = sa.select(accounts.c.number, accounts.c.kind, accounts.c.handle).where(
-        among(db, accounts.c.number, numbers)
-    )
-    rows = _Rows({number: (kind, handle) for number, kind, handle in db.execute(known).all()} if numbers else {})
+def prepare(db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Collection[int]) -> Batch:
+    """Turn consecutive pages into rows. `numbers` are the pages' accounts, which the index must already have.
+
+    It only reads accounts, so it can run while the previous batch is being written.
+    """
+    known = sa.select(accounts.c.number, accounts.c.kind, accounts.c.handle)
+    found = db.execute(known.where(among(db, accounts.c.number, numbers))).all() if numbers else []
+    batch = Batch({number: (kind, handle) for number, kind, handle in found}, pages[-1])
     for page in pages:
         for event in page.events:
             if (what := event.WhichOneof("what")) == "transfer":
-                rows.add_transfer(event)
+                batch.add_transfer(event)
             elif what == "payment":
-                rows.add_payment(event)
+                batch.add_payment(event)
             elif what == "copy":
-                rows.add_copy(event)
-    rows.write(db)
-    reached = {"position": pages[-1].next_position, "offset": pages[-1].next_offset, "as_of_ns": as_of_ns}
-    db.execute(tables.cursor.update(), reached)
+                batch.add_copy(event)
+    return batch
 
 
 def _sums(count: int) -> _Sums:
     return defaultdict(lambda: [0] * count)
 
 
-class _Rows:
-    def __init__(self, kinds_and_handles: dict[int, tuple[int, str]]) -> None:
+class Batch:
+    """The rows of some pages, which are written once."""
+
+    def __init__(self, kinds_and_handles: dict[int, tuple[int, str]], last_page: feed.FollowResponse) -> None:
+        self.end = last_page.next_position, last_page.next_offset
         self._accounts = defaultdict(lambda: (0, ""), kinds_and_handles)
         self._day = cache(lambda ledger, time_ns: clock_of_ledger(ledger).day_number(time_ns))
         self._ledger = cache(lambda letters: currency_of(letters).number)
@@ -229,7 +230,8 @@ class _Rows:
         }  # fmt: skip
         self._issues.setdefault(key, first)["amount_minor"] += amount_minor
 
-    def write(self, db: sa.Connection) -> None:
+    def write(self, db: sa.Connection, as_of_ns: int) -> None:
+        db.execute(tables.cursor.update(), {"position": self.end[0], "offset": self.end[1], "as_of_ns": as_of_ns})
         self._write_payments(db)
         bulk.insert(db, tables.copies, self._copies)
         bulk.merge(db, tables.balances, self._balances, adds=False)

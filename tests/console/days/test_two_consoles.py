@@ -47,9 +47,13 @@ class Pair:
     def wait_until_up(self, name):
         wait_for(lambda: answers_http(f"http://{self.addresses[name]}/healthz"), 120)
 
+    def direct(self, client, name):
+        """Send the browser's next requests to one console. The host name stays, and so do the cookies."""
+        client.http.base_url = client.http.base_url.copy_with(port=int(self.addresses[name].rpartition(":")[2]))
+
     def kill_during(self, name, client, request):
         """Send the request to one console and kill it halfway, then direct the browser to the other console."""
-        client.http.base_url = f"http://{self.addresses[name]}"
+        self.direct(client, name)
         with ThreadPoolExecutor(1) as pool, self.records.transaction("audit log") as db:
             sent = pool.submit(request)
             wait_for(lambda: sent.done() or db.exec_driver_sql(_WAITING).scalar_one(), 50)
@@ -58,7 +62,7 @@ class Pair:
             else:
                 self._second.kill()
             assert isinstance(sent.exception(), httpx.TransportError)
-        client.http.base_url = f"http://{self.addresses['second' if name == 'first' else 'first']}"
+        self.direct(client, "second" if name == "first" else "first")
 
     def count(self, rows):
         with self.records.reading() as db:
@@ -121,9 +125,9 @@ def test_a_file_uploaded_at_one_console_is_submitted_at_the_other(pair, town, at
     )
     path = finance.last.url.path
     wait_for(lambda: "Akinyi" in finance.get(path))
-    finance.http.base_url = f"http://{pair.addresses['second']}"
+    pair.direct(finance, "second")
     finance.post(path)
-    finance.http.base_url = f"http://{pair.addresses['first']}"
+    pair.direct(finance, "first")
     wait_for(lambda: finance.get(path) and finance.last.url.path == path.replace("/uploads", ""))
 
 

@@ -86,17 +86,17 @@ async def test_a_failure_in_the_middle_of_a_page_counts_nothing_twice(books, ind
     monkeypatch.setattr(follower, "PAGES_AT_ONCE_MAX", 1)
     damage = sqlite3.DatabaseError("malformed")
     damage.sqlite_errorcode = sqlite3.SQLITE_CORRUPT_VTAB
-    failures, take_pages = (
+    failures, write = (
         [KeyError("odd"), None, None, OSError("full"), OSError("full"), None, damage],
-        writer.take_pages,
+        writer.Batch.write,
     )
 
     def failing(*args):
-        take_pages(*args)
+        write(*args)
         if failures and (failure := failures.pop(0)):
             raise failure
 
-    monkeypatch.setattr(writer, "take_pages", failing)
+    monkeypatch.setattr(writer.Batch, "write", failing)
     for number in (1, 2, 3):
         await books.pay(number)
     async with following(books, index):

@@ -26,7 +26,7 @@ def rows(db, query):
 
 
 def take(db, events):
-    writer.take_pages(db, [feed_pb2.FollowResponse(events=events)], writer.accounts_in(events), 0)
+    writer.prepare(db, [feed_pb2.FollowResponse(events=events)], writer.accounts_in(events)).write(db, 0)
 
 
 class Watched(Town):
