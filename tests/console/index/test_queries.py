@@ -50,9 +50,8 @@ def history(played, db):
 
 
 def with_amount(db, ledger, amount_minor, span):
-    return queries.payments(
-        db, queries.PaymentFilter(span, ledger, amount_min_minor=amount_minor, amount_max_minor=amount_minor)
-    )
+    wanted = PaymentFilter(span, ledger, amount_min_minor=amount_minor, amount_max_minor=amount_minor)
+    return queries.payments(db, wanted, count=ROWS_SHOWN_MAX + 1)
 
 
 def numbers(rows):
