@@ -51,7 +51,7 @@ def _link_of(ctx: RequestContext, subject: str) -> str:
 def _log(ctx: RequestContext) -> Response:
     """List the log's entries. Analysts see only the decisions of analysts."""
     clock, (first, last), here = ctx.currency.clock, ctx.period(ctx.today, days=_DAYS), ctx.request.url.path
-    actions = _DECISIONS if ctx.role == ANALYST else ()
+    actions: Sequence[str] = _DECISIONS if ctx.role == ANALYST else ()
     if ctx.text("action"):
         actions = (ctx.choice("action", actions or labels.ACTIONS),)
     person, outcome = ctx.short("person").lower(), ctx.choice("outcome", ("", *_OUTCOMES))
