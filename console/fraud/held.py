@@ -74,7 +74,7 @@ def _take_or_release(ctx: RequestContext) -> Response:
     if held.state != review_pb2.REVIEW_STATE_WAITING:
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
     here = f"/payments/{held.payment_id.hex()}"
-    if ctx.choice("case", ("take", "release")) == "take":
+    if ctx.choice("case", ("take", "return")) == "take":
         cases.take(ctx, held.payment_id, ctx.text("owner"))
     else:
         cases.require_free(ctx, held.payment_id)

@@ -28,10 +28,10 @@ def test_only_the_analyst_who_took_a_case_decides_it(office, analysts):
     (imani, chege), here = analysts, f"/payments/{held_ids(office, 1)[0]}"
     assert "Taken by imani" in imani.post(f"{here}/case", case="take", owner="")
     assert chege.get("/payments").endswith("imani")
-    for path, form in ((f"{here}/case", {"case": "take"}), (f"{here}/case", {"case": "release"}), (here, {})):
+    for path, form in ((f"{here}/case", {"case": "take"}), (f"{here}/case", {"case": "return"}), (here, {})):
         assert "imani has taken this case" in chege.post(path, verdict="release", **form)
     assert "Taken by chege" in chege.post(f"{here}/case", case="take", owner="imani")
-    assert "Nobody has taken" in chege.post(f"{here}/case", case="release")
+    assert "Nobody has taken" in chege.post(f"{here}/case", case="return")
     assert "The payment was rejected" in imani.post(here, verdict="refuse", comment="A mule")
     assert "already been decided" in chege.post(f"{here}/case", case="take")
 

@@ -1,12 +1,16 @@
 """A new login needs two people, its invitation expires, and a disabled user is out at once."""
 
 import re
+import time
 
 import pytest
 
+from cluster.operations.console_users import invite as invite_by_command
 from kibubu_admin.access import console_users
+from kibubu_admin.layout import Layout
 from tests.console.access.invited import Invited, is_inside
 from tests.console.conftest import database_table
+from tests.service.api_keys.made import put_key
 
 DAY_NS = 86_400 * 10**9
 
@@ -130,3 +134,17 @@ def test_without_the_authority_an_approval_gives_the_command(serve, invite):
     maker.post("/users", name="baraka", role="auditor")
     assert "kibubu console invite baraka --role auditor" in checker.post(request_path(checker), decision="approve")
     assert served.parts.roster.named("baraka") is None
+
+
+def test_the_commands_invitation_expires_too(tmp_path):
+    layout, now_ns = Layout(home=tmp_path, port_base=7_100), time.time_ns()
+    invite_by_command(layout, "baraka", "care", console_users.new_token(), valid_days=2)
+    person = console_users.read_people(layout.people_file)["baraka"]
+    assert [person.invitation_has_expired(now_ns + days * DAY_NS) for days in (1, 3)] == [False, True]
+
+
+def test_every_key_can_be_reached(office):
+    for number in range(51):
+        put_key(office.bank.town.node, "duka", [office.bank.shop.account], holder=f"holder-{number}.")
+    operations = office.user("wafula", "operations")
+    assert len(set(re.findall(r"holder-\d+", operations.get("/keys") + operations.follow("after")))) == 51

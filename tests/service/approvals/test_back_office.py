@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 from kibubu.business.v1.common_pb2 import Credential
-from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command
+from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command, Proposed, SetName
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.ruleset import RELATIONS
-from node.service.accounts.customer_records import SUSPENSION, Suspension
+from node.service.accounts.customer_records import CUSTOMER, SUSPENSION, Customer, Identity, Suspension
+from node.service.approvals.summaries import Fact, texts_of
 from node.service.fraud.rules import rules_of
 from tests.service.api_keys.test_console import make
 from tests.service.approvals.test_staff_rules import FREEZE, THAW, UNLOCK, update
@@ -204,3 +205,15 @@ async def test_an_analyst_sees_the_balance_after_the_fee(bank: Bank) -> None:
     assert (await bank.pay(amount_minor=150_000)).fee_minor
     newest = bank.review._queue.history(bank.me.account)[0]
     assert newest.balance_after_minor == (await account(bank)).balance_minor
+
+
+async def test_an_id_correction_that_also_sets_the_name_can_be_shown(bank: Bank) -> None:
+    number = bank.me.account
+    customer = Customer(
+        bank.new_id(), bank.me.phone, "Zawadi Mwangi", Identity("passport", "A123456", "1990-12-31"), 0, 0
+    )
+    commands = [
+        CUSTOMER.command(number, customer),
+        Command(set_name=SetName(account_number=number, name=customer.name)),
+    ]
+    assert Fact("Name", "Zawadi Mwangi") in texts_of(bank.store, Proposed(commands=commands)).facts
