@@ -21,7 +21,10 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from console.access.audit_anchors import keep_anchoring
 from console.approvals import proposals, reversals
 from console.audit import log_pages
-from console.business import callbacks, payouts, today
+from console.business import batches as business_batches
+from console.business import callbacks, payouts, settlement, today
+from console.business import search as business_search
+from console.business import statements as business_statements
 from console.care import accounts, payment_pages, search, statements
 from console.errors import not_found
 from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust
@@ -44,6 +47,7 @@ _MODULES = (
     login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
     match_pages, report_pages,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
+    business_batches, business_search, business_statements, settlement,
     suspense, partners, bank_accounts,
     statements, findings, listing, overview, users, log_pages,
     statement_import,

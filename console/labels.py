@@ -111,6 +111,8 @@ ACTIONS = {
     "proposed": N_("requested approval"),
     "approved": N_("approved"),
     "refused": N_("rejected"),
+    "cancelled": N_("cancelled a request"),
+    "ordered": N_("ordered a payment"),
     "paid": N_("paid"),
     "uploaded": N_("uploaded"),
     "settled": N_("matched"),

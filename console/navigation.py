@@ -32,7 +32,9 @@ MENUS = {
         ("/keys", N_("API keys")), _USERS, _APPROVALS, _OUTGOING, _TRAIL, _SEARCH,
     ),
     BUSINESS: (
-        ("/business/today", N_("Today")), ("/business/pay", N_("Pay-outs")), ("/business/keys", N_("API keys")),
+        ("/business/today", N_("Today")), ("/business/statement", N_("Statement")),
+        ("/business/search", N_("Search")), ("/business/pay", N_("Pay-outs")),
+        ("/business/settle", N_("Settlement")), ("/business/keys", N_("API keys")),
         ("/business/callbacks", N_("Callbacks")), ("/business/users", N_("Users")),
     ),
 }  # fmt: skip

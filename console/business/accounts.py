@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from kibubu.business.v1 import keys_pb2
-from kibubu.business.v1.common_pb2 import Credential
+from kibubu.business.v1 import accounts_pb2, keys_pb2
+from kibubu.business.v1.common_pb2 import Credential, Party
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 
 from console.errors import RefusedError
@@ -41,6 +41,18 @@ def account_in_form(ctx: RequestContext, key: Key) -> KeyAccount:
     return found[0]
 
 
+def party_of(account: KeyAccount) -> Party:
+    return Party(kind=account.kind, number=account.number)
+
+
+def balance_of(ctx: RequestContext, account: KeyAccount) -> accounts_pb2.Account:
+    request = accounts_pb2.GetAccountRequest(
+        credential=credential_of(ctx), account=party_of(account), currency=account.currency
+    )
+    found: accounts_pb2.Account = accepted(ctx.ask(request)).account
+    return found
+
+
 def accepted(answer: Any) -> Any:
     """Return the response, or raise RefusedError if it contains a refusal."""
     if answer.HasField("refusal"):
@@ -53,8 +65,12 @@ def rule_of(refusal: Any) -> str:
 
 
 def shortened(handle: str, letters: str) -> str:
+    """Return the masked number of an account's handle, or "" for a handle that is not a number."""
+    return masked(national(handle, letters)) if handle.isdecimal() else ""
+
+
+def masked(number: str) -> str:
     """Mask a phone number as 07*****002. A shop needs to tell its customers apart, but not to call them."""
-    if len(handle) < _PHONE_DIGITS_MIN or not handle.isdecimal():
-        return handle if handle.isdecimal() else ""
-    number = national(handle, letters)
+    if len(number) < _PHONE_DIGITS_MIN:
+        return number
     return number[: -_HIDDEN_DIGITS - _LAST_DIGITS] + "*" * _HIDDEN_DIGITS + number[-_LAST_DIGITS:]

@@ -11,7 +11,8 @@ from starlette.responses import Response
 from console.business.accounts import accepted, account_in_form, credential_of, own_key
 from console.errors import RefusedError
 from console.languages import N_
-from console.limits import ROWS_SHOWN_MAX
+from console.limits import PAGE_ROWS
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import BUSINESS
@@ -32,11 +33,14 @@ def _registration(ctx: RequestContext, account_number: int) -> pb.Registration:
 def _callbacks(ctx: RequestContext) -> Response:
     key = own_key(ctx)
     account = account_in_form(ctx, key)
-    request = pb.ListDeliveriesRequest(credential=credential_of(ctx), newest_first=True, page_size=ROWS_SHOWN_MAX)
-    deliveries = accepted(ctx.ask(request)).deliveries
+    request = pb.ListDeliveriesRequest(
+        credential=credential_of(ctx), newest_first=True, page_size=PAGE_ROWS, before_number=paging.position(ctx)
+    )
+    found = accepted(ctx.ask(request))
+    page = paging.Paged(found.deliveries, str(found.next_before_number or ""))
     return ctx.page(
         "business/callbacks.html", key=key, account=account, registration=_registration(ctx, account.account_number),
-        deliveries=deliveries, may_change=keys_pb2.RIGHT_COLLECT in key.rights and account.kind != "agent",
+        page=page, may_change=keys_pb2.RIGHT_COLLECT in key.rights and account.kind != "agent",
     )  # fmt: skip
 
 
@@ -71,4 +75,5 @@ def _is_address(url: str) -> bool:
 def _resend(ctx: RequestContext) -> Response:
     request = pb.ResendDeliveriesRequest(credential=credential_of(ctx), number=ctx.number("delivery"))
     accepted(ctx.ask(request))
+    ctx.record("submitted", "/business/callbacks", f"Resend callback {request.number}")
     return ctx.done("/business/callbacks", N_("The request was submitted. Its result appears in the list."))

@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from kibubu.business.v1 import accounts_pb2, keys_pb2
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import Party
 from starlette.responses import Response
 
-from console.business.accounts import accepted, account_in_form, credential_of, own_key, rule_of, shortened
-from console.business.today import balance_of
+from console.access.audit_log import Outcome
+from console.business.accounts import (
+    accepted,
+    account_in_form,
+    balance_of,
+    credential_of,
+    own_key,
+    party_of,
+    rule_of,
+    shortened,
+)
 from console.errors import RefusedError
 from console.languages import N_
-from console.limits import ROWS_SHOWN_MAX
+from console.limits import PAGE_ROWS
+from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import BUSINESS
@@ -27,40 +39,44 @@ STATES = {
 }
 
 
+def state_of(operation: pb.Operation) -> tuple[str, str]:
+    if operation.wait == pb.WAIT_APPROVAL:
+        return N_("Pending approval"), "wait"
+    if operation.state == pb.STATE_COMPLETED and operation.batch.rejected_rows:
+        return (N_("Partly paid"), "wait") if operation.batch.paid_rows else STATES[pb.STATE_FAILED]
+    return STATES[operation.state]
+
+
+def operations_page(ctx: RequestContext, request: pb.ListOperationsRequest, name: str) -> paging.Paged[pb.Operation]:
+    request.credential.CopyFrom(credential_of(ctx))
+    request.offset, request.count = paging.position(ctx, name), PAGE_ROWS
+    found, end = accepted(ctx.ask(request)), request.offset + PAGE_ROWS
+    return paging.Paged(found.operations, str(end) if found.total > end else "", name)
+
+
+def _is_outgoing(operation: pb.Operation) -> bool:
+    order = operation.order
+    is_payout = order.pay.purpose in (pb.PURPOSE_PAY_OUT, pb.PURPOSE_SETTLEMENT) or order.HasField("submit_batch")
+    return bool(operation.spending.amount_minor) or order.HasField("reverse") or is_payout
+
+
 @pages.get("/business/pay", _ROLES)
-def _payouts(ctx: RequestContext) -> Response:
+def payouts_page(ctx: RequestContext) -> Response:
     key = own_key(ctx)
-    account, credential = account_in_form(ctx, key), credential_of(ctx)
-    requests = (
-        pb.ListOperationsRequest(credential=credential, only_awaiting_approval=True),
-        pb.ListOperationsRequest(
-            credential=credential,
-            account=Party(kind=account.kind, number=account.number),
-            currency=account.currency,
-            count=ROWS_SHOWN_MAX,
-        ),
+    account = account_in_form(ctx, key)
+    waiting = operations_page(ctx, pb.ListOperationsRequest(only_awaiting_approval=True), "pending_after")
+    lately = operations_page(
+        ctx, pb.ListOperationsRequest(account=party_of(account), currency=account.currency), "after"
     )
-    waiting, lately = (accepted(ctx.ask(one)).operations for one in requests)
     return ctx.page(
-        "business/pay.html",
-        key=key,
-        account=account,
-        found=balance_of(ctx, account),
-        waiting=waiting,
-        STATES=STATES,
-        lately=[
-            one
-            for one in lately
-            if one.spending.amount_minor or one.order.HasField("reverse") or one.order.pay.purpose == pb.PURPOSE_PAY_OUT
-        ],
-        may_pay=keys_pb2.RIGHT_PAY_OUT in key.rights,
-        may_approve=keys_pb2.RIGHT_APPROVE in key.rights,
-        rule_of=rule_of,
-        shortened=shortened,
-    )
+        "business/pay.html", key=key, account=account, found=balance_of(ctx, account), waiting=waiting,
+        lately=replace(lately, rows=[*filter(_is_outgoing, lately.rows)]), state_of=state_of,
+        may_pay=keys_pb2.RIGHT_PAY_OUT in key.rights, may_approve=keys_pb2.RIGHT_APPROVE in key.rights,
+        rule_of=rule_of, shortened=shortened,
+    )  # fmt: skip
 
 
-@pages.post("/business/pay", _ROLES, back=_payouts)
+@pages.post("/business/pay", _ROLES, back=payouts_page)
 def _pay_out(ctx: RequestContext) -> Response:
     account = account_in_form(ctx, own_key(ctx))
     letters, here = account.currency, f"/business/pay?account={account.account_number}"
@@ -80,10 +96,10 @@ def _pay_out(ctx: RequestContext) -> Response:
     ]
     ctx.confirm(N_("Confirm this pay-out?"), facts, here, remark=N_("The tariff's fee is charged in addition."))
     pay = pb.Pay(
-        purpose=pb.PURPOSE_PAY_OUT, payer=Party(kind=account.kind, number=account.number), payee=payee,
+        purpose=pb.PURPOSE_PAY_OUT, payer=party_of(account), payee=payee,
         amount_minor=amount_minor, currency=letters, reference=reference,
     )  # fmt: skip
-    return _submit(ctx, pb.Order(pay=pay), here)
+    return submitted(ctx, submit(ctx, pb.Order(pay=pay)), here)
 
 
 def _original(ctx: RequestContext) -> pb.Transaction:
@@ -98,7 +114,7 @@ def _original(ctx: RequestContext) -> pb.Transaction:
     return transaction
 
 
-@pages.get("/business/refund", _ROLES, back=_payouts)
+@pages.get("/business/refund", _ROLES, back=payouts_page)
 def _refund_form(ctx: RequestContext) -> Response:
     return ctx.page("business/refund.html", original=_original(ctx), shortened=shortened)
 
@@ -110,42 +126,58 @@ def _refund(ctx: RequestContext) -> Response:
     reverse = pb.Reverse(
         receipt=original.receipt, amount_minor=amount_minor, currency=original.currency, is_refund=True
     )
-    return _submit(ctx, pb.Order(reverse=reverse), "/business/pay")
+    return submitted(ctx, submit(ctx, pb.Order(reverse=reverse)), "/business/pay")
 
 
-def _submit(ctx: RequestContext, order: pb.Order, here: str) -> Response:
+def operation_of(ctx: RequestContext, order: pb.Order, idempotency_key: str) -> pb.Operation:
+    """Submit an order and return its operation. Raises RefusedError."""
     submission = pb.Submission(
-        credential=credential_of(ctx), dialect=_DIALECT, idempotency_key=ctx.request_id.hex(), order=order
+        credential=credential_of(ctx), dialect=_DIALECT, idempotency_key=idempotency_key, order=order
     )
     (answer,) = ctx.ask(pb.SubmitOperationsRequest(submissions=[submission])).answers
-    operation = accepted(accepted(answer).operation)
-    ctx.record(
-        "paid",
-        f"/accounts/{operation.account_number}",
-        money(operation.transaction.currency, operation.transaction.amount_minor),
-    )
-    waits = operation.wait == pb.WAIT_APPROVAL
-    return ctx.done(
-        here,
-        N_("The request is pending approval.")
-        if waits
-        else N_("The request was submitted. Its result appears in the list."),
-    )
+    operation: pb.Operation = accepted(accepted(answer).operation)
+    return operation
 
 
-@pages.post("/business/pay/{id}", _ROLES, back=_payouts)
+def submit(ctx: RequestContext, order: pb.Order) -> pb.Operation:
+    """Submit the form's order, and record how far it has come. Raises RefusedError."""
+    operation = operation_of(ctx, order, ctx.request_id.hex())
+    is_paid = operation.state == pb.STATE_COMPLETED and not operation.batch.rows
+    action = "proposed" if operation.wait == pb.WAIT_APPROVAL else "paid" if is_paid else "ordered"
+    outcome = Outcome.PENDING if operation.state == pb.STATE_PENDING else Outcome.DONE
+    ctx.record(action, f"/accounts/{operation.account_number}", _described(operation), outcome)
+    return operation
+
+
+def submitted(ctx: RequestContext, operation: pb.Operation, url: str) -> Response:
+    if operation.wait == pb.WAIT_APPROVAL:
+        return ctx.done(url, N_("The request is pending approval."))
+    return ctx.done(url, N_("The request was submitted. Its result appears in the list."))
+
+
+def _described(operation: pb.Operation) -> str:
+    """Describe an operation for the audit log."""
+    batch, transaction = operation.batch, operation.transaction
+    if batch.rows:
+        total = f"{money(batch.currency, batch.total_minor)} in " if batch.currency else ""
+        what = f"{total}a batch of {batch.accepted_rows} rows"
+    else:
+        amount = money(transaction.currency, transaction.amount_minor) if transaction.currency else ""
+        what = f"{amount} to {transaction.payee.name} {transaction.payee.number}".strip()
+    return f"{what} (operation {operation.operation_id.hex()})"
+
+
+@pages.post("/business/pay/{id}", _ROLES, back=payouts_page)
 def _decide(ctx: RequestContext) -> Response:
-    decisions = {"approve": pb.DECISION_APPROVE, "cancel": pb.DECISION_CANCEL}
-    decision = decisions.get(ctx.text("decision"), pb.DECISION_REJECT)
+    decision, action, message = {
+        "approve": (pb.DECISION_APPROVE, "approved", N_("The request was submitted. Its result appears in the list.")),
+        "cancel": (pb.DECISION_CANCEL, "cancelled", N_("The request was cancelled.")),
+    }.get(ctx.text("decision"), (pb.DECISION_REJECT, "refused", N_("The request was rejected.")))
+    if decision == pb.DECISION_REJECT:
+        ctx.require_reason()
     request = pb.DecideOperationRequest(credential=credential_of(ctx), operation_id=ctx.id_in_path(), decision=decision)
     operation = accepted(ctx.ask(request).answer).operation
-    is_approved = decision == pb.DECISION_APPROVE
-    ctx.record(
-        "approved" if is_approved else "refused", f"/accounts/{operation.account_number}", operation.operation_id.hex()
-    )
-    return ctx.done(
-        "/business/pay",
-        N_("The request was submitted. Its result appears in the list.")
-        if is_approved
-        else N_("The request was rejected."),
-    )
+    ctx.record(action, f"/accounts/{operation.account_number}", f"{_described(operation)} {ctx.reason}".strip())
+    if operation.batch.rows:
+        return ctx.done(f"/business/pay/batches/{operation.operation_id.hex()}", message)
+    return ctx.done("/business/pay", message)

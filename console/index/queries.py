@@ -52,6 +52,7 @@ class PaymentFilter:
     amount_max_minor: int = 0
     reference: str = ""  # the whole reference, in upper or lower case
     only_with_receipt: bool = False
+    involving: int = 0  # a further account that must be the payer or the payee
 
 
 def _rows(db: sa.Connection, query: sa.Select[Any]) -> Rows:
@@ -128,6 +129,8 @@ def _conditions(wanted: PaymentFilter) -> list[sa.ColumnElement[bool]]:
         found += [_p.amount_minor >= low] * bool(low) + [_p.amount_minor <= high] * bool(high)
     if wanted.reference:
         found += [_is_same_text(_p.reference, wanted.reference), tables.HAS_REFERENCE]
+    if wanted.involving:  # Adding 0 keeps the database from scanning this account's payments, which may be many.
+        found.append((_p.payer + 0 == wanted.involving) | (_p.payee + 0 == wanted.involving))
     if wanted.only_with_receipt:
         found.append(_p.receipt != "")
     return found

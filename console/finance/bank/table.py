@@ -101,6 +101,7 @@ class TableReader:
         )
         self._debit_sign = 1 if 2 * debit_signs[-1] > debit_signs.total() else -1
         self._problems: list[Problem] = []
+        self._choices_asked: set[str] = set()
         self._rows: list[_Row] = []
         self._stated: list[_Stated] = []
         self.skipped: list[Line] = []  # the lines below the header that are neither movements nor balances
@@ -233,7 +234,10 @@ class TableReader:
         return self._value(line, role, lambda text: cells.signed_minor(text, self._currency, self._mark)) or 0
 
     def _refuse(self, line: Line, role: str, rule: str) -> None:
-        self._problems.append(Problem(line.number, role, rule))
+        choice = rule.partition(": choose ")[2]  # One choice in the preview answers all such lines.
+        if not choice or choice not in self._choices_asked:
+            self._problems.append(Problem(line.number, role, rule))
+        self._choices_asked.add(choice)
 
     @staticmethod
     def _has_figure(text: str) -> bool:

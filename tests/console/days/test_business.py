@@ -1,8 +1,11 @@
 """A day in a shop, whose two people begin with their invitations: one with an app's codes, one with a passkey."""
 
+import csv
+import io
 import re
 import threading
 import time
+from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import quote
 
@@ -17,6 +20,7 @@ from selenium.webdriver.common.virtual_authenticator import VirtualAuthenticator
 from cluster.operations.api_keys import all_keys, new_secret, put_key
 from console.app import ROUTES
 from console.navigation import EVERYBODY
+from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 PASSWORD = "sukuma wiki na ugali"
@@ -60,7 +64,7 @@ def begin(desk, town, name, till):
     desk.fill("main form", new_password=PASSWORD, again=PASSWORD)
 
 
-def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
+def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator, tmp_path):
     till, customer, supplier = (
         town.outlet("till", "Soko la Mboga", 2_000_000),
         town.customer("Wanjiru <i>"),
@@ -73,7 +77,7 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
     assert "Passkeys: 1" in desk.see("own-login")
     begin(desk, town, "juma", till)
     desk.send("main form", code=pyotp.TOTP(desk.text("#code-secret").replace(" ", "")).now())
-    assert "No payments on this day" in desk.see("business-today-empty")
+    assert "Transfer by the operator +20,000.00 20,000.00" in desk.see("business-today-empty")
 
     desk.follow("Callbacks")
     desk.send("#address", url=f"http://{shop_system}/paid")
@@ -100,6 +104,18 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
     desk.press("#confirm button")
     assert "Pending approval" in desk.text()
     assert desk.all('[value="approve"]') == []
+    assert re.search(
+        r"juma Business requested approval .{0,80}KES 5,000.00 to Kimani", at_desk("operations").get("/trail")
+    )
+    worker = town.customer("Achieng", 0)
+    (salaries := tmp_path / "salaries.csv").write_text(f"phone,amount\n{worker},1200\n{worker},x\n")
+    desk.send("#batch", file=salaries)
+    assert "line 3, amount: 'x' is not a valid amount" in desk.text()
+    assert " --" not in desk.text("#problem")
+    salaries.write_text(f"phone,amount,reference\n{worker},1200,December\n0733999999,300,December\n")
+    desk.send("#batch", file=salaries)
+    assert re.search("Pending approval.*KES 1,200.00.*Achieng.*payee not found", desk.see("business-batch"))
+    assert desk.all('[value="approve"]') == []
     desk.follow("API keys")
     desk.send("#key", holder="Till program", **{"right-3": True})
     secret = desk.text(".secret")
@@ -115,6 +131,19 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
     assert town.account(supplier).balance_minor == 0
     desk.press('[value="approve"]')
     desk.until(lambda: town.account(supplier).balance_minor == 500_000)
+    desk.follow("Review the rows")
+    assert town.account(worker).balance_minor == 0
+    desk.press('[value="approve"]')
+    desk.shows("Partly paid")
+    assert town.account(worker).balance_minor == 120_000
+
+    desk.follow("Search")
+    for words in (receipt.lower(), f"0{customer[3:]}"):
+        desk.search(words)
+        desk.shows(f"07*****{customer[-3:]} {receipt} Refund", reloads=True)
+    desk.see("business-search")
+    desk.follow("Settlement")
+    assert "No bank account is registered" in desk.text()
 
     def status_at_the_api():
         url = f"http://{town.layout.api_edge_address}/oauth/v1/generate?grant_type=client_credentials"
@@ -136,11 +165,18 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
 
 def test_a_business_sees_nothing_of_another(town, at_desk):
     other = town.outlet("till", "Duka la Jirani")
-    receipt, business = town.pay(town.customer("Mteja"), other, 7_700, "PAY_TILL").receipt, at_desk("business")
+    phone = town.customer("Mteja")
+    receipt, business = town.pay(phone, other, 7_700, "PAY_TILL").receipt, at_desk("business")
     assert "Mteja" not in business.get("/business/today", account=town.account(f"till:{other}").account_number)
     assert business.last.status_code == 404
     assert "None of your payments has this receipt" in business.get("/business/refund", receipt=receipt)
     assert "None of your payments has this receipt" in business.post("/business/refund", receipt=receipt, amount="77")
+    number = town.account(f"till:{other}").account_number
+    for path in ("/business/statement", "/business/search", "/business/settle"):
+        business.get(path, account=number, q=receipt)
+        assert business.last.status_code == 404
+    for words in (receipt, phone):
+        assert "No completed payment of this account matches" in business.get("/business/search", q=words)
     assert "Sandbox" not in business.get("/business/keys")
     business.post("/business/keys/00000000-0000-4000-8000-000000000001", change="withdraw")
     assert business.last.status_code == 404
@@ -174,3 +210,25 @@ def test_a_batch_that_awaits_approval_shows_its_payer_and_start(town, at_desk):
     )
     town.caller.leader(lambda channel: OperationsServiceStub(channel).SubmitOperations, request)
     assert re.search(rf"From {account.kind} {account.number} · Rows 1 · \S", at_desk("business").get("/business/pay"))
+
+
+def test_the_statement_adds_up_to_the_balance_and_each_payment_can_be_found(town, at_desk):
+    account = next(key for key in all_keys(town.caller) if key.holder == "business").accounts[0]
+    business, phone = at_desk("business"), town.customer("Mlipaji")
+    kind = "PAY_TILL" if account.kind == "till" else "PAY_BILL"
+    receipt = town.pay(phone, account.number, 300_000, kind, reference="14235678901").receipt
+    business.post("/business/pay", phone=phone, amount="1,000")
+    business.confirm()
+    wait_for(lambda: "Pay-out" in business.get("/business/statement"))
+    for words in (receipt, phone, "14235678901"):
+        wait_for(lambda words=words: receipt in business.get("/business/search", q=words))
+
+    business.get("/business/statement", **{"as": "csv"})
+    opening, *rows, closing = csv.DictReader(io.StringIO(business.last.content.decode("utf-8-sig")))
+    moved = sum(Decimal(row["Amount"]) - Decimal(row["Fee"]) + Decimal(row["Commission"]) for row in rows)
+    balance = Decimal(town.account(f"{account.kind}:{account.number}").balance_minor) / 100
+    assert Decimal(opening["Balance"]) + moved == Decimal(closing["Balance"]) == balance
+    assert [row["Reference"] for row in rows if row["Receipt"] == receipt] == ["14235678901"]
+    for ending, start in (("xlsx", b"PK"), ("pdf", b"%PDF")):
+        business.get("/business/statement", **{"as": ending})
+        assert business.last.content.startswith(start)

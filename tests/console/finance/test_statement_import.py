@@ -1,4 +1,4 @@
-"""Tests the import of bank files and the preview of a table, without a ledger."""
+"""Tests the import of bank files and the preview of a table, on both databases and without a ledger."""
 
 import re
 
@@ -10,6 +10,7 @@ from console.finance.bank.table_store import UPLOAD_KEPT_NS, UPLOADS_MAX
 from kibubu_admin.access.console_users import FINANCE
 from kibubu_admin.ids import new_id
 from tests.console.client import text_of
+from tests.console.conftest import database_table
 from tests.console.finance.bank import test_camt, test_mt940, test_table
 from tests.console.finance.bank.test_files import archive
 
@@ -51,6 +52,11 @@ class Finance:
     @property
     def amounts(self):
         return [minor for _, minor in self.rows(bank.bank_lines.c.day, bank.bank_lines.c.amount_minor)]
+
+
+@pytest.fixture
+def database_settings(place):
+    return database_table(place)
 
 
 @pytest.fixture

@@ -1,0 +1,149 @@
+"""This module serves a business's statement for a period.
+
+It comes from the ledger and not from the search index, so it has every movement and always adds up to the balance.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import date
+from itertools import islice
+
+from kibubu.business.v1 import accounts_pb2
+from kibubu.business.v1.keys_pb2 import RIGHT_REVERSE, Key, KeyAccount
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.ledger.v1.ledger_pb2 import StatementLine
+from starlette.responses import Response
+
+from console import labels
+from console.business.accounts import accepted, account_in_form, credential_of, masked, own_key, party_of
+from console.errors import RefusedError
+from console.index.writer import RETURNS
+from console.languages import N_
+from console.limits import PAGE_ROWS, PDF_ROWS_MAX, REPORT_DAYS_MAX, SHEET_ROWS_MAX
+from console.web import paging
+from console.web.context import RequestContext
+from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.routes import Pages
+from console.web.templates import time_text
+from kibubu_admin.access.console_users import BUSINESS
+from kibubu_admin.reports.customer_statement.reading import Totals
+from kibubu_client.currencies import currency_of
+
+pages = Pages()
+_READ_LINES = 1_000  # in one call; the page shows the totals of a period with at most this many lines
+_STATES: dict[int, tuple[str, str]] = {
+    ledger_pb2.LINE_STATE_PAID: (N_("Paid"), "good"),
+    ledger_pb2.LINE_STATE_RESERVED: (N_("On hold"), "wait"),
+    ledger_pb2.LINE_STATE_CANCELLED: (N_("Cancelled"), ""),
+}
+# Programs read the CSV, so its first eight titles and its states do not follow the labels on the pages.
+_TITLES = (
+    N_("Time"), N_("Receipt"), N_("Kind"), N_("Name"), N_("Number"), N_("Reference"), N_("State"), N_("Amount"),
+    N_("Fee"), N_("Commission"), N_("Balance"), N_("Reserved"),
+)  # fmt: skip
+_CSV_STATES: dict[int, str] = {ledger_pb2.LINE_STATE_RESERVED: N_("Reserved")}
+
+
+class BusinessStatement:
+    """One account's statement from the first to the last day, as its business's key may read it."""
+
+    def __init__(self, ctx: RequestContext, account: KeyAccount, first_day: date, last_day: date) -> None:
+        self._ctx, self._account, self._currency = ctx, account, currency_of(account.currency)
+        self._period = str(first_day) if first_day == last_day else f"{first_day}_{last_day}"
+        self.from_ns, self.to_ns = self._currency.clock.start_ns(first_day), self._currency.clock.end_ns(last_day)
+
+    def _read(self, from_ns: int, to_ns: int, limit: int, token: int) -> accounts_pb2.ListStatementLinesResponse:
+        request = accounts_pb2.ListStatementLinesRequest(
+            credential=credential_of(self._ctx), account=party_of(self._account), currency=self._account.currency,
+            window=accounts_pb2.Window(from_time_ns=from_ns, to_time_ns=to_ns, limit=limit), page_token=token,
+        )  # fmt: skip
+        page: accounts_pb2.ListStatementLinesResponse = accepted(self._ctx.ask(request))
+        return page
+
+    def _lines(self, from_ns: int, to_ns: int, limit: int = _READ_LINES) -> Iterator[StatementLine]:
+        token = 0
+        while True:
+            page = self._read(from_ns, to_ns, limit, token)
+            yield from page.lines
+            if not (token := page.next_page_token):
+                return
+
+    def balance_minor(self, time_ns: int) -> int:
+        return next((line.balance_minor for line in self._lines(0, time_ns, limit=1)), 0)
+
+    def page(self) -> paging.Paged[StatementLine]:
+        page = self._read(self.from_ns, self.to_ns, PAGE_ROWS, paging.position(self._ctx))
+        return paging.Paged(page.lines, str(page.next_page_token or ""))
+
+    def totals(self) -> Totals | None:
+        """Return the period's totals, or None if it has too many lines to add up for a page."""
+        page = self._read(self.from_ns, self.to_ns, _READ_LINES, 0)
+        return None if page.next_page_token else self._summed(page.lines)
+
+    def _summed(self, lines: Sequence[StatementLine]) -> Totals:
+        totals = Totals(closing_minor=0 if lines else self.balance_minor(self.from_ns))
+        for line in lines:
+            totals.add_older(line)
+        return totals
+
+    def download(self, ending: str, *, with_balances: bool) -> Response:
+        """Return the lines, oldest first. In each, amount - fee + commission is the change in the balance."""
+        account, say, currency = self._account, self._ctx.say, self._currency
+        lines_max = PDF_ROWS_MAX if ending == "pdf" else SHEET_ROWS_MAX
+        lines = list(islice(self._lines(self.from_ns, self.to_ns), lines_max + 1))  # `download` refuses the extra line
+        rows = [self._row(line, ending) for line in reversed(lines)]
+        if with_balances:
+            totals = self._summed(lines)
+            opening, closing = (Amount(minor, currency) for minor in (totals.opening_minor, totals.closing_minor))
+            rows.insert(0, ["", "", say(N_("Opening balance")), *[""] * 7, opening, ""])
+            rows.append(["", "", say(N_("Closing balance")), *[""] * 7, closing, ""])
+        heading = f"{account.kind} {account.number}, {account.currency}, {self._period.replace('_', ' – ')}"
+        name = f"{account.kind}-{account.account_number}-{self._period}"
+        response = download(Sheet(name, heading, [*map(say, _TITLES)], rows), ending)
+        self._ctx.record("downloaded", f"/accounts/{account.account_number}", heading)
+        return response
+
+    def _row(self, line: StatementLine, ending: str) -> list[Cell]:
+        state = (ending != "pdf" and _CSV_STATES.get(line.state)) or _STATES[line.state][0]
+        figures = (
+            line.in_minor - line.out_minor, line.fee_minor, line.commission_minor, line.balance_minor,
+            line.reserved_minor,
+        )  # fmt: skip
+        return [
+            time_text(line.timestamp_ns, self._account.currency), line.receipt, self._ctx.say(labels.kind(line.kind)),
+            line.other_name, masked(line.other_number), line.reference, self._ctx.say(state),
+            *(Amount(minor, self._currency) for minor in figures),
+        ]  # fmt: skip
+
+
+def line_helpers(key: Key) -> dict[str, object]:
+    """Return what the macro `statement_lines` needs."""
+
+    def is_refundable(line: StatementLine) -> bool:
+        return RIGHT_REVERSE in key.rights and bool(line.kind and line.in_minor) and line.kind not in RETURNS
+
+    return {"LINE_STATES": _STATES, "masked": masked, "is_refundable": is_refundable}
+
+
+@pages.get("/business/statement", (BUSINESS,))
+def _statement(ctx: RequestContext) -> Response:
+    key = own_key(ctx)
+    account = account_in_form(ctx, key)
+    last_day = ctx.day("to", currency_of(account.currency).clock.date_of(ctx.parts.time_ns()))
+    first_day = ctx.day("from", last_day.replace(day=1))
+    if not 0 <= (last_day - first_day).days < REPORT_DAYS_MAX:
+        raise RefusedError(N_("Choose a period of 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
+    statement = BusinessStatement(ctx, account, first_day, last_day)
+    if ending := ctx.text("as"):
+        return statement.download(ending, with_balances=True)
+    page, totals = statement.page(), statement.totals()
+    ends_minor = (
+        (totals.opening_minor, totals.closing_minor) if totals
+        else (statement.balance_minor(statement.from_ns), statement.balance_minor(statement.to_ns))
+    )  # fmt: skip
+    ctx.record("looked", f"/accounts/{account.account_number}", f"{first_day} – {last_day}")
+    return ctx.page(
+        "business/statement.html", key=key, account=account, first_day=first_day, last_day=last_day, page=page,
+        totals=totals, ends_minor=ends_minor, **line_helpers(key),
+    )  # fmt: skip
