@@ -9,8 +9,10 @@ import re
 import shutil
 import socket
 import time
+import uuid
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from email.utils import formatdate
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +36,7 @@ from tests.service.products.rails import hub
 
 pytestmark = pytest.mark.timeout(400)
 PEER_PORT, OUTBOUND_PORT, OUR_PORT, BACKEND_PORT, REDIS_PORT = 9300, 9301, 9310, 9311, 9379
+TOOLKIT, TOOLKIT_PORT = "testingtoolkitdfsp", 5050
 NOTE = 'Kódì "1" \u2028'  # Any difference in how the two sides serialise this would break the signature.
 
 
@@ -197,12 +200,47 @@ async def test_scheme_adapter(node: OneNode, modules: Path, tmp_path: Path) -> N
     assert (ours.available("ade"), ours.available("hub")) == (25_050, 10_050 - 25_050)
 
 
+async def ask_from_toolkit(method: str, operation: str, body: object = None, **parameters: str) -> dict[str, Any]:
+    """Make the toolkit send a request. Return our callback, which it has validated against the specification."""
+    media_type = f"application/vnd.interoperability.{operation.split('/')[1]}+json;version=1.1"
+    request = {
+        "id": 1, "apiVersion": {"type": "fspiop", "majorVersion": 1, "minorVersion": 1, "asynchronous": True},
+        "method": method, "operationPath": operation, "path": operation.format(**parameters), "params": parameters,
+        "headers": {
+            "Accept": media_type, "Content-Type": media_type, "Date": formatdate(usegmt=True),
+            "FSPIOP-Source": TOOLKIT, "FSPIOP-Destination": "ours",
+        },
+    } | ({"body": body} if body else {})  # fmt: skip
+    template = {"name": "pay", "inputValues": {}, "test_cases": [{"id": 1, "name": "pay", "requests": [request]}]}
+    url = f"http://127.0.0.1:{TOOLKIT_PORT}/api/outbound/template/1?sync=true"
+    async with aiohttp.request("POST", url, json=template) as response:
+        (result,) = (await response.json())["test_cases"][0]["requests"]
+    assert result["status"] == "SUCCESS", result
+    return result["callback"]["body"]
+
+
+async def pay_from_toolkit(msisdn: str) -> None:
+    payee = (await ask_from_toolkit("get", "/parties/{Type}/{ID}", Type="MSISDN", ID=msisdn))["party"]
+    transfer_id, amount = str(uuid.uuid4()), {"amount": "250.5", "currency": "KES"}
+    quote = await ask_from_toolkit("post", "/quotes", {
+        "quoteId": str(uuid.uuid4()), "transactionId": transfer_id, "amountType": "SEND", "amount": amount,
+        "payer": {"partyIdInfo": {"partyIdType": "MSISDN", "partyIdentifier": "254733000007", "fspId": TOOLKIT}},
+        "payee": payee, "transactionType": {"scenario": "TRANSFER", "initiator": "PAYER", "initiatorType": "CONSUMER"},
+    })  # fmt: skip
+    transfer = {"transferId": transfer_id, "payerFsp": TOOLKIT, "payeeFsp": "ours", "amount": amount}
+    transfer |= {name: quote[name] for name in ("ilpPacket", "condition", "expiration")}
+    result = await ask_from_toolkit("post", "/transfers", transfer)
+    assert result["transferState"] == "COMMITTED"
+    assert await ask_from_toolkit("get", "/transfers/{ID}", ID=transfer_id) == result
+
+
 async def test_testing_toolkit(node: OneNode, modules: Path, tmp_path: Path) -> None:
-    """The toolkit plays the payee's provider. Its signatures are placeholders, so it cannot test those."""
-    package, ours, fsp_id = modules / "ml-testing-toolkit", Ours(node), "testingtoolkitdfsp"
+    """The toolkit's signatures are placeholders, so it cannot test those."""
+    package, ours = modules / "ml-testing-toolkit", Ours(node)
     shutil.copytree(package / "spec_files", tmp_path / "spec_files")
     checks = ("WITH_PREVIOUS_QUOTES", "ILP_PACKET", "CONDITION")
     user = {f"TRANSFERS_VALIDATION_{one}": True for one in checks} | {"CLIENT_TLS_CREDS": []}
+    user |= {"CALLBACK_TIMEOUT": 60_000, "DEFAULT_REQUEST_TIMEOUT": 60_000}
     for name, changes in (
         ("user_config.json", user | {"CALLBACK_ENDPOINT": f"http://127.0.0.1:{OUR_PORT}"}),
         ("system_config.json", {"API_PORT": PEER_PORT, "SERVER_LOGS": {"ENABLED": False}}),
@@ -212,12 +250,13 @@ async def test_testing_toolkit(node: OneNode, modules: Path, tmp_path: Path) -> 
         file.write_text(json.dumps(json.loads(on_loopback) | changes))
     key_files(tmp_path, "ours")
     table = {
-        "kind": "fspiop", "url": f"http://127.0.0.1:{PEER_PORT}", "fsp_id": "ours", "partner_fsp_id": fsp_id,
-        "signing_key_file": "ours.key", "public_key_files": {fsp_id: "ours.pem"}, "verify_signatures": False,
+        "kind": "fspiop", "url": f"http://127.0.0.1:{PEER_PORT}", "fsp_id": "ours", "partner_fsp_id": TOOLKIT,
+        "signing_key_file": "ours.key", "public_key_files": {TOOLKIT: "ours.pem"}, "verify_signatures": False,
         "inbound": {"listen": f"127.0.0.1:{OUR_PORT}"},
     }  # fmt: skip
     async with started(["node", str(package / "src/index.js")], tmp_path, PEER_PORT), ours.connected(tmp_path, table):
         found = await ours.look_up("254733000007")
-        assert (found.result, found.code, bool(found.name)) == (pb.LOOKUP_RESULT_FOUND, fsp_id, True)
+        assert (found.result, found.code, bool(found.name)) == (pb.LOOKUP_RESULT_FOUND, TOOLKIT, True)
         assert await ours.send(1, "0733000007") == (pb.STATE_SETTLED, "COMMITTED")
-    assert ours.available("hub") == 10_050
+        await pay_from_toolkit("254712000002")
+    assert ours.available("hub") == 10_050 - 25_050
