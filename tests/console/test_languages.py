@@ -70,3 +70,8 @@ def test_a_page_is_in_the_chosen_language(served):
     client = served.client()
     said = client.post("/language", language="fr", page="/login")
     assert ('lang="fr">' in client.last.text, say("fr", "Log in") in said, "Log in" in said) == (True, True, False)
+
+
+def test_no_catalogue_holds_the_text_of_another_language():
+    swahili, french = stored("sw", DOMAIN), stored("fr", DOMAIN)
+    assert [one.id for one in french if one.id and one.id != one.string == swahili[one.id].string] == []

@@ -226,7 +226,7 @@ def test_an_analyst_reads_and_releases(desk, town, hold):
     desk.send("#label", '[value="fraud"]', comment="The sister does not exist")
     assert "Decided by analyst" in desk.see("analyst-label")
     desk.follow("Fraud lists")
-    desk.send("#list", phone=payee, verdict="refuse", reason="A mule")
+    desk.send("#list", phone=payee, verdict="refuse", until="2100-01-01", reason="A mule")
     assert f"+{payee} Block list" in desk.see("analyst-lists")
     assert town.pay(payer, payee, 5_000).status_name == "refused_by_fraud_check"
     desk.follow("Past decisions")
