@@ -20,6 +20,7 @@ from kibubu_client.feed import Feed
 from kibubu_client.habits import HabitCalls
 from kibubu_client.pay_requests import PayRequestCalls
 from kibubu_client.payments import PaymentCalls
+from kibubu_client.savings import SavingsCalls
 from kibubu_client.screen_reads import ScreenReads
 from kibubu_client.transfers import TransferCalls
 
@@ -34,6 +35,7 @@ class Client(
     CredentialCalls,
     CallbackCalls,
     ConsentCalls,
+    SavingsCalls,
     BusinessAccountCalls,
     BusinessCalls,
     LedgerCalls,

@@ -54,7 +54,9 @@ def pay(
     from cluster.operations import payments
     from kibubu_admin.ids import new_id
 
-    if kind == "settle" and amount_minor is None and payee:  # The second argument is the amount.
+    if (
+        kind in ("settle", "save", "unsave", "lock") and amount_minor is None and payee
+    ):  # The second argument is the amount.
         context = click.get_current_context()
         argument = next(one for one in context.command.params if one.name == "amount_minor")
         payee, amount_minor = "", AMOUNT.convert(payee, argument, context)

@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 from kibubu.consents.v1.consents_pb2 import EndConsentRequest, ListPhoneConsentsRequest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.raft.v1 import raft_pb2
+from kibubu.savings.v1.savings_pb2 import GetSavingsTermsRequest
 from kibubu.screens.v1 import screens_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
@@ -23,6 +24,7 @@ from node.service.product import NodeParts
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.mandates.servicer import ConsentsServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
+from node.service.products.savings.servicer import SavingsServicer
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -118,6 +120,12 @@ class DirectClient:
         if self.partner is None:
             raise OlderReleaseError("this ledger has no rails")
         return await self.partner.call("ListInstitutions", "edge/edge", currency=currency)
+
+    async def savings_terms(self, currency: str) -> Any:
+        return await SavingsServicer(self.parts).GetSavingsTerms(GetSavingsTermsRequest(currency=currency), _Context())
+
+    async def manage_savings(self, request: Any) -> Any:
+        return await SavingsServicer(self.parts).ManageSavings(request, _Context())
 
     async def products(self, currency: str) -> frozenset[str]:
         return frozenset((await self._call("ListProducts", p.ListProductsRequest(currency=currency))).products)

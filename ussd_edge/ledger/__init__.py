@@ -6,7 +6,7 @@ from typing import Any, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from ussd_edge.deadlines import Deadlines
-from ussd_edge.ledger import account, consents, customers
+from ussd_edge.ledger import account, consents, customers, savings
 from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.ledger.phone_reader import PhoneReader
@@ -17,6 +17,7 @@ from ussd_edge.menu.asks import (
     AskBalance,
     AskForPayment,
     Asking,
+    AskManageSavings,
     AskOfAccount,
     AskOfConsent,
     AskOfCustomer,
@@ -25,10 +26,12 @@ from ussd_edge.menu.asks import (
     AskOfList,
     AskOfMemory,
     AskOfPayment,
+    AskOfSavings,
     AskPastPayees,
     AskProfile,
     AskQuote,
     AskRails,
+    AskSavingsTerms,
     Result,
 )
 from ussd_edge.menu.orders import Kind
@@ -41,7 +44,7 @@ _HABITS_OF_SEND = AskPastPayees(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
 _OF_MEMORY, _OF_PAYMENT, _HINTS = (frozenset(get_args(one)) for one in (AskOfMemory, AskOfPayment, AskOfHint))
 # a read that gets no answer has certainly changed nothing
-_READS = frozenset({AskQuote, *_HINTS, *get_args(AskOfList)})
+_READS = frozenset({AskQuote, AskSavingsTerms, *_HINTS, *get_args(AskOfList)})
 
 
 class LedgerAnswers:
@@ -104,15 +107,19 @@ class LedgerAnswers:
     def _payments(self) -> PaymentAnswers:
         return PaymentAnswers(self._holder, self._ids(), self._shown)
 
-    async def _dispatch(self, ask: AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
+    async def _dispatch(
+        self, ask: AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfConsent | AskOfSavings
+    ) -> Answer:
         if isinstance(ask, AskRails):
             await self._institutions.was_asked.wait()
             return self._institutions.answer
         holder, ids = self._holder, self._ids()
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await holder.read_profile())
-        if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent):
+        if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent | AskManageSavings):
             ids.is_number_reused = await self._shown.is_number_reused()
+        if isinstance(ask, AskOfSavings):
+            return await savings.answer(holder, ids, ask)
         if isinstance(ask, AskOfAccount):
             return await account.answer(holder, ids, ask)
         if isinstance(ask, AskOfConsent):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import Answer, StatementLine, Voucher
-from ussd_edge.menu.orders import Kind
+from ussd_edge.menu.orders import OF_SAVINGS, Kind
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
@@ -44,6 +44,8 @@ def _line(words: Words, recent: StatementLine) -> str:
     name = words.name(recent.name, recent.number, RECENT_NAME_SEPTETS_MAX) or texts.BRAND
     if recent.kind == Kind.BUY_AIRTIME:
         name = words(N_("Airtime"))
+    elif recent.kind in OF_SAVINGS:
+        name = words(N_("Savings"))
     amount = ("+" if recent.amount_minor > 0 else "") + words.currency.plain(recent.amount_minor)
     on_hold = (words(N_("(on hold)")),) if recent.waits else ()
     return " ".join((words.day(recent.timestamp_ns), amount, name, *on_hold))

@@ -73,6 +73,26 @@ class Consent:
     first_due_date: str = ""  # set where payments are due on a day such as the last Friday of the month
 
 
+class SavingsTerms(Struct, frozen=True, gc=False):
+    """`bands` holds each band's lowest balance and rate, and `locks` each term's days and rate, in basis points."""
+
+    bank: str
+    bands: tuple[tuple[int, int], ...]
+    tax_bps: int
+    locks: tuple[tuple[int, int], ...]
+
+
+class Savings(Struct, frozen=True, gc=False):
+    """A customer's savings. `release_time_ns` is 0 without a current lock."""
+
+    is_open: bool
+    balance_minor: int
+    declines_interest: bool
+    locked_minor: int
+    target_minor: int
+    release_time_ns: int
+
+
 class PastPayment(Struct, frozen=True, gc=False):
     """An earlier payment that the menu offers as a shortcut."""
 
@@ -213,6 +233,8 @@ class Answer(Struct, gc=False):
     commission_minor: int = 0
     vouchers: tuple[Voucher, ...] = ()
     consents: tuple[Consent, ...] = ()
+    savings_terms: SavingsTerms | None = None
+    savings: Savings | None = None
     payable_as: tuple[tuple[Kind, str], ...] = ()  # the payment kinds and numbers by which a number's owner can be paid
     profile: Profile = Profile()
     habits: PastPayees = PastPayees()

@@ -150,6 +150,21 @@ class AskBlock:
     step: int
 
 
+class AskSavingsTerms(Struct, frozen=True, gc=False):
+    """Read the terms of savings."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskManageSavings:
+    """Read or change this phone's savings."""
+
+    action: str
+    pin: str
+    step: int
+    lock_days: int = 0
+    target_minor: int = 0
+
+
 class AskProfile(Struct, frozen=True, gc=False):
     """Read this phone's profile."""
 
@@ -288,9 +303,10 @@ AskOfAccount = (
     AskBalance | AskReturnable | AskDispute | AskPastPayees | AskIdentity | AskForgetBiller | AskTokens | AskOfRequest
 )
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
+AskOfSavings = AskSavingsTerms | AskManageSavings
 AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
 AskOfMemory = AskOffer | AskInputResult | AskDigest  # the edge answers these without the ledger
-Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskProfile | AskRails | AskOfMemory
+Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskOfSavings | AskProfile | AskRails | AskOfMemory
 
 Result = TypeVar("Result")
 Asking = Generator[Ask, Answer, Result]

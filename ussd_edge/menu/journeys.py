@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from kibubu_client.amounts import typed_minor
 from kibubu_client.currencies import Currency
-from ussd_edge.menu import abroad, fields, texts
+from ussd_edge.menu import abroad, fields, savings_menu, texts
 from ussd_edge.menu.fields import AMOUNT, NUMBER, Field, payee_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.texts import N_
@@ -128,7 +128,7 @@ ACCOUNT = Menu(N_("My account"), N_("My account"), (
 AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER, SETTLE_FLOAT))
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT, SETTLE))
 
-SAVINGS = Menu(N_("Savings"), N_("Savings"), ())
+SAVINGS = savings_menu.MENU
 
 OVERDRAFT = Menu(N_("Overdraft"), N_("Overdraft"), ())
 

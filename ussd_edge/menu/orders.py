@@ -28,10 +28,14 @@ class Kind(IntEnum):
     SEND_TO_WALLET = 18
     SEND_TO_BANK = 19
     SETTLE_TO_BANK = 20
+    SAVE = 22
+    WITHDRAW_SAVINGS = 23
+    LOCK_SAVINGS = 24
 
 
 # These kinds leave through a partner, which supplies the recipient's name.
 OUTGOING = frozenset({Kind.PAY_UTILITY, Kind.SEND_TO_WALLET, Kind.SEND_TO_BANK, Kind.SETTLE_TO_BANK})
+OF_SAVINGS = frozenset({Kind.SAVE, Kind.WITHDRAW_SAVINGS, Kind.LOCK_SAVINGS})
 
 
 class Order(Struct, frozen=True, gc=False):

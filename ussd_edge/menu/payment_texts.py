@@ -32,6 +32,9 @@ _DONE = {
     Kind.REVERSAL: N_("{amount} was returned to {name}."),
     Kind.REFUND: N_("{amount} was returned to {name}."),
     Kind.REMITTANCE: N_("Sent {amount} to {name}, who gets {gets}."),
+    Kind.SAVE: N_("{amount} moved to savings."),
+    Kind.WITHDRAW_SAVINGS: N_("{amount} moved to your wallet."),
+    Kind.LOCK_SAVINGS: N_("{amount} moved to locked savings."),
     Kind.PAY_UTILITY: N_("Paid {amount} to {institution} for {name}."),
     **dict.fromkeys(_TO_AN_ACCOUNT, N_("Sent {amount} to {name}.")),
 }
@@ -55,6 +58,9 @@ _CONFIRM = {
     Kind.REVERSAL: N_("Return {amount} to {name}?"),
     Kind.REFUND: N_("Refund {amount} of {original} to {name}?"),
     Kind.REMITTANCE: N_("Send {amount} to {name}? They get {gets} (rate {rate} until {until})."),
+    Kind.SAVE: N_("Move {amount} to savings?"),
+    Kind.WITHDRAW_SAVINGS: N_("Move {amount} from savings to your wallet?"),
+    Kind.LOCK_SAVINGS: N_("Lock {amount} until your lock ends?"),
     Kind.PAY_UTILITY: N_("Pay {amount} to {institution} for {name}?"),
     **dict.fromkeys(_TO_AN_ACCOUNT, N_("Send {amount} to {name} at {institution}?")),
 }

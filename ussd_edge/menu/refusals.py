@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NO_CASH, NOT_APPLIED, NOT_DELIVERED, PROCESSING, SESSION_LOST, Answer
-from ussd_edge.menu.orders import OUTGOING, Kind, Order
+from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING, Kind, Order
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
+NO_SAVINGS = N_("You have no savings account. Choose Open savings first.")
 _NOBODY = {
+    Kind.SAVE: NO_SAVINGS,
+    Kind.WITHDRAW_SAVINGS: NO_SAVINGS,
+    Kind.LOCK_SAVINGS: N_("You have no lock that takes money. Choose Start a lock first."),
     Kind.SEND_MONEY: N_("{number} is not registered."),
     Kind.PAY_TILL: N_("Till number not found."),
     Kind.PAY_BILL: N_("Business number not found."),
@@ -174,6 +178,8 @@ def _sentence(answer: Answer, order: Order | None) -> str:
             return _NOBODY[order.kind]
         if status == "payer_not_found":
             return texts.NO_ACCOUNT
+        if order.kind in OF_SAVINGS and status == "payee_balance_limit_exceeded":
+            return N_("This would exceed your balance limit.")
         if order.kind in OUTGOING and status in _OF_OUTGOING:
             return _OF_OUTGOING[status]
         if order.kind is Kind.REDEEM_VOUCHER and status in _WHEN_REDEEMING:

@@ -5,7 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from kibubu_client.amounts import typed_minor
-from ussd_edge.menu import account_texts, consents, listings, outgoing_texts, paying, pins, registering, vouchers
+from ussd_edge.menu import (
+    account_texts,
+    consents,
+    listings,
+    outgoing_texts,
+    paying,
+    pins,
+    registering,
+    savings,
+    vouchers,
+)
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import NOT_APPLIED, Answer
 from ussd_edge.menu.asks import (
@@ -140,6 +150,7 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     j.STATEMENT: _reading(account_texts.statement, STATEMENT_LINES),
     j.VOUCHER_SECRET: _reading(account_texts.vouchers, with_vouchers=True),
     j.COLLECT_VOUCHER: vouchers.collect,
+    **dict.fromkeys(savings.JOURNEYS, savings.manage),
     j.REFUSE_A_REQUEST: _refuse,
     j.ASK_FOR_PAYMENT: _ask_for_payment,
     j.STOP_A_PAYMENT: _stop,

@@ -31,6 +31,7 @@ from ussd_edge.menu import (
     pins,
     quoting,
     registering,
+    savings,
     services,
     texts,
 )
@@ -276,6 +277,8 @@ def _view(at: MenuState) -> Asking[View]:
         return (yield from _payment_view(at, order))
     if place.node in consents.JOURNEYS:
         return (yield from consents.view(at))
+    if place.node in savings.JOURNEYS:
+        return (yield from savings.view(at))
     if place.field in listings.LISTED:
         return (yield from listings.view(at))
     barred = yield from menus.barred(at)

@@ -88,5 +88,8 @@ class Words(Sentences):
         """Return the local date and time, rounded up to the minute so that nobody comes back too early."""
         return f"{self._clock.local(time_ns + _MINUTE_NS - 1):%d/%m %H:%M}"
 
+    def date(self, time_ns: int) -> str:
+        return f"{self._clock.local(time_ns):%d/%m/%Y}"
+
     def day(self, time_ns: int) -> str:
         return f"{self._clock.local(time_ns):%d/%m}"

@@ -12,10 +12,10 @@ from kibubu.payments.v1 import payments_pb2
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu.abroad import language_of
 from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
-from ussd_edge.menu.orders import OUTGOING
+from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
-from ussd_edge.sms import mpesa, notices, sentences
+from ussd_edge.sms import mpesa, notices, savings, sentences
 from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, is_within, joined, money, readable
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
@@ -83,6 +83,9 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
         if owes("payer", asked.payer_account if asked.HasField("payer_account") else None):
             writer = writers[asked.payer_language, request.currency]
             yield "payer", request.payer_msisdn, notices.requested(request, writer)
+    elif what == "savings" and owes("owner", event.savings.account_number):
+        writer = writers[event.savings.language, event.savings.currency]
+        yield "owner", event.savings.msisdn, savings.notice(event.savings, writer)
     elif what == "token":
         writer = writers[event.token.payer_language, event.token.currency]
         for letter, text in zip(ascii_lowercase, notices.of_tokens(event.token, writer), strict=False):
@@ -166,7 +169,9 @@ def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -
         "gets": money(details.payee_amount_minor, details.payee_currency or payment.currency),
         "help": writer.where_to_get_help,
     }
-    if int(payment.kind) in OUTGOING:
+    if int(payment.kind) in OF_SAVINGS:
+        fields["saved"] = writer.money(details.payee_available_minor)
+    elif int(payment.kind) in OUTGOING:
         fields |= _of_outgoing(details, side, writer)
     elif payment.kind == INCOMING_KIND:
         fields |= _of_incoming(details, writer)

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping
 from kibubu.feed.v1 import feed_pb2
 from msgspec import Struct
 
-from ussd_edge.sms import sentences
+from ussd_edge.menu.orders import OF_SAVINGS
+from ussd_edge.sms import savings, sentences
 
 _BULK_KIND, INCOMING_KIND = 16, 21
 # The payer's and the payee's sentence, by kibubu.payments.v1.PaymentKind number. "" means no SMS.
@@ -31,6 +32,9 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
     18: (sentences.SENT, ""),  # to another provider
     19: (sentences.BILL, ""),  # to a bank
     20: (sentences.BILL, ""),  # a settlement
+    22: (savings.SAVED, ""),
+    23: (savings.WITHDRAWN, ""),
+    24: (savings.LOCKED, ""),
     INCOMING_KIND: ("", sentences.RECEIVED),
 }
 _OTHERWISE = (sentences.SENT, sentences.RECEIVED)
@@ -119,6 +123,8 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
         return "", "", None
     if details.payment.kind in (_BULK_KIND, INCOMING_KIND):
         return "", "", None
+    if details.payment.kind in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
+        return "", "", None  # the money stays with the customer either way
     return _NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
 
 

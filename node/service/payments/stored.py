@@ -89,7 +89,8 @@ class StoredPayments:
         if outcome.status == REPEATED:
             self._repeats.add_earlier(outcome, order)
         elif outcome.status == PaymentStatus.INSUFFICIENT_FUNDS and has_shown_pin:
-            outcome.payer_has_minor = max(self._past.available_minor(order.payer_account), 0)
+            source = order.payee_account if order.terms.moves_to_payer else order.payer_account
+            outcome.payer_has_minor = max(self._past.available_minor(source), 0)
 
     def outcome_in(self, stored: StoredPayment) -> payments_pb2.Outcome:
         """Return the outcome that the payment's record and legs show."""

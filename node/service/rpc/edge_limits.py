@@ -25,6 +25,7 @@ from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2 as c
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.rails.v1 import rails_pb2
+from kibubu.savings.v1 import savings_pb2
 from kibubu.screens.v1 import screens_pb2
 
 from kibubu_client.phones import normalised
@@ -318,6 +319,7 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     p.CheckBalanceRequest: _own,
     p.ChangePinRequest: _own,
     c.CheckPinRequest: _own,
+    savings_pb2.ManageSavingsRequest: _own,
     consents_pb2.ApproveConsentRequest: _own,
     c.RegisterRequest: _of_agent,
     c.CheckIdNumberRequest: _of_id_number,

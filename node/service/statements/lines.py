@@ -107,7 +107,7 @@ class Lines:
             line.kind, line.receipt = int(payment.record["kind"]), receipt_text(self._store, payment)
             line.reference = self._reference(payment)
             words = WORDS.get(line.kind, _OF_TRANSFER)
-            other = self._payee(payment) if pays else self._payer(payment)
+            other = self._payee(payment) if pays != _terms(payment).moves_to_payer else self._payer(payment)
             if (outside := outside_party(self._store, payment)) is not None and outside.is_payer != pays:
                 line.reference, other = outside.note, self._names.of_outsider(outside)
         line.description = words[0 if pays else 1]

@@ -10,11 +10,13 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
 from node.service.payments.stages.outcome import refusal
 from node.service.products.reversals.orders import propose_reversal
+from node.service.products.savings import orders as savings
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.payments import PaymentsServicer
 from tests.service.every_kind.by_key import ByKey
 from tests.service.every_kind.by_partner import FromPartner, ToInstitution
+from tests.service.every_kind.of_savings import OfSavings
 from tests.service.every_kind.ways import (
     AGENT,
     CUSTOMER,
@@ -158,6 +160,9 @@ WAYS: dict[str, Way] = {
     "pay a shop's request": Request(),
     "pay a biller's request": Request(),
     "send abroad": Remittance(),
+    "save": OfSavings(savings.SAVE),
+    "withdraw savings": OfSavings(savings.WITHDRAW),
+    "lock savings": OfSavings(savings.LOCK),
     "give back": Return(Signer.PAYER),
     "refund of a till": Return(Signer.PAYER, TILL, kind=PaymentKind.REFUND),
     "refund of a paybill": Return(Signer.PAYER, PAYBILL, kind=PaymentKind.REFUND),

@@ -14,6 +14,7 @@ from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
+from kibubu.savings.v1 import savings_pb2
 from kibubu.screens.v1 import screens_pb2
 
 from kibubu_client import Client, NotAppliedError, id_bytes, new_id
@@ -167,7 +168,7 @@ async def test_many_pins_at_once_wait_for_right_ones() -> None:
 
 
 def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
-    files = (payments_pb2, customers_pb2, consents_pb2, screens_pb2)
+    files = (payments_pb2, customers_pb2, consents_pb2, savings_pb2, screens_pb2)
     services = [one for file in files for one in file.DESCRIPTOR.services_by_name.values()]
     services.append(rails_pb2.DESCRIPTOR.services_by_name["DestinationsService"])
     asked = {GetMessageClass(method.input_type) for service in services for method in service.methods}
@@ -178,6 +179,7 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
         # No edge may call these.
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest, customers_pb2.LookupIdNumberRequest,
     }  # fmt: skip
+    harmless = {*harmless, savings_pb2.GetSavingsTermsRequest, savings_pb2.GetSavingsRequest}  # public, and for staff
     assert asked == {*edge_limits._PHONES_OF, *edge_limits._TRIED, *harmless}
 
 

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import PAYMENT, PAYMENT_WORDS, Records, TransferFlag, reference_of
-from node.ledger.statuses import PaymentKind
+from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KINDS
 from node.service.limits import FEED_EVENTS_IN_PAGE_MAX
 from node.service.payments.long_references import CUT_BYTES_MIN
@@ -29,7 +29,8 @@ _STATUS_AND_FLAGS = 0xFFFF_FFFF  # in an outcome's first word
 _PLAIN_KINDS = [
     kind
     for kind, terms in KINDS.items()
-    if not (
+    if terms.code is not TransferCode.SAVINGS
+    and not (
         terms.reference_is_payment or terms.ends_abroad or terms.has_outside_party or kind == PaymentKind.PAY_REQUEST
     )
 ]

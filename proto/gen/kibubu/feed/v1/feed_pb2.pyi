@@ -12,6 +12,7 @@ from kibubu.consents.v1 import consents_pb2 as _consents_pb2
 from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
 from kibubu.rails.v1 import rails_pb2 as _rails_pb2
+from kibubu.savings.v1 import savings_pb2 as _savings_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -535,6 +536,7 @@ class Event(_message.Message):
     COPY_FIELD_NUMBER: _builtins.int
     MANUAL_DEBIT_FIELD_NUMBER: _builtins.int
     TOKEN_FIELD_NUMBER: _builtins.int
+    SAVINGS_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
@@ -579,6 +581,10 @@ class Event(_message.Message):
     def token(self) -> _rails_pb2.Token:
         """a notice: a biller has issued a prepaid token"""
 
+    @_builtins.property
+    def savings(self) -> _savings_pb2.SavingsEvent:
+        """a notice: savings were opened, changed or released"""
+
     def __init__(
         self,
         *,
@@ -596,12 +602,13 @@ class Event(_message.Message):
         copy: Global___TextCopy | None = ...,
         manual_debit: Global___PaymentEvent | None = ...,
         token: _rails_pb2.Token | None = ...,
+        savings: _savings_pb2.SavingsEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 

@@ -72,6 +72,12 @@ class _PaymentKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PaymentKi
     """payer: a till, paybill or agent; the payee is its registered bank account"""
     PAYMENT_KIND_RECEIVE_FROM_PARTNER: _PaymentKind.ValueType  # 21
     """money from a bank or another provider; only a connector can report it"""
+    PAYMENT_KIND_SAVE: _PaymentKind.ValueType  # 22
+    """from the payer's wallet to its savings; this and the next two kinds have no payee"""
+    PAYMENT_KIND_WITHDRAW_SAVINGS: _PaymentKind.ValueType  # 23
+    """from the payer's savings to its wallet"""
+    PAYMENT_KIND_LOCK_SAVINGS: _PaymentKind.ValueType  # 24
+    """from the payer's wallet to its locked savings"""
 
 class PaymentKind(_PaymentKind, metaclass=_PaymentKindEnumTypeWrapper):
     """The kinds of payment. The kind determines what Payment's payer and payee fields identify."""
@@ -122,6 +128,12 @@ PAYMENT_KIND_SETTLE_TO_BANK: PaymentKind.ValueType  # 20
 """payer: a till, paybill or agent; the payee is its registered bank account"""
 PAYMENT_KIND_RECEIVE_FROM_PARTNER: PaymentKind.ValueType  # 21
 """money from a bank or another provider; only a connector can report it"""
+PAYMENT_KIND_SAVE: PaymentKind.ValueType  # 22
+"""from the payer's wallet to its savings; this and the next two kinds have no payee"""
+PAYMENT_KIND_WITHDRAW_SAVINGS: PaymentKind.ValueType  # 23
+"""from the payer's savings to its wallet"""
+PAYMENT_KIND_LOCK_SAVINGS: PaymentKind.ValueType  # 24
+"""from the payer's wallet to its locked savings"""
 Global___PaymentKind: _TypeAlias = PaymentKind  # noqa: Y015
 
 class _Question:

@@ -1,0 +1,157 @@
+"""The daily run: pays interest, withholds tax, and releases the locked savings whose last day has ended.
+
+A currency's savings accounts are divided into pages in the order in which they were opened, so an account never changes
+its page. One log entry holds a page's transfers and its record, with the day and each account's carry. A new leader
+therefore skips exactly the pages that are done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import struct
+import time
+from typing import NamedTuple
+
+import numpy as np
+from kibubu.raft.v1 import raft_pb2
+from kibubu.savings.v1.savings_pb2 import SAVINGS_ACTION_RELEASE
+
+from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import OWNER_COLUMN, AccountFlag, AccountKind, Column
+from node.ledger.history import Int64s
+from node.ledger.records import TRANSFER, Records, TransferFlag
+from node.ledger.statuses import TransferCode
+from node.payments.plan import derived_id
+from node.service.accounts.sub_accounts import SubAccounts
+from node.service.daily_run import DailyRun
+from node.service.payments.view import LedgerView
+from node.service.products.savings.choices import NOTICE, Choices, Notice
+from node.service.products.savings.day_end import DayEnd, choices_at
+from node.service.products.savings.interest import CARRY, ORDINARY, Day, Earnings, earnings
+from node.service.products.savings.terms import BANK, TAX, TERMS, Terms, system_account
+from node.service.records.codecs import TEXT_KEY, Codec
+from node.service.records.record_type import RecordType
+from node.service.rpc.admission import Admission
+
+_log = logging.getLogger("kibubu.service")
+PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
+# After each page the run rests this many times as long as the page took, which leaves the node to ordinary payments.
+REST_FACTOR, REST_MAX_S = 4, 0.08
+_SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
+_HEADER, _FORMAT = struct.Struct("<BI"), 1
+_CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
+
+
+class Page(NamedTuple):
+    day: int  # the last day that is done
+    carry: Records
+
+
+def _decode(body: bytes) -> Page:
+    found, day = _HEADER.unpack_from(body)
+    if found != _FORMAT:
+        raise ValueError(f"savings page: format {found} is that of a newer release")
+    return Page(day, np.frombuffer(body, CARRY, offset=_HEADER.size))
+
+
+def _encode(page: Page) -> bytes:
+    return _HEADER.pack(_FORMAT, page.day) + page.carry.tobytes()
+
+
+# by currency and page number
+PAGE = RecordType("savings-page", TEXT_KEY, Codec(_encode, _decode, lambda: Page(0, np.zeros(0, CARRY)), _FORMAT))
+
+
+def daily_run(view: LedgerView, admission: Admission) -> DailyRun:
+    async def work(currency: str, day: int) -> None:
+        midnight_ns, term = CURRENCIES[currency].clock.day_start_ns(day + 1), admission.ready_term
+        if (terms := view.cached(TERMS).in_force(currency, midnight_ns - 1)) is not None:
+            await _OneDay(view, admission, term, terms, day).run(midnight_ns)
+
+    return DailyRun("savings", view, admission, lambda: view.cached(TERMS).currencies, work)
+
+
+class _OneDay:
+    def __init__(self, view: LedgerView, admission: Admission, raft_term: int, terms: Terms, day: int) -> None:
+        self._store, self._admission, self._raft_term, self._terms = view.store, admission, raft_term, terms
+        self._day, self._ledger, self._index = day, CURRENCIES[terms.currency].number, view.cached(SubAccounts)
+        self._bank, self._tax = (system_account(view.store, terms.currency, name) for name in (BANK, TAX))
+
+    async def run(self, midnight_ns: int) -> None:
+        kinds = AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS
+        accounts = await asyncio.to_thread(
+            lambda: np.sort(np.concatenate([self._index.all_of(kind, self._ledger) for kind in kinds]))
+        )
+        choices, day_end = await choices_at(self._store, midnight_ns), DayEnd(self._store, midnight_ns)
+        rest_s = 0.0
+        for number, first in enumerate(range(0, len(accounts), PAGE_ACCOUNTS)):
+            await asyncio.sleep(rest_s)
+            started_at = time.perf_counter()
+            await self._page(f"{self._terms.currency}/{number}", accounts[first:][:PAGE_ACCOUNTS], choices, day_end)
+            rest_s = min((time.perf_counter() - started_at) * REST_FACTOR, REST_MAX_S)
+
+    async def _page(self, key: str, accounts: Int64s, choices: dict[int, Choices], day_end: DayEnd) -> None:
+        stored = PAGE.read_or_empty(self._store, key)
+        if stored.day >= self._day:
+            return
+        before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
+        rows, balances_minor = await day_end.read(accounts)
+        day, release_to = self._state(rows, balances_minor, choices)
+        earned = earnings(self._terms, day, before)
+        released_minor = np.where(release_to > 0, balances_minor + earned.interest_minor - earned.tax_minor, 0)
+        transfers, places = self._transfers(accounts, earned, release_to, released_minor)
+        applied = await self._admission.submit(
+            commands=[PAGE.put(key, Page(self._day, earned.carry))], transfers=transfers.tobytes(), term=self._raft_term
+        )
+        commands = []
+        if len(refused := np.unique(places[applied.replies["status"] != 0])):  # It was frozen at this very moment.
+            _log.warning("the ledger refused the interest of %d savings accounts; it is carried forward", len(refused))
+            unpaid = earnings(self._terms, day._replace(is_paid=np.zeros_like(day.is_paid)), before)
+            earned.carry[refused], released_minor[refused] = unpaid.carry[refused], 0
+            commands.append(PAGE.put(key, Page(self._day, earned.carry)))
+        commands += [self._notice(rows, released_minor, at) for at in np.flatnonzero(released_minor > 0).tolist()]
+        if commands:
+            await self._admission.submit(commands=commands, term=self._raft_term)
+
+    def _state(self, rows: Int64s, balances_minor: Int64s, choices: dict[int, Choices]) -> tuple[Day, Int64s]:
+        """Return the accounts' state, and for each lock that ends the savings account to which it is released."""
+        columns, owners, count = self._store.columns, rows[:, OWNER_COLUMN], len(rows)
+        is_locked = rows[:, Column.KIND] == AccountKind.LOCKED_SAVINGS
+        earns = columns[owners, Column.FLAGS] & int(AccountFlag.CLOSED) == 0
+        rates_bps, is_early, release_to = np.full(count, ORDINARY), np.zeros(count, bool), np.zeros(count, np.int64)
+        for at, owner in enumerate(owners.tolist()):
+            if (chosen := choices.get(owner)) is None:
+                continue
+            earns[at] &= not chosen.declines_interest
+            if is_locked[at] and (lock := chosen.lock) is not None:
+                rates_bps[at], is_early[at] = lock.rate_bps, lock.is_early
+                savings = self._index.of(owner, AccountKind.SAVINGS)
+                release_to[at] = savings if lock.last_day <= self._day and self._is_open(savings) else 0
+        can_move = (rows[:, Column.FLAGS] & _SHUT == 0) & (self._is_open(self._bank) and self._is_open(self._tax))
+        is_paid = can_move & (~is_locked | (release_to > 0))
+        return Day(balances_minor, rates_bps, earns, is_paid, is_early), release_to * is_paid
+
+    def _is_open(self, account: int) -> bool:
+        return account > 0 and not self._store.columns.item(account, Column.FLAGS) & _SHUT
+
+    def _transfers(
+        self, accounts: Int64s, earned: Earnings, release_to: Int64s, released_minor: Int64s
+    ) -> tuple[Records, Int64s]:
+        """Return a linked chain for each account, and for each transfer the place of its account in the page."""
+        amounts_minor = np.stack([earned.interest_minor, earned.tax_minor, released_minor], axis=1)
+        places, legs = np.nonzero(amounts_minor > 0)
+        own, transfers = accounts[places], np.zeros(len(places), TRANSFER)
+        periods = np.array([derived_id(self._day, "savings", code) >> 64 for code in _CODES], np.uint64)
+        transfers["id_hi"], transfers["id_lo"] = periods[legs], own
+        transfers["debit_account"] = np.where(legs == 0, self._bank, own)
+        transfers["credit_account"] = np.choose(legs, [own, self._tax, release_to[places]])
+        transfers["amount_minor"], transfers["code"] = amounts_minor[places, legs], np.array(_CODES)[legs]
+        transfers["ledger"], transfers["reference"] = self._ledger, self._day
+        transfers["flags"][:-1] = np.where(places[:-1] == places[1:], int(TransferFlag.LINKED), 0)
+        return transfers, places
+
+    def _notice(self, rows: Int64s, released_minor: Int64s, at: int) -> raft_pb2.Command:
+        wallet = rows.item(at, OWNER_COLUMN)
+        notice = Notice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
+        return NOTICE.put(wallet, notice, request_id=derived_id(wallet, "savings released", self._day))

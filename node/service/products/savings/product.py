@@ -1,0 +1,37 @@
+"""Declares the savings product."""
+
+from __future__ import annotations
+
+from kibubu.savings.v1 import savings_pb2_grpc
+
+from node.ledger.statuses import TransferCode
+from node.service.product import Notification, PaymentType, Product, Service, Setting
+from node.service.products.savings import choices, daily, orders, terms
+from node.service.products.savings.servicer import SavingsServicer
+from node.service.rpc.roles import ALL_METHODS, STAFF
+
+PRODUCT = Product(
+    payment_types=[
+        PaymentType(orders.SAVE, ("Moved to savings", "Saved"), orders.make_order),
+        PaymentType(orders.WITHDRAW, ("Moved to the wallet", "Withdrawn from savings"), orders.make_order),
+        PaymentType(orders.LOCK, ("Moved to locked savings", "Locked"), orders.make_order),
+    ],
+    payment_rules=orders.RULES,
+    settings=[Setting(terms.SAVINGS.name, terms.TERMS.check_document, terms.describe_change)],
+    notifications=[Notification(choices.NOTICE.name, choices.notice_event)],
+    services=[Service(savings_pb2_grpc.add_SavingsServiceServicer_to_server, SavingsServicer)],
+    permissions={
+        "kibubu.savings.v1.SavingsService": {
+            ALL_METHODS: {"operator"},
+            "ManageSavings GetSavingsTerms": {"edge"},
+            "GetSavings GetSavingsTerms": STAFF,
+        }
+    },
+    jobs=lambda parts, consensus, config: [daily.daily_run(parts.view, parts.admission).run()],
+    transfer_texts={
+        TransferCode.INTEREST: ("Interest paid", "Interest"),
+        TransferCode.WITHHOLDING_TAX: ("Withholding tax", "Withholding tax"),
+        TransferCode.SAVINGS_RELEASED: ("Moved to savings", "Locked savings released"),
+    },
+    is_offered=lambda view, currency: terms.terms_now(view, currency) is not None,
+)

@@ -1,0 +1,112 @@
+"""The dated `savings` document, which holds the rates, and the two system accounts that savings need."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Annotated
+
+from kibubu.raft.v1 import raft_pb2
+from msgspec import Meta, Struct
+
+from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.ruleset import SAFEGUARDS
+from node.payments.tariff_changes import Changes
+from node.service.payments.view import LedgerView
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
+from node.service.settings.changes import DocumentChanges
+from node.service.settings.dated import Dated, DatedSetting
+from node.storage.books.ledger_store import LedgerStore
+
+BANK, TAX = "savings-bank", "withholding-tax"  # the system accounts, such as KES/savings-bank
+WHOLE_BPS = 10_000
+# With these two limits, the interest of a whole term fits in 64 bits before it is divided.
+BALANCE_MINOR_MAX, LOCK_DAYS_MAX = 10**12, 730
+_Rate = Annotated[int, Meta(ge=0, le=WHOLE_BPS)]
+
+
+class Band(Struct, frozen=True, forbid_unknown_fields=True):
+    from_minor: Annotated[int, Meta(ge=0, le=BALANCE_MINOR_MAX)]
+    rate_bps: _Rate
+
+
+class LockTerm(Struct, frozen=True, forbid_unknown_fields=True):
+    days: Annotated[int, Meta(ge=1, le=LOCK_DAYS_MAX)]
+    rate_bps: _Rate
+
+
+class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    bank: Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9 &.'-]{0,19}\Z")]
+    bands: Annotated[tuple[Band, ...], Meta(min_length=1, max_length=10)]
+    withholding_tax_bps: _Rate
+    balance_max_minor: Annotated[int, Meta(ge=1, le=BALANCE_MINOR_MAX)] = BALANCE_MINOR_MAX
+    locks: Annotated[tuple[LockTerm, ...], Meta(max_length=5)] = ()
+    unlock_wait_days: Annotated[int, Meta(ge=0, le=90)] = 2
+
+
+def _check(terms: Terms) -> None:
+    if any(low.from_minor >= high.from_minor for low, high in pairwise(terms.bands)):
+        raise ValueError("bands: from_minor must rise from each band to the next")
+    if any(short.days >= long.days for short, long in pairwise(terms.locks)):
+        raise ValueError("locks: days must rise from each term to the next")
+
+
+SAVINGS = RecordType("savings", TEXT_KEY, BYTES)
+TERMS = DatedSetting(SAVINGS, Terms, _check)
+
+
+def terms_now(view: LedgerView, currency: str) -> Terms | None:
+    return view.cached(TERMS).in_force(currency, view.time_ns())
+
+
+def system_account(store: LedgerStore, currency: str, name: str) -> int:
+    return store.account_by_handle(CURRENCIES[currency].number, "system", f"{currency}/{name}")
+
+
+def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    """Compare the terms with those that they replace. Raises ValueError if the cluster cannot use them."""
+    terms, store = TERMS.parse(put.body), present.store
+    if store.rules < SAFEGUARDS:
+        raise ValueError("kind: some node still runs an older release, which has no savings; upgrade it first")
+    _check_accounts(store, terms.currency)
+    timeline, currency = TERMS(store), CURRENCIES[terms.currency]
+    before = timeline.in_force(terms.currency, terms.effective_ns)
+    today_ns = currency.clock.midnight_ns(max(present.time_ns(), store.last_timestamp_ns))
+    if terms.effective_ns < today_ns and terms != before and timeline.in_force(terms.currency, today_ns - 1):
+        raise ValueError("effective: must not be before today, because the interest of earlier days is final")
+    old, changes = _described(before) if before is not None else {}, Changes()
+    for name, text in _described(terms).items():
+        if old.get(name) != text:
+            changes.add(f"{name}: {old.get(name, 'none')} -> {text}")
+    return changes
+
+
+def _described(terms: Terms) -> dict[str, str]:
+    plain = CURRENCIES[terms.currency].plain
+    return {
+        "bank": terms.bank,
+        "bands": ", ".join(f"{_percent(one.rate_bps)} above {plain(one.from_minor)}" for one in terms.bands),
+        "withholding tax": _percent(terms.withholding_tax_bps),
+        "largest balance": plain(terms.balance_max_minor),
+        "locks": ", ".join(f"{_percent(one.rate_bps)} for {one.days} days" for one in terms.locks) or "none",
+        "days to wait for an early unlock": str(terms.unlock_wait_days),
+    }
+
+
+def _percent(rate_bps: int) -> str:
+    return f"{rate_bps // 100}.{rate_bps % 100:02d}%"
+
+
+def _check_accounts(store: LedgerStore, currency: str) -> None:
+    for name, kind in (BANK, AccountKind.SAVINGS), (TAX, AccountKind.OTHER):
+        account = system_account(store, currency, name)
+        if not account or store.columns.item(account, Column.KIND) != kind:
+            raise ValueError(
+                f"currency: first create an account of the kind {kind.name.lower()} with the handle {currency}/{name}"
+            )
+    if store.columns.item(system_account(store, currency, BANK), Column.FLAGS) & _BOUNDED:
+        raise ValueError(f"currency: the account {currency}/{BANK} must be allowed to go below zero")
+
+
+_BOUNDED = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)

@@ -1,0 +1,142 @@
+"""The rules of savings: limits, freezes, the fraud check, locks and the terms."""
+
+import pytest
+from kibubu.raft.v1 import raft_pb2
+from prometheus_client import CollectorRegistry
+
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.service.fraud.rules import FraudRules
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.products.savings import terms
+from node.service.products.savings.orders import LOCK, SAVE, WITHDRAW
+from node.service.rpc.metrics import NodeMetrics
+from node.service.settings.changes import DocumentChanges
+from tests.service.one_node import raw
+from tests.service.products.savings.bank import Bank, document, put_terms
+from tests.service.street import AbortedError
+
+SAVED_MINOR, DAY_MINOR = 365_000, 150  # 15 % a year
+
+
+@pytest.fixture
+async def bank(town):
+    tier = b'[[tier]]\nnumber = 1\nname = "T"\ncurrency = "KES"\nutc_offset_minutes = 180\nbalance_maximum = 10000\n'
+    town.document("tiers", "tiers", tier)
+    return Bank(town)
+
+
+@pytest.fixture
+async def saver(bank):
+    (who,) = bank.town.parties([AccountKind.CUSTOMER], shillings=10_000, tier=1)
+    assert (await bank.manage(who, "OPEN")).status_name == "ok"
+    assert (await bank.move(who, SAVE, SAVED_MINOR)).status_name == "ok"
+    return who
+
+
+async def test_interest_is_paid_less_tax_and_is_no_activity(bank, saver):
+    features = bank.store.columns[saver.account, Column.FEATURES :].tolist()
+    await bank.pass_days(1)
+    assert (bank.system_minor(terms.BANK), bank.system_minor(terms.TAX)) == (-DAY_MINOR, 22)
+    assert bank.savings(saver).balance_minor == SAVED_MINOR + DAY_MINOR - 22
+    assert bank.store.columns[saver.account, Column.FEATURES :].tolist() == features
+
+
+async def test_withdrawal_respects_the_wallets_cap_and_the_savings_balance(bank, saver):
+    too_much = await bank.move(saver, WITHDRAW, SAVED_MINOR + 1)
+    assert (too_much.status_name, too_much.payer_has_minor) == ("insufficient_funds", SAVED_MINOR)
+    bank.town.fund([(saver.account, 1)])
+    assert (await bank.move(saver, WITHDRAW, SAVED_MINOR)).status_name == "payee_balance_limit_exceeded"
+    assert (await bank.move(saver, WITHDRAW, SAVED_MINOR - 1)).payer_balance_minor == 1_000_000
+
+
+@pytest.mark.parametrize("event", ["pin", "sim"])
+async def test_withdrawal_is_refused_in_the_cool_down(bank, saver, event):
+    rules, leader = FraudRules(**{f"{event}_cool_down_h": 24, f"{event}_cool_down_from_minor": 1_000}), bank.leader
+    leader.pipeline = PaymentPipeline(
+        leader.view, leader.admission, bank.town.check, NodeMetrics(CollectorRegistry()), unscored_allow_max_minor=0,
+        rules=lambda: rules,
+    )  # fmt: skip
+    bank.town.pass_time(bank.leader, 30 * 86_400)
+    if event == "pin":
+        bank.town.node.set_pin(saver.account, "2468")
+    else:
+        swap = {"account_number": saver.account, "swapped_s": bank.town.now_ns // 10**9}
+        bank.town.commands([raft_pb2.Command(set_sim_swap_time=swap)])
+    assert (await bank.move(saver, WITHDRAW, 50_000)).status_name == "refused_by_fraud_check"
+    bank.town.pass_time(bank.leader, 86_401)
+    assert (await bank.move(saver, WITHDRAW, 50_000)).status_name == "ok"
+
+
+async def test_frozen_wallet_earns_interest_but_changes_nothing(bank, saver):
+    bank.town.set_flags(saver.account, AccountFlag.FROZEN)
+    await bank.pass_days(1)
+    assert (await bank.manage(saver, "DECLINE_INTEREST")).status_name == "payer_frozen"
+    assert (await bank.manage(saver, "READ")).savings.balance_minor > SAVED_MINOR
+
+
+async def test_frozen_savings_account_gets_its_interest_after_the_freeze(bank, saver):
+    account = bank.savings(saver).savings_account
+    bank.town.set_flags(account, AccountFlag.FROZEN)
+    await bank.pass_days(2)
+    assert bank.system_minor(terms.BANK) == 0
+    bank.town.set_flags(account)
+    await bank.pass_days(1)
+    assert bank.system_minor(terms.BANK) == -3 * DAY_MINOR
+
+
+async def test_wallet_that_closes_before_a_late_run_is_left_empty(bank, saver):
+    await bank.pass_days(0)
+    bank.go_to(bank.today + 1, 1)
+    await bank.move(saver, WITHDRAW, SAVED_MINOR)
+    bank.town.fund([(saver.account, -1_000_000)])
+    bank.town.set_flags(saver.account, AccountFlag.CLOSED)
+    await bank.pass_days(0)
+    assert bank.savings(saver).balance_minor == 0
+
+
+@pytest.mark.parametrize(("is_early", "days", "interest_minor"), [(False, 10, 1_800), (True, 3, 450)])
+async def test_lock_keeps_its_rate_and_an_early_unlock_earns_the_ordinary_one(
+    bank, saver, is_early, days, interest_minor
+):
+    await bank.move(saver, WITHDRAW, SAVED_MINOR)
+    await bank.manage(saver, "START_LOCK", lock_days=10, target_minor=500_000)
+    await bank.move(saver, LOCK, SAVED_MINOR)
+    put_terms(bank.town.node, document(locks={10: 1}))
+    assert (await bank.manage(saver, "START_LOCK", lock_days=10, target_minor=1)).status_name == "request_already_paid"
+    if is_early:
+        await bank.manage(saver, "UNLOCK_EARLY")
+    await bank.pass_days(days - 1)
+    assert (await bank.move(saver, WITHDRAW, 1)).status_name == "insufficient_funds"
+    await bank.pass_days(1)
+    assert (bank.savings(saver).locked_minor, bank.system_minor(terms.BANK)) == (0, -interest_minor)
+    assert (await bank.move(saver, LOCK, 1)).status_name == "payee_not_found"
+
+
+async def test_change_needs_the_pin_and_a_late_retry_does_not_repeat_it(bank, saver):
+    assert (await bank.manage(saver, "READ", "1111")).status_name == "pin_wrong"
+    await bank.manage(saver, "DECLINE_INTEREST", request_id=raw(77))
+    await bank.manage(saver, "ACCEPT_INTEREST")
+    assert not (await bank.manage(saver, "DECLINE_INTEREST", request_id=raw(77))).savings.declines_interest
+    with pytest.raises(AbortedError, match="target_minor"):
+        await bank.manage(saver, "START_LOCK", lock_days=10)
+
+
+async def test_only_customers_can_save(bank):
+    (agent,) = bank.town.parties([AccountKind.AGENT], shillings=100)
+    assert (await bank.manage(agent, "OPEN")).status_name == "payer_not_found"
+    assert (await bank.move(agent, SAVE, 100)).status_name == "payee_not_found"
+
+
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [
+        (document(bands=[(0, 1)]), "effective: must not be before today"),
+        (document("2100-01-01T00:00:00", [(5, 1), (5, 2)]), "bands: from_minor must rise"),
+        (document("2100-01-01T00:00:00", [(0, 10_001)]), "rate_bps"),
+        (document(currency="UGX"), "first create an account of the kind savings"),
+    ],
+)
+async def test_bad_terms_are_refused(bank, body, message):
+    present = DocumentChanges(bank.store, bank.town.tariffs, bank.leader.view.time_ns, FraudRules())
+    with pytest.raises(ValueError, match=message):
+        terms.describe_change(present, raft_pb2.PutDocument(kind="savings", body=body))

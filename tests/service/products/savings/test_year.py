@@ -1,0 +1,29 @@
+"""Every saver's money equals a plain calculation, to the cent."""
+
+import pytest
+
+from node.service.products.savings import daily, day_end
+from tests.service.products.savings.year import Year
+
+
+async def test_two_months_match_the_plain_calculation(town, monkeypatch):
+    monkeypatch.setattr(daily, "PAGE_ACCOUNTS", 16)
+    year = Year(town, customers=20, seed=1)
+    await year.live(60, acts_a_day=4)
+    assert year.interruptions
+    assert year.days_down
+
+
+async def test_simulation_notices_interest_on_money_that_moved_after_midnight(town, monkeypatch):
+    monkeypatch.setattr(day_end.DayEnd, "_add", lambda *_: None)
+    with pytest.raises(AssertionError, match="Party"):
+        await Year(town, customers=10, seed=1).live(10, acts_a_day=4)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+async def test_year_of_a_thousand_savers_matches_the_plain_calculation(town):
+    year = Year(town, customers=1_000, seed=2)
+    await year.live(365, acts_a_day=10)
+    assert year.interruptions > 20
+    assert year.days_down > 10
