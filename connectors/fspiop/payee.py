@@ -58,7 +58,7 @@ _ERRORS = {  # by the ledger's status
     "payee_frozen": Error.of(Code.PAYEE_BLOCKED, "The payee cannot receive money"),
     "currency_differs": Error.of(Code.UNSUPPORTED_CURRENCY, "The payee cannot receive this currency"),
     "payee_balance_limit_exceeded": Error.of(Code.PAYEE_LIMIT, "The amount exceeds a limit of the payee"),
-    "insufficient_funds": Error.of(Code.PAYER_FSP_LACKS_LIQUIDITY, "The payer's provider has not prefunded the amount"),
+    "operator_has_not_the_money": Error.of(Code.PAYER_FSP_LACKS_LIQUIDITY, "The payer's provider must prefund more"),
 }
 _REJECTED = Error.of(Code.REJECTED, "The payee's provider has rejected the transaction")
 _NOT_QUOTED = Error.of(Code.QUOTE_NOT_FOUND, "The packet, condition, amount and providers must be those of a quote")

@@ -32,7 +32,7 @@ from node.service.payments.stages.outcome import Legs, outcome_of, refusal
 from node.service.payments.stages.posting import Proposal, build_legs
 from node.service.payments.stages.pricing import price_all
 from node.service.payments.stages.risk import RiskCheck, Scored, as_payments
-from node.service.payments.stages.validation import apply_risk_rules, validate_all
+from node.service.payments.stages.validation import CHECKED_BY_LISTS, apply_risk_rules, validate_all
 from node.service.payments.stored import StoredPayments
 from node.service.payments.tracing import Spans
 from node.service.payments.usage import add_limit
@@ -77,7 +77,7 @@ class PaymentProcessor:
             return await self._post([], fast.unscored(), term, outcomes)
         view, now_ns = self._view, self._view.time_ns()
         context = Context(now_ns, payee_check)
-        if any(one.order.terms.only_in_batch for one in staged):
+        if any(one.order.terms.kind in CHECKED_BY_LISTS for one in staged):
             context.blocked_accounts = self.risk.blocked_accounts(now_ns)
         price_all(view, staged, now_ns)
         validate_all(view, staged, context)

@@ -32,6 +32,7 @@ from connectors.fspiop.messages import (
 from connectors.provider_http import Request
 from connectors.simulator.wallets import ABROAD, HOME, KIBUBU, SWITCH
 from kibubu_client.errors import UnknownOutcomeError
+from node.ledger.columns import AccountFlag
 from tests.connectors.fspiop.keys import key_of
 from tests.connectors.fspiop.rig import CUSTOMER, PLAN, Scheme
 from tests.service.products.rails.exchange import FUNDS_MINOR
@@ -144,6 +145,11 @@ async def test_terms_that_we_did_not_quote_are_refused_for_good(scheme: Scheme, 
     assert code_of(await transfer(scheme, message)) == Code.MODIFIED_REQUEST  # The payer may have been refunded.
     assert (await scheme.ask("GET", PATH)).result(TransferResult).transfer_state == "ABORTED"
     assert (gained(scheme), scheme.exchange.available("achieng")) == (0, FUNDS_MINOR)
+
+
+async def test_a_partner_whose_prefunding_is_used_up_gets_4001(scheme: Scheme) -> None:
+    scheme.exchange.node.set_flags(scheme.exchange.accounts["hub"], AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
+    assert (code_of(await transfer(scheme, await quoted(scheme))), gained(scheme)) == ("4001", 0)
 
 
 async def test_another_provider_cannot_use_a_quote(scheme: Scheme) -> None:

@@ -114,7 +114,7 @@ class RiskCheck:
         return Scored(scores, sights)
 
     def blocked_accounts(self, now_ns: int) -> set[int]:
-        """Return the accounts on the refuse and hold lists. Bulk rows cannot be held, so both lists refuse them."""
+        """Return the accounts on the refuse and hold lists. Both refuse a payment that is not scored."""
         rules, blocked = self.rules(), set[int]()
         for account, entries in self.view.parties.listed(rules.lists if self.fraud is not None else ()).items():
             _, rule = rules.decide(

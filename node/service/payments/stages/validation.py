@@ -33,6 +33,8 @@ _KIND, _CUSTOMER = int(Column.KIND), int(AccountKind.CUSTOMER)
 _OF_PAYEE = [_FLAGS, _KIND]
 _NEEDED = int(Column.FEATURES)  # Rules read only the columns before the fraud features.
 _NOBODY, _RIGHT = Signer.NOBODY, PinVerdict.RIGHT
+# These kinds are not scored, so the fraud lists need a rule of their own for them.
+CHECKED_BY_LISTS = frozenset({PaymentKind.BULK_PAYOUT, PaymentKind.SETTLE_TO_BANK, PaymentKind.RECEIVE_FROM_PARTNER})
 
 
 def _recheck(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
@@ -169,7 +171,7 @@ RULES = (
     # Fast-path payments have no `last_look` and answer no challenge.
     PaymentRule("order still valid", _recheck, Phase.RECHECK, OnFastPath.NOT_APPLICABLE, EVERY_KIND),
     PaymentRule("order and price", _order_and_price, Phase.ORDER, _CHECKED, EVERY_KIND),  # find_parties, `clear`
-    PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, {PaymentKind.BULK_PAYOUT}),  # bulk/engine.py
+    PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, CHECKED_BY_LISTS),  # bulk/engine.py
     PaymentRule(  # by_column.clear
         "account states", _account_states, Phase.ACCOUNTS, _CHECKED, EVERY_KIND,
         in_quotes=(Phase.ORDER, _account_states),

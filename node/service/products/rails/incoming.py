@@ -106,7 +106,7 @@ class IncomingPayments:
             payer_name=printable(incoming.payer_name, HOLDER_LENGTH_MAX).strip(),
             payer_account=printable(incoming.payer_account, ACCOUNT_LENGTH_MAX),
             partner_name=self._partner(incoming.currency, incoming.partner).name or incoming.partner,
-            is_expired=may_refuse and 0 < incoming.expire_time_ns <= now_ns,
+            expire_time_ns=incoming.expire_time_ns if may_refuse else 0,
         )  # fmt: skip
 
     async def _record(self, new: Facts) -> Facts:
@@ -152,11 +152,14 @@ class IncomingPayments:
         )
         terms, amount_minor = RECEIVE_FROM_PARTNER, facts.amount_minor
         content = content_hash(terms.kind, facts.partner, facts.payee, amount_minor, facts.currency, facts.reference)
+        refusal = OK if payee else PaymentStatus.PAYEE_NOT_FOUND
+        if facts.is_expired(view.time_ns()):  # The first call was interrupted, and the sender has given up since.
+            refusal = PaymentStatus.REQUEST_EXPIRED
         order = Order(
             payment_id=standing.next_id, terms=terms, ledger=CURRENCIES[facts.currency].number, content_hash=content,
             signer_account=payee or payer,  # With the payee's lock, a partner's payments do not wait for each other.
             payer_account=payer, payee_account=payee, amount_minor=amount_minor,
-            reference=beginning(facts.reference).encode(), refusal=OK if payee else PaymentStatus.PAYEE_NOT_FOUND,
+            reference=beginning(facts.reference).encode(), refusal=refusal,
         )  # fmt: skip
         await self._pipeline.decide(order, "")
 

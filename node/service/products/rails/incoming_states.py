@@ -24,6 +24,7 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 ATTEMPTS_MAX = 128  # The low byte of an ID numbers the attempts: first to the payee, and then to the suspense account.
 _ATTEMPT_MASK = 2 * ATTEMPTS_MAX - 1
+_OF_PARTNER = (PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY, PaymentStatus.PAYER_FROZEN)
 
 
 class Facts(JsonRecord, frozen=True, kw_only=True):
@@ -39,7 +40,7 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     payer_account: str = ""
     partner_name: str = ""
     time_ns: int = 0
-    is_expired: bool = False  # it arrived after the sender's deadline
+    expire_time_ns: int = 0  # the sender's deadline, after which it must not be credited; 0 if there is none
     issued_by: str = ""  # the hexadecimal ID of another transfer that had already used this bank reference
 
     @property
@@ -50,6 +51,9 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     def content(self) -> tuple[int, str, str, str]:
         """The fields that a repeat must not change."""
         return self.amount_minor, self.currency, self.payee, self.digest
+
+    def is_expired(self, now_ns: int) -> bool:
+        return 0 < self.expire_time_ns <= now_ns
 
     def index_key(self, owner: int | str) -> str:
         return f"{index_start(owner, self.time_ns)}{self.incoming_id >> 64:016x}"
@@ -89,7 +93,7 @@ class Standing(NamedTuple):
 
 def standing_of(view: LedgerView, facts: Facts) -> Standing:
     received = pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, digest=bytes.fromhex(facts.digest))
-    if facts.is_expired:
+    if facts.is_expired(facts.time_ns):
         _add_refusal(received, PaymentStatus.REQUEST_EXPIRED)
         received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, facts.time_ns
         return Standing(received)
@@ -113,7 +117,8 @@ def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> Standi
             received.result = pb.INCOMING_RESULT_CREDITED if is_for_payee else pb.INCOMING_RESULT_IN_SUSPENSE
             received.receipt, received.receive_time_ns = outcome.receipt, outcome.timestamp_ns
             return Standing(received, int(stored.record["payee_account"]))
-        if is_for_payee:
+        # Money that cannot be refused waits for the partner's account. Suspense is only for a problem of the payee.
+        if is_for_payee and (facts.may_refuse or outcome.status not in _OF_PARTNER):
             _add_refusal(received, outcome.status)
             if facts.may_refuse:
                 received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, outcome.timestamp_ns

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 
 from kibubu.feed.v1 import feed_pb2
@@ -10,6 +11,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
+from node.service.fraud.rules import rules_of
 from node.service.outputs.feed.events import FeedReader
 from node.service.products.rails import routes
 from tests.service.leader import SENT, available_minor
@@ -67,6 +69,11 @@ class Hub(Exchange):
     def load(self, plan: str) -> None:
         key = routes.check_document("", plan.encode())
         self.node.command(put_document=routes.RAILS.put(key, plan.encode()).put_document)
+
+    def restrict(self, msisdn: str, verdict: str) -> None:
+        """Puts a number on a fraud list."""
+        body = f'lists = [{{msisdn = "{msisdn}", verdict = "{verdict}", until = 2099-01-01}}]'.encode()
+        self.leader.pipeline.processor.risk = replace(self.leader.pipeline.processor.risk, rules=lambda: rules_of(body))
 
     def available(self, name: str) -> int:
         self.node.assert_balanced()

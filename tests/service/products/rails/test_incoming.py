@@ -18,6 +18,7 @@ from node.payments.plan import Leg, pack_chain
 from node.service.products.rails import incoming, suspense
 from node.service.products.rails.incoming_states import incoming_id
 from node.service.products.rails.metrics import RailsMetrics
+from tests.service.leader import Check
 from tests.service.one_node import OneNode
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, BANK, Hub
@@ -122,6 +123,31 @@ async def test_deadline_applies_only_when_the_reference_is_first_seen(hub: Hub):
     assert (await hub.receive(reference="LATE", may_refuse=True)).result == REFUSED
 
 
+async def test_payment_that_was_interrupted_is_not_credited_after_its_deadline(hub: Hub):
+    hub.node.immediate = False
+    receiving = asyncio.create_task(hub.receive(may_refuse=True, expire_time_ns=hub.leader.now_ns + 10**9))
+    await hub.node.until_waiting()
+    hub.node.lose_next(but_apply=True)
+    assert (await receiving).result == TRY_AGAIN
+    hub.node.immediate = True
+    hub.new_leader()
+    await hub.wait(1)
+    asked = (await hub.call("GetReceivedPayment", "connector/a", partner="hub", reference="REF-1")).result
+    for received in (asked, await hub.receive(may_refuse=True)):
+        assert (received.result, received.status_name) == (REFUSED, "request_expired")
+    assert hub.available("otieno") == FUNDS_MINOR
+
+
+@pytest.mark.parametrize("verdict", ["refuse", "hold"])
+async def test_customer_on_a_fraud_list_is_not_credited(node: OneNode, verdict):
+    hub = Hub(node, fraud=Check())
+    hub.restrict("254712000002", verdict)
+    refused, kept = await hub.receive(may_refuse=True), await hub.receive(reference="REF-2")
+    assert (refused.result, refused.status_name, kept.result) == (REFUSED, "refused_by_fraud_check", IN_SUSPENSE)
+    assert (await hub.receive(reference="REF-3", payee="0712000003")).result == CREDITED
+    assert hub.available("otieno") == FUNDS_MINOR
+
+
 async def test_nobody_else_can_make_such_a_payment_or_block_its_id(hub: Hub):
     forged = await hub.leader.pay(1, kind=payments_pb2.PAYMENT_KIND_RECEIVE_FROM_PARTNER)
     assert forged.status_name == "payment_only_in_a_batch"
@@ -140,6 +166,17 @@ async def test_prefunded_partner_sends_only_what_it_has_paid_in_or_been_paid(nod
     await hub.claims()
     await hub.report(1, pb.OUTCOME_SETTLED, partner="hub")
     assert ((await hub.receive()).result, hub.available("hub")) == (CREDITED, 0)
+
+
+async def test_payment_that_loses_the_last_prefunding_to_another_waits_for_more(node: OneNode):
+    hub = Hub(node, is_prefunded=True)
+    leg = Leg(hub.accounts["issuance"], hub.accounts["hub"], AMOUNT_MINOR, TransferCode.ISSUE, 404)
+    await hub.leader.admission.submit(transfers=pack_chain(77, [leg]))
+    both = [{"reference": "A"}, {"reference": "B", "payee": "0712000003"}]
+    results = await asyncio.gather(*(hub.receive(**one) for one in both))
+    assert {one.result for one in results} == {CREDITED, TRY_AGAIN}
+    await hub.leader.admission.submit(transfers=pack_chain(78, [leg]))
+    assert [(await hub.receive(**one)).result for one in both] == [CREDITED, CREDITED]
 
 
 @pytest.mark.parametrize(

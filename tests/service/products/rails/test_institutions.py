@@ -17,13 +17,13 @@ from node.service.payments.stored import StoredPayments
 from node.service.products.rails import lookups, routes
 from node.service.products.rails.destinations import QUOTE_VALID_S, is_nuban
 from node.service.settings.changes import DocumentChanges
-from tests.service.leader import SENT
+from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, OneNode, raw
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import ABROAD, AMOUNT_MINOR, BANK, BILL, PLAN, WALLET, Hub
 from tests.service.street import AbortedError
 
-RESERVED = "provider_has_not_answered"
+RESERVED, BLOCKED = "provider_has_not_answered", "refused_by_fraud_check"
 SETTLEMENT = {"kind": payments_pb2.PAYMENT_KIND_SETTLE_TO_BANK, "payer_msisdn": "", "payer": "20001", "payee": ""}
 TOKENS = ["1111 2222 3333 4444 5555", "6666 7777 8888 9999 0000"]
 
@@ -286,6 +286,16 @@ async def test_business_settles_only_to_the_account_that_two_people_registered(h
     )
     await hub.approve((await hub.call("ProposeBankAccount", account_number=agent)).proposal_id)
     assert (await hub.leader.pay(5, **SETTLEMENT)).status_name == "payee_not_found"
+
+
+@pytest.mark.parametrize(("verdict", "status"), [("refuse", BLOCKED), ("hold", BLOCKED), ("allow", RESERVED)])
+async def test_business_on_a_fraud_list_cannot_settle(node: OneNode, verdict, status):
+    hub, own = Hub(node, fraud=Check()), {"institution": "first", "account": "0000014579", "name": "Agent One Ltd"}
+    proposal = await hub.call("ProposeBankAccount", account_number=hub.accounts["agent"], bank_account=own)
+    await hub.approve(proposal.proposal_id)
+    hub.restrict("254711000001", verdict)
+    assert (await hub.leader.pay(1, **SETTLEMENT)).status_name == status
+    assert len(await hub.claims()) == (status == RESERVED)
 
 
 @pytest.mark.parametrize(

@@ -1314,8 +1314,8 @@ class Incoming(_message.Message):
     digest: _builtins.bytes
     """at most 32 bytes: a hash of other fields that a repeat must not change"""
     expire_time_ns: _builtins.int
-    """With may_refuse: if the reference is first seen at or after this time, it is refused with the status
-    request_expired. A repeat gets the first result at any time. 0 = no deadline.
+    """With may_refuse: a payment that has no result by this time is refused with the status request_expired. A repeat
+    gets the first result at any time, and cannot change the deadline. 0 = no deadline.
     """
     def __init__(
         self,
