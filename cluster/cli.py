@@ -39,6 +39,7 @@ COMMANDS = {
     "pay": ".pay:pay",
     "proposal": ".proposal:proposal",
     "rails": ".rails:rails",
+    "savings": ".savings:savings",
     "receipt": ".books:receipt",
     "repeat-rule": ".pay:repeat_rule",
     "restart": ".local:restart",
@@ -59,7 +60,7 @@ COMMANDS = {
 SECTIONS = {
     "Run a local cluster": ("up", "down", "start", "kill", "pause", "resume"),
     "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
-    "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
+    "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails", "savings"),
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate"),
     "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive", "connector"),
     "Testing and measuring": ("bench", "chaos", "simulate"),

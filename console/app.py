@@ -26,8 +26,10 @@ from console.business import callbacks, payouts, settlement, today
 from console.business import search as business_search
 from console.business import statements as business_statements
 from console.care import accounts, payment_pages, search, statements
+from console.care import savings as care_savings
 from console.errors import not_found
 from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust
+from console.finance import savings as finance_savings
 from console.fraud import findings, held
 from console.index.follower import Follower
 from console.limits import LOGIN_S
@@ -51,6 +53,7 @@ _MODULES = (
     suspense, partners, bank_accounts,
     statements, findings, listing, overview, users, log_pages,
     statement_import,
+    care_savings, finance_savings,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()

@@ -23,7 +23,7 @@ MENUS = {
     BY_TOKEN: (_HELD,),
     FINANCE: (
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),
-        ("/commission", N_("Commission")),
+        ("/commission", N_("Commission")), ("/savings", N_("Savings")),
         ("/float", N_("Float")), ("/interest", N_("Interest")), ("/prices", N_("Prices and limits")), _BULK, _APPROVALS,
         _OUTGOING, _PAYMENTS, _OUTLETS, _USERS, _SEARCH,
     ),

@@ -344,7 +344,7 @@ def _why_not_closed(found: ledger_pb2.Account, name: str) -> str:
     elif found.balance_minor:
         reason = f"it still holds {money(letters, found.balance_minor)}. Pay the balance out first"
     else:
-        reason = "its balance has just changed. See `kibubu balance`"
+        reason = "it has savings or a debt, or its balance has just changed"
     return f"Cannot close {found.name or name} (#{found.account_number}): {reason}."
 
 

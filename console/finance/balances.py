@@ -14,14 +14,17 @@ from console.index import queries
 from console.languages import N_
 from console.web.context import RequestContext
 from kibubu_admin.reports import books
-from kibubu_admin.vocabulary import SANDBOX_FUNDS, AccountKind
+from kibubu_admin.vocabulary import SANDBOX_FUNDS, SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
 
 _OF_PARTNERS = (AccountKind.AIRTIME, AccountKind.LIQUIDITY, AccountKind.SUSPENSE)
 _OF_OPERATOR = (AccountKind.FEE_REVENUE, AccountKind.OTHER)
-SHOWN_BY_NAME = (*_OF_PARTNERS, AccountKind.OTHER)  # kinds that have several system accounts with different purposes
+_OF_SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
+# These kinds have system accounts with different purposes.
+SHOWN_BY_NAME = (*_OF_PARTNERS, AccountKind.OTHER, AccountKind.SAVINGS)
 _NAMES = {
     "commissions": N_("Commission"), "vouchers": N_("Vouchers"), "suspense": N_("Suspense"), "airtime": N_("Airtime"),
     "liquidity": N_("Liquidity"), SANDBOX_FUNDS: N_("Sandbox test money"),
+    SAVINGS_BANK: N_("Savings bank"), WITHHOLDING_TAX: N_("Withholding tax"),
 }  # fmt: skip
 
 
@@ -45,12 +48,16 @@ class BalanceRow:
 def obligation_of(rows: Sequence[BalanceRow]) -> Obligation:
     """Return the obligation. One partner's credit is owed to that partner, and does not offset another's debt."""
     sandbox_minor = -sum(one.closing_minor for one in rows if one.handle == SANDBOX_FUNDS)
-    own_minor = sum(one.closing_minor for one in rows if one.kind in _OF_OPERATOR and one.handle != SANDBOX_FUNDS)
+    not_own = SANDBOX_FUNDS, WITHHOLDING_TAX
+    own_minor = sum(one.closing_minor for one in rows if one.kind in _OF_OPERATOR and one.handle not in not_own)
+    of_savings = [one for one in rows if one.kind in _OF_SAVINGS]
     return Obligation(
         issued_minor=-sum(one.closing_minor for one in rows if one.kind == AccountKind.ISSUANCE),
         partners_minor=sum(max(-one.closing_minor, 0) for one in rows if one.kind in _OF_PARTNERS),
         overdrawn_minor=max(-own_minor, 0),
         sandbox_minor=sandbox_minor,
+        savings_minor=sum(one.closing_minor for one in of_savings if one.handle != SAVINGS_BANK),
+        to_savings_bank_minor=sum(one.closing_minor for one in of_savings),
     )
 
 

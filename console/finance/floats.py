@@ -21,6 +21,7 @@ from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import FINANCE
 from kibubu_admin.proposals import all_proposals
+from kibubu_admin.vocabulary import SAVINGS_BANK, WITHHOLDING_TAX
 from kibubu_client.bank_references import normalise
 from kibubu_client.currencies import BY_NUMBER
 
@@ -32,6 +33,8 @@ _OWN = {
     "airtime": N_("Airtime"),
     "liquidity": N_("Liquidity"),
     "commissions": N_("Commission"),
+    SAVINGS_BANK: N_("Savings bank"),
+    WITHHOLDING_TAX: N_("Withholding tax"),
 }
 _REFERENCE_BYTES_MAX = 140
 _LINES_SHOWN = 10

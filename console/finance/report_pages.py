@@ -81,6 +81,7 @@ def figures(ctx: RequestContext, report: Report) -> list[tuple[str, int]]:
         (say(N_("E-money issued")), owed.issued_minor),
         (say(N_("Held by or due from partners")), owed.partners_minor),
         (say(N_("Expenses not covered by fees")), owed.overdrawn_minor),
+        *[(say(N_("Owed by the savings bank")), -owed.to_savings_bank_minor)] * (owed.to_savings_bank_minor < 0),
         (say(N_("Required balance")), owed.total_minor),
         (say(N_("Surplus") if report.surplus_minor >= 0 else N_("Shortfall")), abs(report.surplus_minor)),
         (say(N_("Unmatched bank lines: {count}"), count=report.unmatched_lines), report.unmatched_lines_minor),

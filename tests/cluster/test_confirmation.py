@@ -129,6 +129,7 @@ WITHOUT_A_QUESTION = {
     "host ca": "begin hosts staff",
     "proposal": "list show",
     "rails": "allocate bank-account pending report resolve show suspense",
+    "savings": "open-accounts",
     "reversal": "list propose",
     "tariff": "quote show",
 }

@@ -61,8 +61,10 @@ def tariffs(path: Path) -> DatedTariffs:
 
 
 class Town:
-    def __init__(self, folder: Path, prices: Path = SAMPLE_FOLDER / "kenya-2023-07-29.toml") -> None:
-        self.node = OneNode(folder)
+    def __init__(
+        self, folder: Path, prices: Path = SAMPLE_FOLDER / "kenya-2023-07-29.toml", map_bytes: int = 1 << 28
+    ) -> None:
+        self.node = OneNode(folder, map_bytes=map_bytes)
         self.now_ns = START_NS
         self.check = Check()
         self.tariffs = tariffs(prices)

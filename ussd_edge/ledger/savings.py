@@ -18,8 +18,8 @@ async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfSavings) -> Answer
         return Answer("ok", savings_terms=SavingsTerms(terms.bank, bands, terms.withholding_tax_bps, locks))
     request = savings_pb2.ManageSavingsRequest(
         request_id=ids.of(ask.step, f"savings {ask.action} {ask.lock_days} {ask.target_minor}"), msisdn=holder.msisdn,
-        currency=holder.currency, pin=ask.pin, action=f"SAVINGS_ACTION_{ask.action}", lock_days=ask.lock_days,
-        target_minor=ask.target_minor,
+        currency=holder.currency, pin=ask.pin, lock_days=ask.lock_days,
+        target_minor=ask.target_minor, action=savings_pb2.SavingsAction.Value(f"SAVINGS_ACTION_{ask.action}"),
     )  # fmt: skip
     response = await holder.client.manage_savings(request)
     found = response.savings

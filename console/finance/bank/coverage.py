@@ -64,10 +64,13 @@ class Obligation(msgspec.Struct, frozen=True):
     partners_minor: int  # partners' debit balances: e-money whose cash is with a partner
     overdrawn_minor: int  # commission and other expenses beyond the fees that the operator has kept
     sandbox_minor: int = 0  # test money, which is not counted
+    savings_minor: int = 0  # customers' savings, which are the partner bank's debt and not e-money
+    to_savings_bank_minor: int = 0  # not settled yet; it is negative if the bank owes the operator
 
     @property
     def total_minor(self) -> int:
-        return self.issued_minor + self.partners_minor + self.overdrawn_minor
+        """Cash that is owed to the savings bank is still part of `issued_minor`."""
+        return self.issued_minor + self.partners_minor + self.overdrawn_minor + max(-self.to_savings_bank_minor, 0)
 
 
 def position_on(scope: Scope, day: date) -> BankPosition:

@@ -16,6 +16,7 @@ from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
+from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals import staff_rules
 from node.service.approvals.allowances import FLOAT, Allowances, Use
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
@@ -90,7 +91,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             raise InvalidRequestError("reference: must contain only printable characters")
         if len(request.reference) > _REFERENCE_CHARACTERS_MAX:
             raise InvalidRequestError(f"reference: must be at most {_REFERENCE_CHARACTERS_MAX} characters")
-        if staff_rules.kind_of(self._store, number) in _WITHOUT_FLOAT:
+        if staff_rules.kind_of(self._store, number) in _WITHOUT_FLOAT or owner_of(self._store, number):
             raise InvalidRequestError("account_number: must be the account of an agent, a business or the operator")
         if not 0 < abs(request.amount_minor) < 1 << 63:
             raise InvalidRequestError("amount_minor: must not be zero")

@@ -135,6 +135,17 @@ def test_partners_debts_and_unfunded_commission_must_be_covered_too():
     assert (owed, owed.total_minor) == (Obligation(1_000, 350, 7, 9_000), 1_357)
 
 
+@pytest.mark.parametrize(("settled", "to_bank", "required"), [(0, 297, 1_007), (297, 0, 710), (300, -3, 710)])
+def test_savings_must_be_covered_until_they_are_settled_and_so_must_the_banks_debt(settled, to_bank, required):
+    balances = (
+        (AccountKind.ISSUANCE, "", settled - 1_000), (AccountKind.SAVINGS, "", 217), (AccountKind.DEBT, "", 90),
+        (AccountKind.LOCKED_SAVINGS, "", 100), (AccountKind.SAVINGS, "savings-bank", -20 - settled),
+        (AccountKind.OTHER, "withholding-tax", 3), (AccountKind.OTHER, "commissions", -7), (AccountKind.DEBT, "x", -90),
+    )  # fmt: skip
+    owed = obligation_of([BalanceRow(kind, 0, "", handle, minor, 0, 0) for kind, handle, minor in balances])
+    assert (owed.savings_minor, owed.to_savings_bank_minor, owed.total_minor) == (317, to_bank, required)
+
+
 def test_a_signed_report_stays_and_shows_that_a_later_import_changed_its_day(bank):
     bank.take(statement(100, (8, 5), (9, 5)))
     reports, owed = Reports(bank.scope), Obligation(100, 0, 0)

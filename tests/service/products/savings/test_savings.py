@@ -12,6 +12,7 @@ from node.service.products.savings.orders import LOCK, SAVE, WITHDRAW
 from node.service.rpc.metrics import NodeMetrics
 from node.service.settings.changes import DocumentChanges
 from tests.service.one_node import raw
+from tests.service.payments.test_destinations import ShippedModel
 from tests.service.products.savings.bank import Bank, document, put_terms
 from tests.service.street import AbortedError
 
@@ -140,3 +141,11 @@ async def test_bad_terms_are_refused(bank, body, message):
     present = DocumentChanges(bank.store, bank.town.tariffs, bank.leader.view.time_ns, FraudRules())
     with pytest.raises(ValueError, match=message):
         terms.describe_change(present, raft_pb2.PutDocument(kind="savings", body=body))
+
+
+async def test_shipped_model_scores_an_honest_withdrawal_and_lets_it_pass(bank, saver):
+    bank.change_leader(fraud=ShippedModel())
+    bank.town.fund([(saver.account, -bank.town.balance(saver.account))])
+    bank.town.pass_time(bank.leader, 60 * 86_400)
+    outcome = await bank.move(saver, WITHDRAW, SAVED_MINOR)
+    assert (outcome.status_name, outcome.score_ppm > 0) == ("ok", True)
