@@ -18,6 +18,7 @@ from tests.service.street import AbortedError, Context
 PROTOS = Path(__file__).parents[3] / "proto"
 OF_ALL_STAFF = (
     "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries "
+    "GetSavings GetSavingsTerms "
     "ListApprovals GetApproval GetOutgoingPayment"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
