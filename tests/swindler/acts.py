@@ -44,6 +44,8 @@ VERBS = {
     "till": Verb(CUSTOMERS, (SHOP,), SHILLINGS, 3),
     "bill": Verb(CUSTOMERS, (BUSINESS,), SHILLINGS, 3),
     "airtime": Verb(CUSTOMERS, _NONE, SHILLINGS, 1),
+    "save": Verb(CUSTOMERS, _NONE, SHILLINGS, 1),
+    "unsave": Verb(CUSTOMERS, _NONE, SHILLINGS, 1),
     "payout": Verb(MERCHANTS, AT_HOME, SHILLINGS),
     "salary": Verb((BUSINESS,), AT_HOME, SHILLINGS, 1),
     "voucher": Verb(CUSTOMERS, STRANGERS, SHILLINGS, 3),

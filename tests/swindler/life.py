@@ -63,6 +63,7 @@ class Life(Paying):
             "give-back": self._give_back, "give-part": self._give_back, "propose": self._propose,
             "propose-fee": self._propose, "approve": self._approve, "reject": self._approve,
             "release": self._release, "refuse": self._release, "again": self._again, "peek": self._again,
+            "save": self._save, "unsave": self._save,
         }  # fmt: skip
         if act.verb in others:
             return str(await others[act.verb](act) or "nothing to do")

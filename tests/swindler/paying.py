@@ -10,13 +10,16 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
+from node.service.accounts.sub_accounts import SubAccounts, opening
+from node.service.products.savings.orders import SAVE, WITHDRAW
 from tests.service.every_kind.by_key import order_to_pay, payment_id_of
 from tests.service.every_kind.ways import Case, Request, Salary, signed_by
 from tests.service.one_node import PIN, raw
+from tests.service.products.savings.bank import offer
 from tests.service.town import CURRENCY, KES
 from tests.swindler.acts import BUSINESS, KEY_OF_PAYEE, KEY_OF_PAYER, SHOP, Act
 from tests.swindler.bookkeeping import WAITS, Bookkeeping, Fault
-from tests.swindler.country import Cast, Country
+from tests.swindler.country import BALANCE_MAX, Cast, Country
 from tests.swindler.purses import Payment, Purse
 
 OTHER_PIN = "1357"
@@ -98,6 +101,24 @@ class Paying(Bookkeeping):
         if payment.is_done:
             self.purses[act.whom].got_minor += payment.lost_abroad_minor
         return payment.status
+
+    async def _save(self, act: Act) -> str:
+        """Savings are something that the customer gets for the money, and gives back to withdraw it."""
+        who, store, minor = self.people[act.who], self.country.node.store, act.number * 100
+        offer(self.country.node)
+        if not self.leader.view.cached(SubAccounts).of(who.account, AccountKind.SAVINGS):
+            self.country.commands([opening(store, who.account, AccountKind.SAVINGS, "Savings")])
+        terms, sign = (SAVE, 1) if act.verb == "save" else (WITHDRAW, -1)
+        request = {"kind": int(terms.kind), "payer_msisdn": who.phone, "payee": "", "amount_minor": minor}
+        told = await self._ask(next(self.country.ids), request)
+        self._check_told(act.who, told)
+        if told.status_name == "ok":
+            self.purses[act.who].got_minor += sign * minor
+            if self._is_frozen(act.who):
+                self.faults.append(Fault("frozen", f"{act.who} is frozen, and moves savings"))
+            if terms is WITHDRAW and self.country.balance(who.account) > BALANCE_MAX * 100:
+                self.faults.append(Fault("limit", f"{act.who} withdraws savings beyond the balance cap"))
+        return told.status_name
 
     async def _salary(self, act: Act) -> str:
         case = Case(
