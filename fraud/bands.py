@@ -41,10 +41,10 @@ class Band:
 
 def band(
     p: npt.NDArray[np.float64], amounts_minor: npt.NDArray[np.int64], fraud: npt.NDArray[np.int8],
-    cases: npt.NDArray[Any], costs: Costs,
+    cases: npt.NDArray[Any], costs: Costs, harm_minor: float = 0.0,
 ) -> Band:  # fmt: skip
-    decided = decisions(p, amounts_minor, costs)
-    challenged = challenges(p, amounts_minor, costs)
+    decided = decisions(p, amounts_minor + harm_minor, costs)
+    challenged = challenges(p, amounts_minor + harm_minor, costs)
     decided[challenged] = FraudDecision.CHALLENGE
     honest, met = fraud == 0, decided != FraudDecision.ALLOW
     stolen = np.where(honest, 0, amounts_minor).astype(np.float64)
@@ -72,7 +72,7 @@ def band(
 
 def bands(
     p: npt.NDArray[np.float64], amounts_minor: npt.NDArray[np.int64], fraud: npt.NDArray[np.int8],
-    cases: npt.NDArray[Any], costs: Costs,
+    cases: npt.NDArray[Any], costs: Costs, harm_minor: float = 0.0,
 ) -> list[Band]:  # fmt: skip
     """Evaluate no challenges at all, then the settings in `costs`, then a grid of other settings."""
     tried = [replace(costs, challenge_from=NOBODY), costs]
@@ -81,7 +81,7 @@ def bands(
         for friction in FRICTIONS_MINOR
         for least in FROM
     ]
-    return [band(p, amounts_minor, fraud, cases, one) for one in tried]
+    return [band(p, amounts_minor, fraud, cases, one, harm_minor) for one in tried]
 
 
 def rows_of(found: Sequence[Band]) -> list[list[str]]:

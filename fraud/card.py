@@ -11,7 +11,9 @@ from jinja2 import Environment, PackageLoader, StrictUndefined, select_autoescap
 from fraud import friction, trial_tables
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE
 from fraud.simulate.check import ASSUMED
-from fraud.simulate.incident import RETRIES_MAX
+from fraud.simulate.incident import MULE_RAILS_SHARE, RETRIES_MAX
+from fraud.simulate.incident_plans import SCAM_RAILS, THEFT_RAILS
+from fraud.trial import TARGETS
 from fraud.trial_tables import Table, in_words
 from node.ledger.fraud_costs import Costs, challenge_probability, hold_probability
 
@@ -30,12 +32,19 @@ def write_card(card: Card, folder: Path) -> None:
 
 
 def card_text(card: Card) -> str:
-    trial = card.get("trial")
-    of_trial = [trial_tables.targets({"this model": trial}), *trial_tables.details(trial)] if trial else []
     return _TEMPLATES.get_template("card.md.template").render(
-        card, trial_tables=_markdown(of_trial), later_tables=_markdown(later_tables(card["report"])),
-        borders=_markdown([_borders(Costs(**card["costs"]))]), assumed=ASSUMED, retries=RETRIES_MAX,
+        card, trial_tables=_markdown(_trial_tables(card)), later_tables=_markdown(later_tables(card["report"])),
+        borders=_markdown([_borders(Costs(**card["costs"]), card.get("harm_minor", 0))]), assumed=ASSUMED,
+        retries=RETRIES_MAX, theft_rails=sum(THEFT_RAILS.values()), scam_rails=sum(SCAM_RAILS.values()),
+        mule_rails=MULE_RAILS_SHARE, victims_target=TARGETS["victims"],
     )  # fmt: skip
+
+
+def _trial_tables(card: Card) -> list[Table]:
+    if "trial" not in card:
+        return []
+    models = {"this model": card["trial"]} | card.get("earlier_trials", {})
+    return [trial_tables.targets(models), trial_tables.routes(models), *trial_tables.details(card["trial"])]
 
 
 def later_tables(report: Card) -> list[Table]:
@@ -57,10 +66,10 @@ def later_tables(report: Card) -> list[Table]:
     return [kinds, *([friction.rows_of(groups, report["days"])] if groups else []), rarer]
 
 
-def _borders(costs: Costs) -> Table:
+def _borders(costs: Costs, harm_minor: float) -> Table:
     rows = [["amount in KES", "challenged from a probability of", "held from, if no challenge is possible"]]
     for amount in (100, 1_000, 10_000, 100_000):
-        borders = (border(amount * 100, costs) for border in (challenge_probability, hold_probability))
+        borders = (border(amount * 100 + harm_minor, costs) for border in (challenge_probability, hold_probability))
         rows.append([f"{amount:,}", *(f"{border:.4f}" for border in borders)])
     return rows
 

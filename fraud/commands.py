@@ -150,7 +150,7 @@ def decide(
     costs = costs_from({**asdict(Costs()), **model.card["costs"]})
     tried = bands.bands(
         model.probabilities(history.features[later]), history.amounts_minor[later], history.fraud[later],
-        history.cases[later], costs,
+        history.cases[later], costs, model.harm_minor,
     )  # fmt: skip
     return bands.rows_of(tried), tried
 
@@ -166,7 +166,8 @@ def try_models(
     trial = Trial(customers, seed)
     figures = trial.whole(first, with_curve=with_curve)
     beside = {f"beside it, {model.sha256[:8]}": trial.run(model) for model in others}
-    tables = [trial_tables.targets({first.sha256[:8]: figures} | beside), *trial_tables.details(figures)]
+    models = {first.sha256[:8]: figures} | beside
+    tables = [trial_tables.targets(models), trial_tables.routes(models), *trial_tables.details(figures)]
     return tables, [figures, *beside.values()]
 
 

@@ -31,7 +31,12 @@ PREVALENCES = (1e-3, 1e-4, 1e-5)
 
 
 def report(
-    later: SimulatedHistory, log_odds: Floats, own_share: float, fraud_share: float, costs: Costs
+    later: SimulatedHistory,
+    log_odds: Floats,
+    own_share: float,
+    fraud_share: float,
+    costs: Costs,
+    harm_minor: float = 0.0,
 ) -> dict[str, Any]:
     """Return the model's measures on the held-out payments.
 
@@ -39,9 +44,10 @@ def report(
     transfers are left out of the fraud totals, because that money was counted when it left the victim.
     """
     scores = platt(log_odds, 1.0, prior_shift(own_share, fraud_share))
-    held, challenged = _stops(later, scores, costs)
+    stakes_minor = (later.amounts_minor + harm_minor).astype(np.float64)
+    held, challenged = _stops(later, scores, stakes_minor, costs)
     met, weights, honest = held | challenged, later.row_weights, later.fraud == 0
-    refused = held & (decisions(scores, later.amounts_minor, costs) == FraudDecision.REFUSE)
+    refused = held & (decisions(scores, stakes_minor, costs) == FraudDecision.REFUSE)
     once = later.typology != Typology.MULE
     stolen, money = once & ~honest, weights * later.amounts_minor
     ranked = later.fraud[once], scores[once]
@@ -71,7 +77,7 @@ def report(
         "honest_by_group": friction.by_group(later, honest, held, challenged, days)
         if (weights[honest] == 1).all()
         else {},
-        "at_fraud_shares": [_at_share(later, log_odds, own_share, share, costs) for share in PREVALENCES],
+        "at_fraud_shares": [_at_share(later, log_odds, own_share, share, stakes_minor, costs) for share in PREVALENCES],
     }
 
 
@@ -79,21 +85,21 @@ def _share(part: Mask, whole: Mask, weights: Floats) -> float:
     return float(weights[part & whole].sum() / weights[whole].sum()) if whole.any() else 0.0
 
 
-def _stops(later: SimulatedHistory, scores: Floats, costs: Costs) -> tuple[Mask, Mask]:
+def _stops(later: SimulatedHistory, scores: Floats, stakes_minor: Floats, costs: Costs) -> tuple[Mask, Mask]:
     """Return two masks: the payments that are held or refused, and those that are challenged.
 
     Only customers are challenged, and payments by agents are never stopped.
     """
     kinds = friction.feature(later, "payer_kind")
-    challenged = challenges(scores, later.amounts_minor, costs) & (kinds == AccountKind.CUSTOMER)
-    held = decisions(scores, later.amounts_minor, costs) != FraudDecision.ALLOW
+    challenged = challenges(scores, stakes_minor, costs) & (kinds == AccountKind.CUSTOMER)
+    held = decisions(scores, stakes_minor, costs) != FraudDecision.ALLOW
     return held & ~challenged & (kinds != AccountKind.AGENT), challenged
 
 
 def _at_share(
-    later: SimulatedHistory, log_odds: Floats, own_share: float, share: float, costs: Costs
+    later: SimulatedHistory, log_odds: Floats, own_share: float, share: float, stakes_minor: Floats, costs: Costs
 ) -> dict[str, float]:
-    met = np.logical_or(*_stops(later, platt(log_odds, 1.0, prior_shift(own_share, share)), costs))
+    met = np.logical_or(*_stops(later, platt(log_odds, 1.0, prior_shift(own_share, share)), stakes_minor, costs))
     honest, weights = later.fraud == 0, later.row_weights
     wrong, right = _share(met, honest, weights), _share(met, ~honest, weights)
     return {

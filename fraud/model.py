@@ -21,6 +21,7 @@ from fraud.evaluate import platt, prior_shift
 from fraud.trees import Trees, TreesError, trees_of
 from node.ledger import features
 from node.ledger.fraud_costs import (
+    COST_MAX,
     FIRST_COSTS,
     STOP_LOG_ODDS,
     Costs,
@@ -35,6 +36,7 @@ from node.ledger.statuses import FraudDecision
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
 SHIPPED = Path(__file__).parent / "model"
 FIRST = Path(__file__).parent / "first_model"  # the model of release 0.1.0, whose nodes send fewer features
+SECOND = Path(__file__).parent / "second_model"  # the model of release 0.2.0
 REASONS = 3
 OWN_ROWS_MAX = 256  # up to this batch size, the compiled trees beat CatBoost; `calibrate` measures it again
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
@@ -43,6 +45,7 @@ PASSED_ON_SHARE = 0.5  # the share of the amount that must have come from new pa
 _STOPS, _FROM_NEW, _SHARE = map(
     features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
 )
+_PAYEE_AGE, _OUTSIDE_AGE_H = features.FEATURE_NAMES.index("payee_age_h"), np.float32(features.NEVER_S / 3_600)
 _ALLOW = int(FraudDecision.ALLOW)
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
@@ -70,6 +73,7 @@ class Model:
         self.feature_count = trees.features_total  # a model of an earlier release reads only the first columns
         self.card = card
         self.fraud_share = _fraud_share(card)
+        self.harm_minor = float(card.get("harm_minor", 0))  # what a fraud costs its victim besides the amount
         self.costs = costs
         self.sha256 = sha256
         self.version = int(sha256[:8], 16)
@@ -115,8 +119,11 @@ class Model:
             costs.alert_from, costs.challenge_from
         ):  # true for most batches, which need no cost comparison
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
-        decided = decisions(probabilities, rows[:, AMOUNT], costs)
-        challenged = challenges(probabilities, rows[:, AMOUNT], costs)
+        stakes_minor = rows[:, AMOUNT] + self.harm_minor
+        decided = decisions(probabilities, stakes_minor, costs)
+        challenged = challenges(probabilities, stakes_minor, costs)
+        if costs.challenge_from < 1:  # A node cannot hold an outside payment, and would refuse it instead.
+            challenged |= (decided == FraudDecision.HOLD) & (rows[:, _PAYEE_AGE] == _OUTSIDE_AGE_H)
         if self.feature_count > _STOPS and decided.max(initial=_ALLOW) != _ALLOW:
             self._ask_owners_only(rows, costs, decided, challenged)
         alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | challenged)
@@ -138,7 +145,7 @@ class Model:
         again = np.flatnonzero(is_stopped & ~is_passed_on & (rows[:, _STOPS] > 0))
         if len(again):
             plain = platt(self.raw(rows[again]), self._slope, self.shift(costs))
-            again = again[second_chances(plain, rows[again, AMOUNT], costs)]
+            again = again[second_chances(plain, rows[again, AMOUNT] + self.harm_minor, costs)]
             challenged[again], decided[again] = True, FraudDecision.HOLD
 
     def shift(self, costs: Costs) -> float:
@@ -269,6 +276,8 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
         raise ModelError(f"{CARD_FILE}: feature_schema: trained on other features; train again")
     if not _are_numbers(card["platt"], 2) or card["platt"][0] <= 0:
         raise ModelError(f"{CARD_FILE}: platt: must be two numbers, a slope above 0 and a shift")
+    if not _are_numbers([harm_minor := card.get("harm_minor", 0)], 1) or not 0 <= harm_minor <= COST_MAX:
+        raise ModelError(f"{CARD_FILE}: harm_minor: must be a number from 0 to {COST_MAX:,}")
     rows, raw = (card["golden"].get(key) for key in ("rows", "raw")) if isinstance(card["golden"], dict) else (0, 0)
     if not isinstance(rows, list) or not rows or not all(_are_numbers(row, count) for row in rows):
         raise ModelError(f"{CARD_FILE}: golden.rows: must be rows of {count} numbers")

@@ -221,7 +221,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             feature_schema=features.FEATURE_SCHEMA,
             feature_names=features.FEATURE_NAMES,
             model_sha256=champion.sha256,
-            hold_threshold=hold_probability(100_000, champion.costs),
+            hold_threshold=hold_probability(100_000 + champion.harm_minor, champion.costs),
             costs=fraud_pb2.Costs(**asdict(champion.costs)),
             challenger_sha256=challenger.sha256 if challenger else "",
             previous_sha256=previous.sha256 if previous else "",

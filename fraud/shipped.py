@@ -11,7 +11,7 @@ import numpy as np
 
 from fraud.card import Card, write_card
 from fraud.fitting import Budget
-from fraud.model import load_model
+from fraud.model import SECOND, load_model
 from fraud.simulate import DAY_NS, SimulatedHistory, Typology, simulate
 from fraud.simulate.population import CUSTOMERS_MIN, DAYS_MIN
 from fraud.simulate.replay import joined
@@ -22,15 +22,18 @@ BUDGET = Budget(
     trees_max=680, seeds=1, settings=((6, 0.12, 10.0, 0.4),), threads=1, leaf_steps=2, is_monotone=False,
     is_settled=True,
 )  # fmt: skip
-FRAUD_SHARE = 1 / 2_500
+# These two were chosen together, so that under 1.5 % of honest customers are affected in 15 days. Without the harm, a
+# theft of a small balance would hardly ever be worth a challenge.
+FRAUD_SHARE, HARM_MINOR = 1 / 8_000, 1_000_000
 # Fraud rows are weighted for training, but not in the trial. A history in which nothing is stopped overrepresents the
-# later payments of a theft, and thieves who are stopped switch to quick or inconspicuous strategies.
-LATE_FROM_SHARE, LATE_WEIGHT = 0.3, 0.5  # the weight applies once this share of an incident's money is gone
+# later payments of a theft, which come too late to save most of the victim's money.
+LATE_FROM_SHARE, LATE_WEIGHT = 0.5, 0.1  # the weight applies once this share of an incident's money is gone
 WEIGHTS = {
-    Typology.MULE: 0.3, Typology.TAKE_OVER: 2.5, Typology.USUAL_AGENT: 4.0, Typology.PRIMED: 0.4,
-    Typology.AFTER_RESET: 0.3, Typology.DAY_BY_DAY: 0.7,
+    Typology.MULE: 0.3, Typology.TAKE_OVER: 1.5, Typology.USUAL_AGENT: 2.0, Typology.PRIMED: 0.7,
+    Typology.AFTER_RESET: 0.7, Typology.SPLIT_DEPOSITS: 0.3, Typology.DIRECT_DEPOSIT: 0.3,
 }  # fmt: skip
-TRIAL_CUSTOMERS_MAX = 30_000
+MILDER_SECOND_SHARE = 1 / 5_000  # at this fraud rate, the model of 0.2.0 affects about as many honest customers
+TRIAL_CUSTOMERS_MAX = 20_000
 TRIAL_SEED_STEP = 1_000
 
 
@@ -74,9 +77,17 @@ def make(customers: int, days: int, seed: int, output: Path, budget: Budget, ech
         echo,
         allow_leaky=allow_leaky,
         fraud_share=FRAUD_SHARE,
+        harm_minor=HARM_MINOR,
     )
     echo("running the trial on another simulated population")
     trial = Trial(min(customers, TRIAL_CUSTOMERS_MAX), seed + TRIAL_SEED_STEP)
     card["trial"] = trial.whole(load_model(output), with_curve=True)
+    second = load_model(SECOND)
+    card["earlier_trials"] = {
+        "model of 0.2.0": trial.run(second),
+        f"model of 0.2.0 at 1 in {1 / MILDER_SECOND_SHARE:,.0f}": trial.run(
+            second, replace(second.costs, fraud_share=MILDER_SECOND_SHARE)
+        ),
+    }
     write_card(card, output)
     return card

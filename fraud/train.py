@@ -34,6 +34,7 @@ WARM_UP, TRAINED, CALIBRATED = (
 )  # where warm-up, training and calibration end, as shares of the time
 HONEST_ROWS_MAX = 300_000
 SIZE_RANGE = (0.5, 30.0)  # as multiples of the median amount
+HARM_SIZE_RANGE = (1.0, 10.0)  # amounts matter less if every fraud also does a fixed harm
 GOLDEN_ROWS = 24
 NEVER_FALLS = ("payee_is_new", "drained_share_1h", "new_payees_1d")  # risk may only rise with these
 
@@ -72,11 +73,13 @@ def train(
     allow_leaky: bool = False,
     by_payments: bool = False,
     fraud_share: float = 0.0,
+    harm_minor: float = 0.0,
 ) -> Card:
     """Train a model, write model.cbm, card.json, metrics.json and CARD.md to `output`, and return the card.
 
-    `fraud_share` is the fraud rate that the probabilities are calibrated for; 0 means the history's own. Raises
-    DataError or LeakError, in which case nothing is written.
+    `fraud_share` is the fraud rate that the probabilities are calibrated for; 0 means the history's own.
+    `harm_minor` is what a fraud costs its victim besides the amount. Raises DataError or LeakError, in which case
+    nothing is written.
     """
     split = Split(history, by_payments=by_payments)
     leaks = leaky_features(
@@ -88,12 +91,13 @@ def train(
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(f"one feature alone passes AUPRC {AUPRC_MAX}: {named}; --allow-leaky trains anyway")
-    fitted = learn(history, split.earlier, seed, budget, echo)
+    fitted = learn(history, split.earlier, seed, budget, echo, HARM_SIZE_RANGE if harm_minor else SIZE_RANGE)
     raw = trees_of(fitted.classifier).raw(history.features)
     slope, shift = fit_platt(raw[split.middle], history.fraud[split.middle], history.row_weights[split.middle])
     own_share = _fraud_share(history, split.middle)
     fraud_share = fraud_share or own_share
-    later = report(history.only(split.later), slope * raw[split.later] + shift, own_share, fraud_share, Costs())
+    log_odds = slope * raw[split.later] + shift
+    later = report(history.only(split.later), log_odds, own_share, fraud_share, Costs(), harm_minor)
     shift += prior_shift(own_share, fraud_share)
     probabilities = platt(raw, slope, shift)
     output.mkdir(parents=True, exist_ok=True)
@@ -104,6 +108,7 @@ def train(
         "platt": [slope, shift],
         "fraud_share": fraud_share,
         "costs": asdict(Costs()),
+        "harm_minor": harm_minor,
         "data": source
         | {
             "payments": len(raw),
@@ -133,7 +138,14 @@ def _fraud_share(history: SimulatedHistory, where: npt.NDArray[np.bool_]) -> flo
     return float(np.average(history.fraud[where], weights=history.row_weights[where]))
 
 
-def learn(history: SimulatedHistory, where: npt.NDArray[np.bool_], seed: int, budget: Budget, echo: Echo) -> Fitted:
+def learn(
+    history: SimulatedHistory,
+    where: npt.NDArray[np.bool_],
+    seed: int,
+    budget: Budget,
+    echo: Echo,
+    size_range: tuple[float, float] = SIZE_RANGE,
+) -> Fitted:
     """Train CatBoost on the rows in the mask `where`.
 
     Larger payments weigh more in both classes, because decisions are about money; this does not bias the probabilities.
@@ -141,7 +153,7 @@ def learn(history: SimulatedHistory, where: npt.NDArray[np.bool_], seed: int, bu
     """
     fraud = history.fraud
     honest = where & (fraud == 0)
-    sizes = np.clip(history.amounts_minor / max(1.0, float(np.median(history.amounts_minor[where]))), *SIZE_RANGE)
+    sizes = np.clip(history.amounts_minor / max(1.0, float(np.median(history.amounts_minor[where]))), *size_range)
     kept = np.ones(len(fraud))
     if honest.sum() > HONEST_ROWS_MAX:
         kept[honest] = np.minimum(1.0, sizes[honest] * HONEST_ROWS_MAX / sizes[honest].sum())

@@ -20,19 +20,20 @@ from fraud.model import Model
 from fraud.simulate import DAY_NS, START_NS, Typology, honest, incident_plans
 from fraud.simulate.check import ASSUMED, Answers, FraudCheck
 from fraud.simulate.incident import Incident
-from fraud.simulate.population import LAUNCH_DAYS, TIME, Population, create_population
+from fraud.simulate.population import AIRTIME, BANK, LAUNCH_DAYS, TIME, UTILITY, WALLET, Population, create_population
 from fraud.simulate.proofs import Proofs
 from fraud.simulate.replay import SimulationRun, joined
 from node.ledger.fraud_costs import Costs
 
 INCIDENTS_PER_CUSTOMER = 0.1  # high, because a few rich victims account for most of the money
 FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
-FRAUD_SHARES = (1e-3, 1 / 1_500, 1e-4, 1e-5)
+FRAUD_SHARES = (1 / 200, 1e-3, 1 / 2_500, 1e-5)
 OTHER_ANSWERS = {
     "3 in 10 thieves pass, 1 in 4 owners fails": replace(ASSUMED, thief_knows_share=0.3, owner_fails_share=0.25),
     "every thief passes": replace(ASSUMED, thief_knows_share=1.0),
 }
 ALL = "all"
+ROUTES = {"inside": 0, "by_bank": BANK, "by_wallet": WALLET, "by_airtime": AIRTIME, "by_utility": UTILITY}
 _SPARE_DAYS = 5  # no incident starts in these last days
 
 Figures = dict[str, Any]
@@ -117,15 +118,16 @@ class Trial:
         return figures
 
     def _losses(self, incidents: Sequence[Incident]) -> Figures:
-        """Return the losses by kind of fraud and in total.
+        """Return the losses by kind of fraud, by route and in total.
 
-        The total omits theft of float, because deposits are never stopped.
+        The routes and the total omit theft of float, because deposits are never stopped.
         """
         strategies = np.array([one.strategy for one in incidents])
         at_stake = np.array(self._at_stake_minor)
         taken, passed, stuck = np.array([(one.taken_minor, one.passed_minor, one.stuck_minor) for one in incidents]).T
         kinds = {kind.name.lower(): strategies == kind for kind in incident_plans.FRAUD_KINDS}
-        kinds[ALL] = strategies != Typology.FLOAT_DRAIN
+        rails, of_customers = np.array([one.rail for one in incidents]), strategies != Typology.FLOAT_DRAIN
+        kinds |= {name: of_customers & (rails == rail) for name, rail in ROUTES.items()} | {ALL: of_customers}
         losses = {
             name: _loss(at_stake[rows], taken[rows], stuck[rows])
             for name, rows in kinds.items()
@@ -148,6 +150,7 @@ def _loss(at_stake_minor: Any, taken_minor: Any, stuck_minor: Any) -> dict[str, 
 
 
 TARGETS = {
+    "victims": 0.25,
     "take_over": 0.05, "primed": 0.25, "day_by_day": 0.30, "after_reset": 0.30, "usual_agent": 0.30,
     "honest_met": 0.015, "first_days_held": 0.001, "after_reset_held": 0.05,
 }  # fmt: skip
@@ -159,6 +162,8 @@ def headline(figures: Figures) -> dict[str, float]:
     A figure is missing if the population was too small to contain such a case.
     """
     shares = {name: loss["gone_share"] for name, loss in figures["losses"].items() if name in TARGETS}
+    if ALL in figures["losses"]:
+        shares["victims"] = figures["losses"][ALL]["lost_half_share"]
     for name, period, group, share in (
         ("honest_met", "half_month", friction.EVERYBODY, "payers_met_share"),
         ("first_days_held", "first_days", friction.EVERYBODY, "payments_held_share"),

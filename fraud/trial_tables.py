@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from fraud import friction
-from fraud.trial import ALL, TARGETS, Figures, headline
+from fraud.trial import ALL, ROUTES, TARGETS, Figures, headline
 
 Table = list[list[str]]
 WORDS = {
@@ -20,6 +20,12 @@ WORDS = {
     "fake_reversal": "scam: returning money that never arrived",
     "real_reversal": "scam: returning stolen money to a third number",
     "float_drain": "theft of an agent's float (deposits are never stopped)",
+    "inside": "all fraud through a mule, an agent or a till",
+    "by_bank": "all fraud through a bank",
+    "by_wallet": "all fraud through another wallet",
+    "by_airtime": "all fraud through airtime",
+    "by_utility": "all fraud through an outside biller",
+    "victims": "victims who lose most of what was at stake",
     ALL: "all customers' losses",
     "mule": "mules' onward transfers, of the money that reached them",
     "honest_met": "honest customers affected in 15 days",
@@ -37,11 +43,21 @@ def _percent(share: float | None) -> str:
 
 
 def targets(by_model: Mapping[str, Figures]) -> Table:
-    rows = [["share of money lost, or of honest use affected", "target: under", *by_model]]
+    rows = [["share of victims, of money lost, or of honest use affected", "target: under", *by_model]]
     for name, target in TARGETS.items():
         shares = (headline(figures).get(name) for figures in by_model.values())
         cells = (_percent(share) + (" (missed)" if share and share >= target else "") for share in shares)
         rows.append([in_words(name), f"{target * 100:g}%", *cells])
+    return rows
+
+
+def routes(by_model: Mapping[str, Figures]) -> Table:
+    """Compare the models by the route on which the money leaves."""
+    rows = [["victims who lose most of it, and money lost", *by_model]]
+    for name in (*ROUTES, ALL):
+        found = (figures["losses"].get(name) for figures in by_model.values())
+        cells = (f"{loss['lost_half_share']:.1%}, {loss['gone_share']:.1%}" if loss else "-" for loss in found)
+        rows.append([in_words(name), *cells])
     return rows
 
 

@@ -103,7 +103,7 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
 @click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True, help="The random seed.")
 @click.option("--model", type=click.Path(path_type=Path), help="The model's folder. The default is the shipped model.")
 @click.option(
-    "--beside", type=click.Path(path_type=Path), help="A model to compare with. The default is that of 0.1.0."
+    "--beside", type=click.Path(path_type=Path), help="A model to compare with. The default is that of 0.2.0."
 )
 @click.option("--curve", is_flag=True, help="Also vary the share of fraud and how people answer challenges.")
 def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
@@ -113,9 +113,9 @@ def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | N
     customers the check interrupts.
     """
     from fraud.commands import try_models
-    from fraud.model import FIRST, SHIPPED
+    from fraud.model import SECOND, SHIPPED
 
-    folders = [model or SHIPPED, beside or FIRST]
+    folders = [model or SHIPPED, beside or SECOND]
     with expected(ValueError, OSError):
         tables, figures = try_models(folders, customers, seed, with_curve=curve)
     print_tables(tables, 160)

@@ -20,10 +20,14 @@ from fraud.simulate.population import (
     BILL,
     COOL_DOWN_FROM_MINOR,
     COOL_DOWN_NS,
+    DESTINATION,
     HOUR_NS,
+    IS_KNOWN,
     KIND,
+    OWN,
     PAYEE,
     PAYER,
+    RAILS,
     SECOND_NS,
     SEND,
     TILL,
@@ -68,9 +72,9 @@ def pre_filter_of(model: Model, costs: Costs, from_ns: int) -> PreFilter:
     cheapest_minor = min(costs.challenge_friction_minor, costs.wrong_hold_minor, costs.wrong_refusal_minor)
     return PreFilter(
         from_ns, _ROUNDING * min(costs.alert_from, costs.challenge_from),
-        _ROUNDING * cheapest_minor, slope * trees.bias + model.shift(costs), trees.depths.astype(np.uint64),
-        trees.split_features.astype(np.uint8), trees.borders, trees.leaf_offsets.astype(np.uint64),
-        slope * trees.scale * trees.leaves,
+        _ROUNDING * cheapest_minor, model.harm_minor, slope * trees.bias + model.shift(costs),
+        trees.depths.astype(np.uint64), trees.split_features.astype(np.uint8), trees.borders,
+        trees.leaf_offsets.astype(np.uint64), slope * trees.scale * trees.leaves,
     )  # fmt: skip
 
 
@@ -108,7 +112,7 @@ class FraudCheck:
             if not is_wrong:
                 return Result.PAID
         self._held.append(key)
-        cannot_wait = payment[KIND] in (TILL, AIRTIME) or columns[payment[PAYEE], f.KIND] == AccountKind.AGENT
+        cannot_wait = payment[KIND] in (TILL, *RAILS) or columns[payment[PAYEE], f.KIND] == AccountKind.AGENT
         if cannot_wait or decision is FraudDecision.REFUSE:
             return Result.STOPPED
         if actor is not Actor.OWNER and analyst_luck >= self._answers.analyst_misses_share:
@@ -130,19 +134,22 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
     A test compares this function with the node.
     """
     payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
-    if would_ask and (decision is _ALLOW or proof is Proof.SECRET):
+    if payment[IS_KNOWN] and (would_ask or payment[KIND] != AIRTIME):
+        decision = _ALLOW
+    elif would_ask and (decision is _ALLOW or proof is Proof.SECRET):
         largest_minor = relations.largest_minor(relations.find(payer, payment[PAYEE]))
         is_familiar = 2 * largest_minor >= payment[AMOUNT] and columns[payment[PAYEE], f.KIND] != AccountKind.AGENT
-        is_familiar &= payment[KIND] != BILL
+        is_familiar &= payment[KIND] not in (BILL, *RAILS)
         spares_h = SPARES_H if is_familiar else SPARES_ANYBODY_H if decision is _ALLOW else 0
         decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
     standing, cools_down = fraud_stops.standing(payer, now_ns), _cools_down(columns, payment)
     is_open = standing == ChallengeState.OPEN or (standing == ChallengeState.OVERDUE and proof is Proof.SECRET)
-    if standing == ChallengeState.FAILED:
+    is_harmless = payment[KIND] == AIRTIME and payment[DESTINATION] == OWN
+    if standing == ChallengeState.FAILED and not is_harmless:
         return _HOLD
-    if is_open or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
+    if (is_open and not is_harmless) or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
         return _CHALLENGE
     return decision
 

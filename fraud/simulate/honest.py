@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from fraud.simulate import bursts, life_events
+from fraud.simulate import bursts, life_events, rails
 from fraud.simulate.population import (
     AIRTIME,
     BILL,
@@ -48,6 +48,7 @@ def add_honest_events(population: Population) -> None:
     _merchants(population)
     _look_alikes(population)
     life_events.add_life_events(population, pay)
+    rails.add_rails(population)
 
 
 def _occasions(population: Population, per_day: float, spread: float = 0.8) -> tuple[Ints, Ints]:
@@ -247,9 +248,9 @@ def _returns_a_mistake(population: Population, who: int, at_ns: int) -> None:
 
 
 def _tops_up_the_family(population: Population, who: int, at_ns: int) -> None:
-    for _ in range(int(population.rng.integers(3, 7))):
+    for relative in population.friends[who, : population.rng.integers(3, 7)].tolist():
         at_ns += population.minutes(2)
-        population.add(at_ns, who, population.airtime, AIRTIME, int(population.rng.choice(TOP_UPS)))
+        population.add(at_ns, who, population.airtime, AIRTIME, population.rng.choice(TOP_UPS), destination=relative)
 
 
 def _is_helped_abroad(population: Population, who: int, at_ns: int) -> None:

@@ -16,13 +16,17 @@ from typing import Protocol
 import numpy as np
 
 from fraud.simulate.population import (
+    AIRTIME,
+    BANK,
     CURRENCY,
     DAY_NS,
     HOUR_NS,
     HOUR_SHARE,
     MINUTE_NS,
+    OWN,
     SECOND_NS,
     SEND,
+    WALLET,
     Population,
     Typology,
     rounded,
@@ -33,6 +37,8 @@ RETRIES_MAX = 3  # per account and incident
 PIECES_MAX = 16
 WORTH_IT_MINOR = 5_000
 PAYMENT_MAX_MINOR, FEE_MAX_MINOR = 25_000_000, 10_800
+AIRTIME_MAX_MINOR = 1_000_000
+MULE_RAILS_SHARE = 0.25  # the share of mules' withdrawals that go to a bank or another wallet instead of an agent
 RECRUITED_SHARE = 0.45  # the share of mules with accounts of any age; the others have new accounts
 YOUNG_NS = 30 * DAY_NS
 
@@ -91,11 +97,22 @@ class Incident:
     victim: int
     mule: int
     luck: float  # 0..1, used for every challenge: a thief either knows the answers or does not
+    rail: int = 0  # one of RAILS if the money leaves through a partner; 0 if it goes to a mule's account here
+    is_to_own_phone: bool = False  # the thief has the SIM, and passes its airtime on
     cash_after_minutes: float = 15.0
     taken_minor: int = 0  # taken from the victim
     passed_minor: int = 0  # the part of taken_minor that reached mules
     stuck_minor: int = 0  # the part of passed_minor that mules could not withdraw
     stops: dict[int, int] = field(default_factory=dict)  # the number of stopped payments, by payer
+
+    @property
+    def destination(self) -> int:
+        """The thief's phone, meter or account behind a partner. It changes with the mule, and no customer pays it."""
+        return OWN if self.is_to_own_phone else self.scene.population.customers + self.mule
+
+    def route(self) -> tuple[int, int]:
+        """Return the payee and the payment kind by which the victim's money leaves. The payee 0 means the mule."""
+        return (self.scene.population.partner(self.rail), self.rail) if self.rail else (0, SEND)
 
     def minutes(self, median: float) -> int:
         return int(self.rng.lognormal(np.log(median), 0.7) * MINUTE_NS) + SECOND_NS
@@ -120,17 +137,17 @@ class Incident:
     def change_mule(self) -> None:
         self.mule = recruit(self.scene.population, self.rng, self.scene.now_ns)
 
-    def take(self, amount_minor: int, actor: Actor = Actor.THIEF, payee: int = 0, kind: int = SEND) -> Script:
-        """Move money from the victim to a mule or, if `payee` is given, to a payee from whom it cannot be recovered."""
+    def take(self, amount_minor: int, actor: Actor = Actor.THIEF, agent: int = 0) -> Script:
+        """Take money by the incident's route, or as cash at `agent`. Only money that a mule holds can be recovered."""
+        payee, kind = (agent, SEND) if agent else self.route()
         yield from self._move(actor, self.victim, payee, kind, amount_minor)
 
     def _move(self, actor: Actor, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
         """Pay `total_minor`, in smaller pieces after each stop, and return the amount that was paid."""
         left_minor = piece_minor = total_minor
+        most_minor = AIRTIME_MAX_MINOR if kind == AIRTIME else PAYMENT_MAX_MINOR
         for _ in range(PIECES_MAX):
-            wanted_minor = min(
-                left_minor, piece_minor, PAYMENT_MAX_MINOR, self.scene.balance_minor(payer) - FEE_MAX_MINOR
-            )
+            wanted_minor = min(left_minor, piece_minor, most_minor, self.scene.balance_minor(payer) - FEE_MAX_MINOR)
             if self._has_given_up(payer) or wanted_minor < max(WORTH_IT_MINOR, total_minor // 50):
                 break
             amount_minor, to = int(rounded(self.rng, wanted_minor)), payee or self.clean_mule()
@@ -175,7 +192,7 @@ class Incident:
     def _cash(self, mule: int, loot_minor: int) -> Script:
         """Have a mule withdraw stolen money at an agent, whole or in pieces.
 
-        One time in four, it goes through another mule.
+        One time in four, it goes through another mule. Some mules send it to a bank or another wallet instead.
         """
         population, rng = self.scene.population, self.rng
         left_minor = loot_minor
@@ -185,6 +202,9 @@ class Incident:
             left_minor -= passed_minor
             if passed_minor:
                 self.scene.start(self._cash(collector, passed_minor), self.scene.now_ns + self.minutes(15))
+        elif rng.random() < MULE_RAILS_SHARE:
+            rail = int(rng.choice([BANK, WALLET]))
+            left_minor -= yield from self._move(Actor.MULE, mule, population.partner(rail), rail, loot_minor)
         else:
             for pieces in range(int(rng.choice([1, 1, 1, 2, 3])), 0, -1):
                 agent = int(rng.choice(population.home[mule] if rng.random() < 0.5 else population.agents))

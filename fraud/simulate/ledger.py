@@ -16,32 +16,52 @@ from fraud.compiled import njit
 from fraud.simulate.population import (
     AIRTIME,
     AMOUNT,
+    BANK,
+    BILL,
     COOL_DOWN_FROM_MINOR,
     COOL_DOWN_NS,
     CURRENCY,
+    DESTINATION,
     EXACT,
     FUNDING,
+    IS_KNOWN,
     MODE,
     OF_LAST_IN,
+    OWN,
+    PAYEE,
     PAYER,
     PIN_RESET,
+    RAILS,
+    SEND,
     SHARE,
+    TILL,
     TIME,
+    UTILITY,
+    WALLET,
     Ints,
     Population,
 )
 from fraud.simulate.population import KIND as EVENT_KIND
 from node.ledger import features as f
-from node.ledger import fraud_stops
+from node.ledger import fraud_stops, relations
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
 from node.ledger.statuses import TransferCode
 
 BALANCE_MAX_MINOR = 50_000_000  # for a customer account
 ROUND_UNITS_MINOR = (100, 100, 1_000, 1_000, 5_000, 5_000, 10_000, 10_000, 10_000)
 TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
-_KINDS = ("send_money", "pay_till", "pay_bill", "buy_airtime")
+_TABLES = {
+    SEND: "send_money", TILL: "pay_till", BILL: "pay_bill", AIRTIME: "buy_airtime", UTILITY: "pay_bill",
+    WALLET: "send_money", BANK: "send_money",
+}  # fmt: skip
+# After the ledger's own columns, a row lists the account's last payments to partners, newest first. They stand in for
+# the history that a node reads. Each has a time, a destination and an amount.
+TRAIL_PAYMENTS, TRAIL_FIELDS = 24, 3
+ROW_WIDTH = COLUMN_COUNT + TRAIL_PAYMENTS * TRAIL_FIELDS
+_YOUNG_NS = relations.YOUNG_H * f.HOUR_NS
 PRINCIPAL, AIRTIME_CODE, ISSUE = int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME), int(TransferCode.ISSUE)
 CUSTOMER, AGENT, OPEN = int(AccountKind.CUSTOMER), int(AccountKind.AGENT), int(fraud_stops.ChallengeState.OPEN)
+ISSUANCE = int(AccountKind.ISSUANCE)
 D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
 
 
@@ -54,7 +74,8 @@ class PreFilter(NamedTuple):
 
     from_ns: int = 1 << 62
     odds_min: float = 0.0
-    stake_min_minor: float = 0.0  # the minimum of odds times amount
+    stake_min_minor: float = 0.0  # the minimum of odds times stake
+    harm_minor: float = 0.0  # the stake is the amount plus this
     bias: float = 0.0
     depths: npt.NDArray[np.uint64] = np.zeros(0, np.uint64)
     split_features: npt.NDArray[np.uint8] = np.zeros((0, 0), np.uint8)
@@ -64,7 +85,7 @@ class PreFilter(NamedTuple):
 
 
 def accounts_of(population: Population) -> Ints:
-    columns = np.zeros((population.issuer + 1, COLUMN_COUNT), dtype=np.int64)
+    columns = np.zeros((len(population.joined_ns), ROW_WIDTH), dtype=np.int64)
     columns[:, f.LEDGER] = CURRENCY.number
     columns[:, CREATED] = population.joined_ns
     columns[1 : population.customers + 1, KIND] = CUSTOMER
@@ -74,6 +95,7 @@ def accounts_of(population: Population) -> Ints:
         (population.merchants, AccountKind.TILL),
         (population.billers, AccountKind.PAYBILL),
         (population.airtime, AccountKind.AIRTIME),
+        ([population.partner(rail) for rail in f.OUTSIDE_KINDS], AccountKind.LIQUIDITY),
         (population.issuer, AccountKind.ISSUANCE),
     ):
         columns[accounts, KIND] = kind
@@ -84,10 +106,10 @@ def accounts_of(population: Population) -> Ints:
 def tariff_bands() -> Ints:
     """Return the tariff file's bands as (kinds, bands, 3): from, to and fee in minor units, padded with zeros."""
     table = tomllib.loads(TARIFF.read_text(encoding="utf-8"))
-    bands = [np.array([band[:3] for band in table[kind]["bands"]], dtype=np.int64) * 100 for kind in _KINDS]
-    out = np.zeros((len(bands), max(map(len, bands)), 3), dtype=np.int64)
-    for number, rows in enumerate(bands):
-        out[number, : len(rows)] = rows
+    bands = {kind: [band[:3] for band in table[name]["bands"]] for kind, name in _TABLES.items()}
+    out = np.zeros((max(bands), max(map(len, bands.values())), 3), dtype=np.int64)
+    for kind, rows in bands.items():
+        out[kind - 1, : len(rows)] = np.array(rows, dtype=np.int64) * 100
     return out
 
 
@@ -117,7 +139,7 @@ def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> boo
 
     If so, fill `payment` with its final amount and `row` with its features.
     """
-    now_ns, payer, payee, kind, mode, amount, _, _ = event
+    now_ns, payer, payee, kind, mode, amount, _, _, _, _ = event
     available = columns[payer, C_POSTED] - columns[payer, D_POSTED]
     if mode == SHARE:
         amount = available * amount // 1_000_000
@@ -136,18 +158,51 @@ def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> boo
     for field in range(len(event)):
         payment[field] = event[field]
     payment[AMOUNT] = amount
+    payment[IS_KNOWN] = kind in RAILS and _is_known(columns[payer], payment)
     f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, row)
     return True
 
 
 @njit
+def _destination(payment: Any) -> int:
+    return payment[PAYEE] << 32 | payment[DESTINATION]
+
+
+@njit
+def _is_known(payer: Any, payment: Any) -> bool:
+    """Return whether the destination is known for this amount, by the rule in node/service/payments/destinations.py."""
+    is_own_phone = payment[EVENT_KIND] == AIRTIME and payment[DESTINATION] == OWN
+    largest_minor = relations.usual_minor(payer, relations.OUT_WORD) if is_own_phone else 0
+    recent_minor = payment[AMOUNT]
+    for at in range(COLUMN_COUNT, ROW_WIDTH, TRAIL_FIELDS):
+        if payer[at + 1] != _destination(payment):
+            continue
+        if payer[at] > payment[TIME] - _YOUNG_NS:
+            recent_minor += payer[at + 2]
+        else:
+            largest_minor = max(largest_minor, payer[at + 2])
+    return bool(recent_minor <= 2 * largest_minor)
+
+
+@njit
+def _extend_trail(payer: Any, payment: Any) -> None:
+    for at in range(ROW_WIDTH - 1, COLUMN_COUNT + TRAIL_FIELDS - 1, -1):
+        payer[at] = payer[at - TRAIL_FIELDS]
+    payer[COLUMN_COUNT] = payment[TIME]
+    payer[COLUMN_COUNT + 1] = _destination(payment)
+    payer[COLUMN_COUNT + 2] = payment[AMOUNT]
+
+
+@njit
 def post(columns: Any, bands: Any, payment: Any) -> None:
-    now_ns, payer, payee, kind, _, amount, _, _ = payment
+    now_ns, payer, payee, kind, _, amount, _, _, _, _ = payment
     fee = 0 if kind == FUNDING else _charge(columns, bands, payer, payee, kind, amount)
     columns[payer, D_POSTED] += amount + fee
     columns[payee, C_POSTED] += amount
     code = AIRTIME_CODE if kind == AIRTIME else PRINCIPAL
-    f.update(columns, payer, payee, amount, ISSUE if kind == FUNDING else code, now_ns)
+    f.update(columns, payer, payee, amount, ISSUE if columns[payer, KIND] == ISSUANCE else code, now_ns)
+    if kind in RAILS:
+        _extend_trail(columns[payer], payment)
 
 
 @njit
@@ -185,7 +240,9 @@ def _needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> 
             row,
         )
     )
-    return bool(odds >= pre_filter.odds_min and odds * payment[AMOUNT] >= pre_filter.stake_min_minor)
+    return bool(
+        odds >= pre_filter.odds_min and odds * (payment[AMOUNT] + pre_filter.harm_minor) >= pre_filter.stake_min_minor
+    )
 
 
 @njit

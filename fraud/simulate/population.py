@@ -33,11 +33,15 @@ HOUR_SHARE = HOUR_SHARE / HOUR_SHARE.sum()
 SEND, TILL, BILL, AIRTIME = (
     int(kind) for kind in (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
 )
+UTILITY, WALLET, BANK = f.OUTSIDE_KINDS
+RAILS = (AIRTIME, UTILITY, WALLET, BANK)  # the kinds of payment that leave through a partner
 FUNDING = 0  # an unscored credit, such as an agent's float or a salary
 # Event modes. The amount is in minor units (EXACT), ppm of the balance (SHARE) or ppm of the last receipt (OF_LAST_IN).
 EXACT, SHARE, OF_LAST_IN, PIN_RESET = range(4)
-TIME, PAYER, PAYEE, KIND, MODE, AMOUNT, LABEL, CASE = range(8)
-FIELDS = 8
+# DESTINATION identifies the phone, meter or account behind a partner. IS_KNOWN is set when the payment is attempted.
+TIME, PAYER, PAYEE, KIND, MODE, AMOUNT, LABEL, CASE, DESTINATION, IS_KNOWN = range(10)
+FIELDS = 10
+OWN = 0  # the destination that stands for the payer's own phone or bank account
 
 Ints = npt.NDArray[np.int64]
 
@@ -67,7 +71,8 @@ class Typology(IntEnum):
 class Population:
     """The simulated accounts, their habits and their planned events.
 
-    Account numbers start at 1: customers, then agents, merchants, billers, the airtime provider and the issuer.
+    Account numbers start at 1: customers, then agents, merchants, billers, the airtime provider, the issuer and
+    the partners of the other rails.
     """
 
     rng: np.random.Generator
@@ -91,6 +96,10 @@ class Population:
     def end_ns(self) -> int:
         return START_NS + self.days * DAY_NS
 
+    def partner(self, rail: int) -> int:
+        """Return the account that is paid for every destination on one of the RAILS."""
+        return self.airtime if rail == AIRTIME else self.issuer + RAILS.index(rail)
+
     def add_many(self, at_ns: Ints, payer: Any, payee: Any, kind: Any, amount: Any, mode: int = EXACT) -> None:
         """Add honest events. Each argument is an array with one value per event, or a single value for all of them."""
         rows = np.zeros((len(at_ns), FIELDS), dtype=np.int64)
@@ -99,13 +108,21 @@ class Population:
         rows[:, MODE] = mode
         self.chunks.append(rows[rows[:, PAYER] != rows[:, PAYEE]])
 
-    def add(self, at_ns: float, payer: int, payee: int, kind: int, amount: float, mode: int = EXACT) -> None:
+    def add(
+        self, at_ns: float, payer: int, payee: int, kind: int, amount: float, mode: int = EXACT, destination: int = OWN
+    ) -> None:
         if payer != payee:
-            self.single.append((int(at_ns), int(payer), int(payee), kind, mode, int(amount), 0, 0))
+            self.single.append((int(at_ns), int(payer), int(payee), kind, mode, int(amount), 0, 0, destination, 0))
+
+    def merged(self) -> Ints:
+        """Return all events that are planned so far as one array, which may be changed in place."""
+        rows = np.concatenate([*self.chunks, np.array(self.single, dtype=np.int64).reshape(-1, FIELDS)])
+        self.chunks, self.single = [rows], []
+        return rows
 
     def events(self) -> Ints:
         """Return all planned events in time order, without those outside the period or before an account was opened."""
-        rows = np.concatenate([*self.chunks, np.array(self.single, dtype=np.int64).reshape(-1, FIELDS)])
+        rows = self.merged()
         rows = rows[(rows[:, TIME] >= START_NS) & (rows[:, TIME] < self.end_ns)]
         joined_ns = np.maximum(self.joined_ns[rows[:, PAYER]], self.joined_ns[rows[:, PAYEE]])
         rows = rows[joined_ns <= rows[:, TIME]]
@@ -156,6 +173,7 @@ def create_population(customers: int, days: int, seed: int, *, is_new: bool = Fa
         joined_days[customers + 1 :] *= rng.random(airtime + 1 - customers) < 0.4  # most shops exist at the launch
         joined_days[[*agents, edges[1], edges[2], airtime, airtime + 1]] = 0
     joined_days[0] = -900
+    joined_days = np.append(joined_days, [joined_days[airtime]] * len(f.OUTSIDE_KINDS))
     hours = HOUR_SHARE * rng.gamma(2.0, 1.0, (64, 24))
     near = rng.integers(0, len(agents), customers + 1)
     return Population(

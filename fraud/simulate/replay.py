@@ -23,6 +23,7 @@ from fraud.simulate.population import (
     EXACT,
     FIELDS,
     FUNDING,
+    IS_KNOWN,
     KIND,
     LABEL,
     PAYEE,
@@ -82,7 +83,10 @@ class Check(Protocol):
 
 
 def simulate(customers: int, days: int, seed: int, *, is_new: bool = False) -> SimulatedHistory:
-    """Simulate a whole history without a fraud check. Raises ValueError if there are too few customers or days."""
+    """Simulate a history to train on, without a fraud check. Raises ValueError if there are too few customers or days.
+
+    Payments to known destinations are left out, because a node lets them pass whatever their score.
+    """
     return joined(list(simulate_in_parts(customers, days, seed, lambda _done, _total: None, is_new=is_new)))
 
 
@@ -95,7 +99,7 @@ def simulate_in_parts(
     replay = SimulationRun(
         population, events, incident_plans.plan_incidents(population, incident_plans.usual_incidents(population))
     )
-    for part in replay.parts():
+    for part in replay.parts(with_known=False):
         on_progress(replay.events_done, len(events))
         yield part
 
@@ -125,7 +129,7 @@ class SimulationRun:
         self._turns = itertools.count()
         self.incidents = [plot.begin(self, case) for case, plot in enumerate(plots, 1)]
 
-    def parts(self) -> Iterator[SimulatedHistory]:
+    def parts(self, *, with_known: bool = True) -> Iterator[SimulatedHistory]:
         """Run the simulation and yield its history in parts.
 
         Incidents run to completion, but payments after the last day are left out of the history.
@@ -138,8 +142,8 @@ class SimulationRun:
             else:
                 self._wake()
             if self._made >= PART_PAYMENTS:
-                yield self._part()
-        yield self._part()
+                yield self._part(with_known)
+        yield self._part(with_known)
 
     def finished(self) -> SimulationRun:
         for _ in self.parts():
@@ -169,11 +173,12 @@ class SimulationRun:
             ledger.post(self.columns, self._bands, payment)
         return result
 
-    def _part(self) -> SimulatedHistory:
+    def _part(self, with_known: bool) -> SimulatedHistory:
         count, self._made = int(self._payments[: self._made, TIME].searchsorted(self.population.end_ns)), 0
-        made = self._payments[:count]
+        kept = np.flatnonzero(with_known | (self._payments[:count, IS_KNOWN] == 0))
+        made = self._payments[kept]
         return SimulatedHistory(
-            features=self._rows[:count].copy(),
+            features=self._rows[kept],
             typology=made[:, LABEL].astype(np.int8),
             times_ns=made[:, TIME].copy(),
             amounts_minor=made[:, AMOUNT].copy(),
@@ -191,14 +196,19 @@ class SimulationRun:
 
     def pay(self, incident: Incident, actor: Actor, payer: int, payee: int, kind: int, amount_minor: int) -> Result:
         label = Typology.MULE if actor is Actor.MULE else incident.strategy
-        event = np.array([self.now_ns, payer, payee, kind, EXACT, amount_minor, label, incident.case], np.int64)
+        event = np.array(
+            [self.now_ns, payer, payee, kind, EXACT, amount_minor, label, incident.case, incident.destination, 0],
+            np.int64,
+        )
         if not ledger.prepare(self.columns, self._bands, event, self._payments[self._made], self._rows[self._made]):
             return Result.IMPOSSIBLE
         self._made += 1
         return self._settle(actor, incident.luck)
 
     def fund(self, account: int, amount_minor: int) -> None:
-        event = np.array([self.now_ns, self.population.issuer, account, FUNDING, EXACT, amount_minor, 0, 0], np.int64)
+        event = np.array(
+            [self.now_ns, self.population.issuer, account, FUNDING, EXACT, amount_minor, 0, 0, 0, 0], np.int64
+        )
         ledger.post(self.columns, self._bands, event)
 
     def reset_pin(self, account: int) -> None:

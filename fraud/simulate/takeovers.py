@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from fraud.simulate.incident import Actor, Incident, Result, Script
 from fraud.simulate.life_events import TRIAL_AMOUNTS_MINOR
-from fraud.simulate.population import AIRTIME, COOL_DOWN_FROM_MINOR, COOL_DOWN_NS, SEND
+from fraud.simulate.population import COOL_DOWN_FROM_MINOR, COOL_DOWN_NS
 
 _PATIENCE_MINUTES = (15, 180, 1_440, 1_440, 2_880)  # how long a mule waits before withdrawing
 
@@ -30,7 +30,8 @@ def prime(theft: Incident, actor: Actor = Actor.THIEF) -> None:
     amount_minor = (
         int(rng.choice(TRIAL_AMOUNTS_MINOR)) if rng.random() < 0.8 else theft.of_usual(0.3, 1) // 1_000 * 1_000
     )
-    if theft.scene.pay(theft, actor, theft.victim, theft.clean_mule(), SEND, amount_minor) is Result.PAID:
+    payee, kind = theft.route()
+    if theft.scene.pay(theft, actor, theft.victim, payee or theft.clean_mule(), kind, amount_minor) is Result.PAID:
         theft.note_taken(amount_minor)
 
 
@@ -48,11 +49,11 @@ def primed(theft: Incident) -> Script:
     yield from _the_rest(theft)
 
 
-def _the_rest(theft: Incident, payee: int = 0) -> Script:
+def _the_rest(theft: Incident, agent: int = 0) -> Script:
     if theft.rng.random() < 0.3:
-        yield from theft.take(theft.of_balance(0.3, 0.7), payee=payee)
+        yield from theft.take(theft.of_balance(0.3, 0.7), agent=agent)
         yield theft.minutes(90)
-    yield from theft.take(theft.of_balance(0.8, 1.0), payee=payee)
+    yield from theft.take(theft.of_balance(0.8, 1.0), agent=agent)
 
 
 def day_by_day(theft: Incident) -> Script:
@@ -100,12 +101,16 @@ def cut_up(theft: Incident) -> Script:
 
 
 def airtime_drain(theft: Incident) -> Script:
+    """Buy airtime in ordinary amounts for other numbers or, one time in four, for the stolen SIM itself."""
     rng = theft.rng
+    theft.is_to_own_phone = rng.random() < 0.25
     if rng.random() < 0.5:
         theft.scene.reset_pin(theft.victim)
         yield theft.minutes(45)
     pace_minutes = rng.choice([0.5, 0.5, 20, 180])
     for _ in range(int(rng.integers(4, 12))):
         amount_minor = int(rng.choice([10_000, 25_000, 50_000, 100_000, 200_000]))
-        yield from theft.take(amount_minor, payee=theft.scene.population.airtime, kind=AIRTIME)
+        yield from theft.take(amount_minor)
         yield theft.minutes(pace_minutes)
+        if rng.random() < 0.25:
+            theft.change_mule()

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from fraud.model import SHIPPED, ModelError, load_model, sha256_of
+from fraud.model import SECOND, SHIPPED, ModelError, load_model, sha256_of
 from fraud.simulate import Typology, simulate
 from node.ledger import features
 from node.ledger.statuses import FraudDecision
@@ -68,6 +68,8 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
         ({"golden": {"rows": [[1, 2]], "raw": [1]}}, r"golden\.rows: must be rows of"),
         ({"golden": {"rows": [ROW], "raw": []}}, r"golden\.raw: must be one number a row"),
         ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees scored the test rows differently"),
+        ({"harm_minor": -1}, "harm_minor: must be a number from 0"),
+        ({"harm_minor": "much"}, "harm_minor: must be a number from 0"),
         ({"drift": {}}, "drift: must have every feature"),
         ({"drift": 3}, "drift: must have every feature"),
         (
@@ -81,6 +83,20 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
 def test_a_card_that_does_not_fit_is_refused(tmp_path: Path, changes: dict[str, Any], complaint: str) -> None:
     with pytest.raises(ModelError, match=complaint):
         load_model(broken(tmp_path, **changes))
+
+
+def test_the_harm_stops_more_payments_at_the_same_scores(tmp_path: Path) -> None:
+    rows = simulate(1_000, 20, 99).features
+    shipped, without = load_model(SHIPPED).score(rows), load_model(broken(tmp_path, harm_minor=None)).score(rows)
+    more, fewer = ((one.decisions != FraudDecision.ALLOW) | one.challenges for one in (shipped, without))
+    assert np.array_equal(shipped.probabilities, without.probabilities)
+    assert more[fewer].all()
+    assert more.sum() > fewer.sum()
+
+
+def test_the_model_of_release_0_2_0_loads_with_its_own_costs() -> None:
+    model = load_model(SECOND)
+    assert (model.sha256[:8], model.harm_minor, model.costs.challenge_friction_minor) == ("0ff05fd0", 0, 15_000)
 
 
 def test_a_damaged_model_is_refused(tmp_path: Path) -> None:

@@ -10,14 +10,20 @@ from click.testing import CliRunner
 from cluster.cli import main
 from fraud.card import card_text
 from fraud.friction import AFTER_RESET
-from fraud.model import CARD_TEXT, FIRST, SHIPPED, load_model
+from fraud.model import CARD_TEXT, SECOND, SHIPPED, load_model
 from fraud.trial import TARGETS, Figures, Trial, headline
 from node.ledger.fraud_costs import Costs
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried, pytest.mark.timeout(300)]
 # Where a target is missed (see docs/staff/fraud-review.md), the bound keeps what is reached from getting worse.
-BOUNDS = TARGETS | {"usual_agent": 0.36, "honest_met": 0.017}
-CARD_BOUNDS = TARGETS | {"usual_agent": 0.312}
+CARD_BOUNDS = TARGETS | {
+    "victims": 0.53, "take_over": 0.2, "day_by_day": 0.325, "usual_agent": 0.425, "after_reset_held": 0.101,
+}  # fmt: skip
+# The population of this test is half as large, so its figures vary more.
+BOUNDS = CARD_BOUNDS | {
+    "victims": 0.58, "take_over": 0.3, "primed": 0.38, "day_by_day": 0.42, "usual_agent": 0.52, "honest_met": 0.017,
+    "after_reset_held": 0.14,
+}  # fmt: skip
 
 
 @pytest.fixture(scope="module")
@@ -51,6 +57,6 @@ def test_the_card_is_of_the_shipped_thresholds() -> None:
 def test_the_command_sets_the_released_model_beside_it() -> None:
     result = CliRunner().invoke(main, ["fraud", "trial", "--customers", "200", "--curve"])
     assert result.exit_code == 0, result.output
-    for text in (load_model(FIRST).sha256[:8], "a fifth each day", "mules' onward transfers", "1 in 100,000"):
+    for text in (load_model(SECOND).sha256[:8], "a fifth each day", "mules' onward transfers", "1 in 100,000"):
         assert text in result.output
     assert CliRunner().invoke(main, ["fraud", "trial", "--model", "nowhere"]).output.startswith("Error: nowhere")

@@ -11,11 +11,11 @@ import numpy as np
 import pytest
 
 from fraud.model import SHIPPED, load_model
-from fraud.simulate import DAY_NS, START_NS, SimulatedHistory, Typology, honest, incident_plans
+from fraud.simulate import DAY_NS, START_NS, SimulatedHistory, Typology, honest, incident_plans, ledger
 from fraud.simulate.check import ASSUMED, FraudCheck, as_a_node
 from fraud.simulate.incident import RETRIES_MAX, Actor, Result
 from fraud.simulate.ledger import PreFilter
-from fraud.simulate.population import HOUR_NS, SEND, Population, create_population
+from fraud.simulate.population import AIRTIME, BANK, HOUR_NS, IS_KNOWN, RAILS, SEND, Population, create_population
 from fraud.simulate.proofs import Proof, Proofs
 from fraud.simulate.replay import SimulationRun, joined
 from node.ledger import features as f
@@ -75,7 +75,7 @@ def test_it_decides_as_a_node(proof: Proof, monkeypatch: pytest.MonkeyPatch) -> 
         columns = accounts(*past)
         for case in itertools.product((FRIEND, STRANGER, AGENT), (999_900, 1_000_000), decisions, (False, True)):
             payee, amount_minor, decision, asks = case
-            payment = np.array([NOW_NS, PAYER, payee, SEND, 0, amount_minor, 0, 0])
+            payment = np.array([NOW_NS, PAYER, payee, SEND, 0, amount_minor, 0, 0, 0, 0])
             assert as_a_node(columns, payment, decision, proof, would_ask=asks) is of_a_node(columns, *case), (
                 past,
                 case,
@@ -110,10 +110,10 @@ class Stopping:
         return self.result if actor is self.actor else Result.PAID
 
 
-def theft(population: Population, check: Stopping | None) -> tuple[SimulatedHistory, int, int]:
+def theft(population: Population, check: Stopping | None, rail: int = 0) -> tuple[SimulatedHistory, int, int]:
     """Its payments, what left the victim, and what stuck with mules."""
     victim, mule = np.flatnonzero(population.joined_ns < START_NS)[1:3].tolist()
-    plot = incident_plans.IncidentPlan(START_NS + DAY_NS, Typology.TAKE_OVER, victim, mule, seed=1)
+    plot = incident_plans.IncidentPlan(START_NS + DAY_NS, Typology.TAKE_OVER, victim, mule, seed=1, rail=rail)
     replay = SimulationRun(population, population.events()[:0], [plot], check)
     replay.fund(victim, 5_000_000)
     return joined(list(replay.parts())), replay.incidents[0].taken_minor, replay.incidents[0].stuck_minor
@@ -132,3 +132,36 @@ def test_money_counts_once_however_often_it_hops(population: Population) -> None
     assert stuck_minor == 0
     _, taken_minor, stuck_minor = theft(population, Stopping(Actor.MULE, Result.EXPOSED))
     assert stuck_minor == taken_minor > 0
+
+
+@pytest.mark.parametrize("rail", RAILS)
+def test_money_that_leaves_through_a_partner_is_never_recovered(population: Population, rail: int) -> None:
+    payments, taken_minor, stuck_minor = theft(population, Stopping(Actor.MULE, Result.EXPOSED), rail)
+    assert set(zip(payments.kinds, payments.payees, strict=True)) == {(rail, population.partner(rail))}
+    assert (taken_minor > 4_000_000, stuck_minor) == (True, 0)
+
+
+def test_honest_customers_use_every_rail(population: Population) -> None:
+    history = joined(list(SimulationRun(population, population.events(), []).parts()))
+    assert set(RAILS) < set(history.kinds.tolist())
+
+
+@pytest.mark.parametrize(
+    ("rail", "destination", "days", "amount_minor", "is_known"),
+    [
+        (BANK, 7, 8, 100_000, True), (BANK, 7, 8, 100_100, False), (BANK, 7, 6, 50_000, False),
+        (BANK, 8, 8, 50_000, False), (AIRTIME, 7, 8, 50_000, False), (AIRTIME, 0, 0, 90_000, True),
+    ],
+)  # fmt: skip
+def test_a_destination_is_known_as_on_a_node(
+    population: Population, rail: int, destination: int, days: int, amount_minor: int, is_known: bool
+) -> None:
+    """tests/service/payments/test_destinations.py has the node's side of these cases."""
+    columns, bands = ledger.accounts_of(population), ledger.tariff_bands()
+    columns[PAYER, f.C_POSTED] = 1_000_000
+    ledger.post(columns, bands, np.array([NOW_NS, PAYER, population.partner(BANK), BANK, 0, 50_000, 0, 0, 7, 0]))
+    at_ns, partner = NOW_NS + days * DAY_NS, population.partner(rail)
+    event = np.array([at_ns, PAYER, partner, rail, 0, amount_minor, 0, 0, destination, 0])
+    payment = event.copy()
+    assert ledger.prepare(columns, bands, event, payment, np.zeros(f.FEATURE_COUNT, np.float32))
+    assert payment[IS_KNOWN] == is_known

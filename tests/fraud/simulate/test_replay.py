@@ -56,11 +56,11 @@ def give_aways(history: SimulatedHistory) -> set[tuple[float, ...]]:
 
 def test_whatever_criminals_do_honest_people_do_too(history: SimulatedHistory) -> None:
     assert give_aways(history) == set()
-    is_dear_airtime = (history.kinds == AIRTIME) & (history.amounts_minor > 25_000)
-    assert give_aways(history.only(~is_dear_airtime | (history.fraud == 1)))
+    assert give_aways(history.only((history.kinds != AIRTIME) | (history.fraud == 1)))
 
 
 def test_in_a_new_town_nobody_has_a_past() -> None:
     new = simulate(300, 14, 1, is_new=True)
+    inside = new.only(~np.isin(new.kinds, features.OUTSIDE_KINDS))  # an outside payee has no known age
     for age in ("payer_age_h", "payee_age_h"):
-        assert feature(new, age).max() <= 14 * 24
+        assert feature(inside, age).max() <= 14 * 24

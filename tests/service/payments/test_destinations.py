@@ -27,7 +27,7 @@ from node.service.products.airtime.providers import SimulatedProvider
 from node.service.products.rails import routes
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.leader import SENT, Check, Leader, available_minor
-from tests.service.one_node import OneNode
+from tests.service.one_node import PIN, OneNode
 from tests.service.products.rails.exchange import Exchange
 
 RESERVED, CHALLENGED, REFUSED = "provider_has_not_answered", "payment_challenged", "refused_by_fraud_check"
@@ -119,7 +119,15 @@ async def regular(node: OneNode) -> Customer:
         node.fund(customer.account, 40_000, customer.accounts["issuance"])
         assert await customer.pay(rail, 30_000 + day % 3 * 10_000) == "ok"
     customer.days_pass(1)
+    for number in range(40):  # The model also reads the airtime partner's account, which is never idle in practice.
+        phone = f"2547130000{number:02}"
+        node.fund(node.account("msisdn", phone, pin=PIN), 100_000, customer.accounts["issuance"])
+        assert await customer.pay(AIRTIME | {"payer_msisdn": phone, "payee": phone}, 10_000) == RESERVED
     return customer
+
+
+async def test_airtime_drain_is_refused_before_anything_is_reserved(regular: Customer) -> None:
+    assert (await regular.pay(AIRTIME, 950_000), regular.reserved_minor()) == (REFUSED, 0)
 
 
 @pytest.mark.parametrize("rail", [WALLET, BANK, METER], ids=["wallet", "bank", "meter"])
@@ -127,7 +135,7 @@ async def test_drain_is_challenged_before_anything_is_reserved(regular: Customer
     before_minor = available_minor(regular.node, regular.account)
     assert await regular.pay(rail, 950_000) == CHALLENGED
     assert (available_minor(regular.node, regular.account), regular.reserved_minor()) == (before_minor, 0)
-    assert await regular.claim("alpha") + await regular.claim("switch") == []
+    assert await regular.claim("switch") == []
     assert await regular.answer(rail, 950_000) == RESERVED
     assert regular.reserved_minor() >= 950_000
 
