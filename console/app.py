@@ -36,7 +36,7 @@ from console.limits import LOGIN_S
 from console.login import login_pages, profile_pages, sso
 from console.navigation import BY_TOKEN, EVERYBODY, MENUS
 from console.operations import batches, keys, nodes, outlets, overview, uploads, users
-from console.payments import listing
+from console.payments import listing, standing_orders
 from console.rails import bank_accounts, outgoing, partners, suspense
 from console.state import AppState
 from console.web import guards
@@ -52,7 +52,7 @@ _MODULES = (
     business_batches, business_search, business_statements, settlement,
     suspense, partners, bank_accounts,
     statements, findings, listing, overview, users, log_pages,
-    statement_import,
+    statement_import, standing_orders,
     care_savings, finance_savings,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}

@@ -22,6 +22,7 @@ from kibubu_client.pay_requests import PayRequestCalls
 from kibubu_client.payments import PaymentCalls
 from kibubu_client.savings import SavingsCalls
 from kibubu_client.screen_reads import ScreenReads
+from kibubu_client.standing_orders import StandingOrderCalls
 from kibubu_client.transfers import TransferCalls
 
 
@@ -36,6 +37,7 @@ class Client(
     CallbackCalls,
     ConsentCalls,
     SavingsCalls,
+    StandingOrderCalls,
     BusinessAccountCalls,
     BusinessCalls,
     LedgerCalls,

@@ -80,3 +80,12 @@ COUNTRY_CLOCKS = {
 def clock_of(currency: str) -> Clock:
     """Return the clock of the currency with this ISO 4217 code."""
     return COUNTRY_CLOCKS.get(currency, HOME)
+
+
+def date_of_day(day_number: int) -> date:
+    """Return the date of a day that is counted from 1 January 1970."""
+    return date.fromordinal(_EPOCH + day_number)
+
+
+def day_of_date(day: date) -> int:
+    return day.toordinal() - _EPOCH

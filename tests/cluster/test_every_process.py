@@ -36,6 +36,7 @@ SERVICES = {
     | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys", "Callbacks", "Courier")}
     | {"kibubu.business.v1.AccountsService", "kibubu.consents.v1.ConsentsService"}
     | {"kibubu.savings.v1.SavingsService"}
+    | {"kibubu.standing_orders.v1.StandingOrdersService"}
     | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"}
     | {"kibubu.rails.v1.ConnectorService", "kibubu.rails.v1.DestinationsService", "kibubu.rails.v1.RailsService"}
     | {"kibubu.audit.v1.AuditService", "kibubu.screens.v1.ScreenReadsService", "kibubu.streams.v1.StreamsService"},

@@ -25,6 +25,7 @@ from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.mandates.servicer import ConsentsServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.products.savings.servicer import SavingsServicer
+from node.service.products.standing_orders.servicer import StandingOrdersServicer
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -40,6 +41,8 @@ _AS_THEY_ARE = {
     "set_language": "SetLanguage", "stop_payment": "StopPayment", "forget_biller": "ForgetBiller",
     "dispute_reversal": "DisputeReversal", "request_payment": "RequestPayment", "register": "Register",
     "check_pin": "CheckPin", "check_id_number": "CheckIdNumber", "set_pin": "SetPin",
+    "quote_standing_order": "QuoteStandingOrder", "create_standing_order": "CreateStandingOrder",
+    "change_standing_order": "ChangeStandingOrder", "standing_orders": "ListStandingOrders",
     "cancel_registration_or_reset": "Cancel", "approve_consent": "ApproveConsent",
 }  # fmt: skip
 
@@ -90,7 +93,7 @@ class DirectClient:
         guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
         keys = Keys(node.store, PIN_KEY, leader.view.time_ns)
         operations = Operations(leader.view, keys, leader.pipeline.claims, leader.admission, barrier, guard)
-        self._servicers = (
+        self._servicers: tuple[Any, ...] = (
             ConsentsServicer(leader.view, leader.pipeline, operations, barrier, guard),
             PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY),
             PayRequestsServicer(node.store, leader.view, leader.pipeline, leader.admission, barrier, guard),
@@ -101,6 +104,7 @@ class DirectClient:
         self.calls: list[str] = []
         self.parts = NodeParts(leader.view, leader.pipeline, leader.admission, barrier, guard, keys, operations, {})
         self.partner: Any = None
+        self._servicers += (StandingOrdersServicer(self.parts),)
 
     async def _call(self, method: str, request: Any) -> Any:
         self.calls.append(method)

@@ -6,7 +6,7 @@ from typing import Any, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from ussd_edge.deadlines import Deadlines
-from ussd_edge.ledger import account, consents, customers, savings
+from ussd_edge.ledger import account, consents, customers, savings, standing_orders
 from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.ledger.phone_reader import PhoneReader
@@ -27,11 +27,14 @@ from ussd_edge.menu.asks import (
     AskOfMemory,
     AskOfPayment,
     AskOfSavings,
+    AskOfStandingOrder,
     AskPastPayees,
     AskProfile,
     AskQuote,
+    AskQuoteStandingOrder,
     AskRails,
     AskSavingsTerms,
+    AskStandingOrders,
     Result,
 )
 from ussd_edge.menu.orders import Kind
@@ -44,7 +47,7 @@ _HABITS_OF_SEND = AskPastPayees(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
 _OF_MEMORY, _OF_PAYMENT, _HINTS = (frozenset(get_args(one)) for one in (AskOfMemory, AskOfPayment, AskOfHint))
 # a read that gets no answer has certainly changed nothing
-_READS = frozenset({AskQuote, AskSavingsTerms, *_HINTS, *get_args(AskOfList)})
+_READS = frozenset({AskQuote, AskQuoteStandingOrder, AskStandingOrders, AskSavingsTerms, *_HINTS, *get_args(AskOfList)})
 
 
 class LedgerAnswers:
@@ -108,7 +111,8 @@ class LedgerAnswers:
         return PaymentAnswers(self._holder, self._ids(), self._shown)
 
     async def _dispatch(
-        self, ask: AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfConsent | AskOfSavings
+        self,
+        ask: AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfConsent | AskOfStandingOrder | AskOfSavings,
     ) -> Answer:
         if isinstance(ask, AskRails):
             await self._institutions.was_asked.wait()
@@ -122,6 +126,9 @@ class LedgerAnswers:
             return await savings.answer(holder, ids, ask)
         if isinstance(ask, AskOfAccount):
             return await account.answer(holder, ids, ask)
+        if isinstance(ask, AskOfStandingOrder):
+            ids.is_number_reused = await self._shown.is_number_reused()
+            return await standing_orders.answer(holder, ids, ask)
         if isinstance(ask, AskOfConsent):
             return await consents.answer(holder, ids, ask)
         return await customers.answer(holder, ids, ask)

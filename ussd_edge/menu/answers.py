@@ -165,6 +165,25 @@ class Profile(Struct, frozen=True, gc=False):
     is_reset_ready: bool = False
 
 
+class StandingOrder(Struct, frozen=True, gc=False):
+    """A standing order as the customer typed it, or with the further fields that the ledger returns."""
+
+    kind: int
+    payee: str  # empty for the customer's own savings
+    reference: str
+    amount_minor: int
+    every_days: int
+    every_months: int
+    day_of_month: int
+    last_day: int = 0  # days are counted from 1970
+    number: int = 0
+    payee_name: str = ""
+    state: str = ""
+    fee_minor: int = 0
+    next_day: int = 0
+    quote_digest: int = 0
+
+
 class Offer(Struct, frozen=True, gc=False):
     """What a screen showed and what its keys mean.
 
@@ -183,6 +202,7 @@ class Offer(Struct, frozen=True, gc=False):
     asked_name: str = ""  # the name of the recipient from whom a reversal is requested
     payee_account: int = 0  # the PIN pays only this account, even if the number has changed hands
     hides_name: bool = False  # the payee's name was withheld, so a refusal must not show it either
+    quote_digest: int = 0  # identifies the terms of the standing order that the PIN approves
 
     @property
     def asks_again(self) -> bool:
@@ -233,6 +253,7 @@ class Answer(Struct, gc=False):
     commission_minor: int = 0
     vouchers: tuple[Voucher, ...] = ()
     consents: tuple[Consent, ...] = ()
+    standing_orders: tuple[StandingOrder, ...] = ()
     savings_terms: SavingsTerms | None = None
     savings: Savings | None = None
     payable_as: tuple[tuple[Kind, str], ...] = ()  # the payment kinds and numbers by which a number's owner can be paid

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from ussd_edge.menu.answers import Answer, Offer
+from ussd_edge.menu.answers import Answer, Offer, StandingOrder
 from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
@@ -251,6 +251,35 @@ class AskCancel:
 
 
 @dataclass(frozen=True, slots=True)
+class AskStandingOrders:
+    """List this phone's standing orders that have not ended."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskQuoteStandingOrder:
+    order: StandingOrder
+
+
+@dataclass(frozen=True, slots=True)
+class AskCreateStandingOrder:
+    order: StandingOrder
+    pin: str
+    screen: int
+    quote_digest: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskChangeStandingOrder:
+    """Give an order the state active, paused or cancelled. Only the first needs the other fields."""
+
+    number: int
+    state: str
+    pin: str = ""
+    screen: int = 0
+    quote_digest: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class AskConsents:
     """List this phone's pending and active consents."""
 
@@ -304,9 +333,20 @@ AskOfAccount = (
 )
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
 AskOfSavings = AskSavingsTerms | AskManageSavings
+AskOfStandingOrder = AskStandingOrders | AskQuoteStandingOrder | AskCreateStandingOrder | AskChangeStandingOrder
 AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
 AskOfMemory = AskOffer | AskInputResult | AskDigest  # the edge answers these without the ledger
-Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskOfSavings | AskProfile | AskRails | AskOfMemory
+Ask = (
+    AskOfStandingOrder
+    | AskOfPayment
+    | AskOfAccount
+    | AskOfCustomer
+    | AskOfConsent
+    | AskOfSavings
+    | AskProfile
+    | AskRails
+    | AskOfMemory
+)
 
 Result = TypeVar("Result")
 Asking = Generator[Ask, Answer, Result]

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from kibubu_client.amounts import typed_minor
 from kibubu_client.currencies import Currency
-from ussd_edge.menu import abroad, fields, savings_menu, texts
+from ussd_edge.menu import abroad, fields, savings_menu, standing_order_journeys, texts
 from ussd_edge.menu.fields import AMOUNT, NUMBER, Field, payee_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.texts import N_
@@ -132,7 +132,7 @@ SAVINGS = savings_menu.MENU
 
 OVERDRAFT = Menu(N_("Overdraft"), N_("Overdraft"), ())
 
-STANDING_ORDERS = Menu(N_("Standing orders"), N_("Standing orders"), ())
+STANDING_ORDERS = standing_order_journeys.MENU
 
 SAVE_AND_BORROW = Menu(N_("Save and borrow"), N_("Save and borrow"), (SAVINGS, OVERDRAFT, STANDING_ORDERS))
 HOME = Menu("", texts.BRAND, (

@@ -14,6 +14,7 @@ from ussd_edge.menu import (
     pins,
     registering,
     savings,
+    standing_orders,
     vouchers,
 )
 from ussd_edge.menu import journeys as j
@@ -157,6 +158,7 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     j.FORGET_BILLER: _forget_biller,
     j.ALLOW_A_BUSINESS: consents.approve,
     j.END_A_CONSENT: consents.end,
+    **dict.fromkeys(standing_orders.JOURNEYS, standing_orders.do),
     j.LOCK: _lock,
     j.CHANGE_PIN: pins.change,
     j.PIN_FORGOTTEN: pins.by_id,

@@ -33,6 +33,7 @@ from ussd_edge.menu import (
     registering,
     savings,
     services,
+    standing_orders,
     texts,
 )
 from ussd_edge.menu.answers import Offer
@@ -275,6 +276,8 @@ def _view(at: MenuState) -> Asking[View]:
         return (yield from menus.view(at, place.node))
     if (order := at.order()) is not None:
         return (yield from _payment_view(at, order))
+    if place.node in standing_orders.JOURNEYS:
+        return (yield from standing_orders.view(at))
     if place.node in consents.JOURNEYS:
         return (yield from consents.view(at))
     if place.node in savings.JOURNEYS:

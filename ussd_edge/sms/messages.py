@@ -15,7 +15,7 @@ from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
 from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
-from ussd_edge.sms import mpesa, notices, savings, sentences
+from ussd_edge.sms import mpesa, notices, savings, sentences, standing_orders
 from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, is_within, joined, money, readable
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
@@ -76,6 +76,9 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
                 text = _text(details, event.copy.original.timestamp_ns, side, writer)
                 # so that nobody mistakes it for a second payment
                 yield side.name, side.msisdn, joined(writer.say(sentences.COPY), text)
+    elif what == "standing_order" and owes("owner", event.standing_order.account_number):
+        writer = writers[event.standing_order.language, event.standing_order.order.terms.currency]
+        yield "owner", event.standing_order.msisdn, standing_orders.text_of(event.standing_order, writer)
     elif what == "manual_debit":
         yield from _of_manual_debit(event, writers, owes)
     elif what == "pay_request":

@@ -42,7 +42,7 @@ _VOUCHER_KIND, _REQUEST_KIND = 6, 15
 _AIRTIME_KIND, _REDEEMED_KIND, _REVERSAL_KIND = 4, 11, 12
 AGENT_IS_PAYER, AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
 # These refusals are sent by SMS, in case the screen was lost. A wrong PIN or number appears only on the screen.
-_NOTIFIED_REFUSALS = {
+NOTIFIED_REFUSALS = {
     "insufficient_funds": sentences.INSUFFICIENT,
     "refused_by_fraud_check": sentences.FAILED,
     "provider_refused": sentences.FAILED,
@@ -125,7 +125,7 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
         return "", "", None
     if details.payment.kind in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
         return "", "", None  # the money stays with the customer either way
-    return _NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
+    return NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
 
 
 def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:

@@ -7,7 +7,7 @@ from functools import partial
 from kibubu.business.v1.callbacks_pb2 import Event
 
 from api_edge.dialect_interface import Dialect, RenderedCallback
-from api_edge.dialects.daraja import c2b, results, stk
+from api_edge.dialects.daraja import c2b, results, standing_orders, stk
 from api_edge.dialects.daraja.codes import refuse
 from api_edge.dialects.daraja.context import context_of
 from api_edge.dialects.daraja.endpoints import ABOUT, ENDPOINTS, ERROR
@@ -19,6 +19,8 @@ TITLE = "Daraja (M-Pesa)"
 def _callback(event: Event) -> RenderedCallback:
     if not event.HasField("operation"):
         return c2b.callback(event)
+    if event.operation.order.HasField("ask_standing_order"):
+        return standing_orders.callback(event.operation)
     is_push = context_of(event.operation).kind == "stk"
     return stk.callback(event.operation) if is_push else results.callback(event.operation)
 

@@ -58,14 +58,17 @@ _FIELDS = {
 }  # fmt: skip
 _FIELDS_OF_KINDS = {
     "stk": {"payer": "PhoneNumber", "operation_id": "CheckoutRequestID", "idempotency_key": "Idempotency-Key"},
+    "standingorder": {
+        "name": "StandingOrderName", "first_day": "StartDate", "last_day": "EndDate", "payee": "BusinessShortCode",
+    },
     "b2c": {"reference": "Remarks"},
     "c2b": {"reference": "BillRefNumber"},
-}
+}  # fmt: skip
 
 
 def refuse(refusal: Refusal, request: Request) -> Response:
     """Return a Daraja error response. The HTTP status is the standard one even if Daraja's code begins with 500."""
-    kind = next((kind for kind in _FIELDS_OF_KINDS if f"/mpesa/{kind}" in request.path), "")
+    kind = next((kind for kind in _FIELDS_OF_KINDS if f"/{kind}" in request.path), "")
     sentence = _sentence(refusal, kind)
     code, title = _ERRORS.get(refusal.reason, ("400.002.02", ""))
     if "/oauth/" in request.path and refusal.field in _TOKEN_ERRORS:
@@ -85,7 +88,7 @@ def result_of(operation: Operation, kind: Kind) -> tuple[int | str, str]:
     code = _RESULTS.get(refusal.reason, OTHER_FAILURE)
     if not refusal.left_minor:  # R000001 means that the whole payment has been reversed
         code = _RESULTS_OF_RULES.get(refusal.rule, code)
-    is_unanswered = kind == "stk" and refusal.reason == common.REASON_EXPIRED
+    is_unanswered = kind in ("stk", "standingorder") and refusal.reason == common.REASON_EXPIRED
     return _PHONE_UNREACHABLE if is_unanswered else code, _sentence(refusal, kind)
 
 

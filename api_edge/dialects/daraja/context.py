@@ -19,7 +19,7 @@ from api_edge.refusals import refused
 from api_edge.request import Request
 from kibubu_client.country_clock import HOME, clock_of
 
-Kind = Literal["stk", "b2c", "b2b", "reversal", "enquiry"]
+Kind = Literal["stk", "b2c", "b2b", "reversal", "enquiry", "standingorder"]
 _ID = re.compile(r"(?:ws_CO|AG_[0-9]{8})_([0-9a-f]{32})")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api_edge.dialect_interface import Handler, Response, Route, json_response
-from api_edge.dialects.daraja import c2b, conversations, stk
+from api_edge.dialects.daraja import c2b, conversations, standing_orders, stk
 from api_edge.own.openapi import Endpoint
 from api_edge.request import Request
 
@@ -24,6 +24,11 @@ _KEYED = {"OriginatorConversationID": "", **_NOTES}
 _KEY_HEADER = {
     "Idempotency-Key": "Your idempotency key for this request. Without one, an identical second request may be refused."
 }
+_STANDING_ORDER = {
+    "StandingOrderName": "Rent", "StartDate": "20400131", "EndDate": "20401231", "BusinessShortCode": _SHOP,
+    "TransactionType": "Standing Order Customer Pay Bill", "Amount": "150", "PartyA": _PHONE, "Frequency": "4",
+    "AccountReference": "flat-7", "CallBackURL": f"{_URL}/order",
+}  # fmt: skip
 _Members = Mapping[str, object]
 
 
@@ -90,6 +95,11 @@ ENDPOINTS = (
         "b2b/v1/paymentrequest", conversations.b2b, "Payments", "Pay a till or a paybill",
         needs={"CommandID": "BusinessBuyGoods", "Amount": "150", "PartyA": _SHOP, "PartyB": "600000", **_RESULT},
         takes={"AccountReference": "invoice-7", **_KEYED}, is_keyed=True,
+    ),
+    Endpoint(
+        Route("POST", "/standingorder/v1/createStandingOrderExternal", "standing_order", standing_orders.create),
+        "Standing orders", "Ask a customer for a standing order", standing_orders.accepted(_ID), _STANDING_ORDER,
+        headers=_KEY_HEADER, required=tuple(_STANDING_ORDER),
     ),
     _post(
         "reversal/v1/request", conversations.reversal, "Payments", "Reverse a payment, or a part of it",

@@ -27,6 +27,7 @@ from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.rails.v1 import rails_pb2
 from kibubu.savings.v1 import savings_pb2
 from kibubu.screens.v1 import screens_pb2
+from kibubu.standing_orders.v1 import standing_orders_pb2 as standing
 
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
@@ -255,6 +256,9 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     c.CancelRequest: _msisdn,
     consents_pb2.ListPhoneConsentsRequest: _msisdn,
     consents_pb2.EndConsentRequest: _msisdn,
+    standing.ListStandingOrdersRequest: _msisdn,
+    standing.ChangeStandingOrderRequest: _msisdn,
+    standing.QuoteStandingOrderRequest: lambda request: (request.msisdn, request.terms.payee),
     p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
     p.QuotePaymentsRequest: _of_payments,
     rails_pb2.QuoteOutgoingPaymentRequest: lambda request: _of_payment(request.payment),
@@ -321,6 +325,13 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     c.CheckPinRequest: _own,
     savings_pb2.ManageSavingsRequest: _own,
     consents_pb2.ApproveConsentRequest: _own,
+    standing.CreateStandingOrderRequest: lambda request, response: (
+        (_one_form(request.msisdn, request.terms.currency), response.status),
+    ),
+    # Pausing and cancelling compare no PIN.
+    standing.ChangeStandingOrderRequest: lambda request, response: (
+        _own(request, response) if request.state == standing.ORDER_STATE_ACTIVE else ()
+    ),
     c.RegisterRequest: _of_agent,
     c.CheckIdNumberRequest: _of_id_number,
     p.BlockAccountRequest: _own,

@@ -92,8 +92,8 @@ def ending(found: pb.Operation | pb.Answer | pb.ListOperationsResponse) -> str:
 class Shop:
     """Each account begins with 10,000 shillings."""
 
-    def __init__(self, folder: Path, ledger: int = KES) -> None:
-        self.town = Town(folder)
+    def __init__(self, folder: Path, ledger: int = KES, map_bytes: int = 1 << 28) -> None:
+        self.town = Town(folder, map_bytes=map_bytes)
         self.node, self.store = self.town.node, self.town.node.store
         kinds = [
             AccountKind.TILL,

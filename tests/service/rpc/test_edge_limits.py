@@ -16,6 +16,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 from kibubu.savings.v1 import savings_pb2
 from kibubu.screens.v1 import screens_pb2
+from kibubu.standing_orders.v1 import standing_orders_pb2
 
 from kibubu_client import Client, NotAppliedError, id_bytes, new_id
 from node.ledger.columns import Column
@@ -171,12 +172,14 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
     files = (payments_pb2, customers_pb2, consents_pb2, savings_pb2, screens_pb2)
     services = [one for file in files for one in file.DESCRIPTOR.services_by_name.values()]
     services.append(rails_pb2.DESCRIPTOR.services_by_name["DestinationsService"])
+    services.append(standing_orders_pb2.DESCRIPTOR.services_by_name["StandingOrdersService"])
     asked = {GetMessageClass(method.input_type) for service in services for method in service.methods}
     harmless = {
         payments_pb2.GetLanguageRequest, payments_pb2.GetLanguagesRequest, payments_pb2.GetPayRequestRequest,
         payments_pb2.LookupPaymentRequest, payments_pb2.ListProductsRequest, rails_pb2.ListInstitutionsRequest,
         customers_pb2.SetPinRequest,  # it needs a permit, whose proof was counted
         # No edge may call these.
+        standing_orders_pb2.GetAccountOrdersRequest, standing_orders_pb2.ListRunsRequest,
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest, customers_pb2.LookupIdNumberRequest,
     }  # fmt: skip
     harmless = {*harmless, savings_pb2.GetSavingsTermsRequest, savings_pb2.GetSavingsRequest}  # public, and for staff

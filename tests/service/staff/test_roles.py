@@ -19,7 +19,7 @@ PROTOS = Path(__file__).parents[3] / "proto"
 OF_ALL_STAFF = (
     "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries "
     "GetSavings GetSavingsTerms "
-    "ListApprovals GetApproval GetOutgoingPayment"
+    "ListApprovals GetApproval GetOutgoingPayment GetAccountOrders"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
 OF_OUTGOING = "ListOutgoingPayments ListIncomingPayments GetBankAccount"
@@ -27,7 +27,7 @@ OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
     f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions "
-    "ProposeAllocation ProposeBankAccount"
+    "ProposeAllocation ProposeBankAccount ListRuns"
 )
 # Written out a second time, by role, so that a new right cannot come in unseen.
 RIGHTS = {

@@ -11,6 +11,7 @@ from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.business.v1 import accounts_pb2 as _accounts_pb2
 from kibubu.business.v1 import common_pb2 as _common_pb2
 from kibubu.business.v1 import keys_pb2 as _keys_pb2
+from kibubu.standing_orders.v1 import standing_orders_pb2 as _standing_orders_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -152,6 +153,7 @@ class Order(_message.Message):
     PRESENT_BILL_FIELD_NUMBER: _builtins.int
     SUBMIT_BATCH_FIELD_NUMBER: _builtins.int
     DECIDE_BATCH_FIELD_NUMBER: _builtins.int
+    ASK_STANDING_ORDER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def pay(self) -> Global___Pay: ...
     @_builtins.property
@@ -180,6 +182,8 @@ class Order(_message.Message):
     def submit_batch(self) -> _accounts_pb2.SubmitBatch: ...
     @_builtins.property
     def decide_batch(self) -> _accounts_pb2.DecideBatch: ...
+    @_builtins.property
+    def ask_standing_order(self) -> _standing_orders_pb2.AskStandingOrder: ...
     def __init__(
         self,
         *,
@@ -195,12 +199,13 @@ class Order(_message.Message):
         present_bill: _accounts_pb2.PresentBill | None = ...,
         submit_batch: _accounts_pb2.SubmitBatch | None = ...,
         decide_batch: _accounts_pb2.DecideBatch | None = ...,
+        ask_standing_order: _standing_orders_pb2.AskStandingOrder | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["ask_consent", b"ask_consent", "change_account", b"change_account", "change_consent", b"change_consent", "decide_batch", b"decide_batch", "kind", b"kind", "notice", b"notice", "pay", b"pay", "present_bill", b"present_bill", "quotation", b"quotation", "refused", b"refused", "register_customer", b"register_customer", "reverse", b"reverse", "submit_batch", b"submit_batch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ask_consent", b"ask_consent", "ask_standing_order", b"ask_standing_order", "change_account", b"change_account", "change_consent", b"change_consent", "decide_batch", b"decide_batch", "kind", b"kind", "notice", b"notice", "pay", b"pay", "present_bill", b"present_bill", "quotation", b"quotation", "refused", b"refused", "register_customer", b"register_customer", "reverse", b"reverse", "submit_batch", b"submit_batch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ask_consent", b"ask_consent", "change_account", b"change_account", "change_consent", b"change_consent", "decide_batch", b"decide_batch", "kind", b"kind", "notice", b"notice", "pay", b"pay", "present_bill", b"present_bill", "quotation", b"quotation", "refused", b"refused", "register_customer", b"register_customer", "reverse", b"reverse", "submit_batch", b"submit_batch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ask_consent", b"ask_consent", "ask_standing_order", b"ask_standing_order", "change_account", b"change_account", "change_consent", b"change_consent", "decide_batch", b"decide_batch", "kind", b"kind", "notice", b"notice", "pay", b"pay", "present_bill", b"present_bill", "quotation", b"quotation", "refused", b"refused", "register_customer", b"register_customer", "reverse", b"reverse", "submit_batch", b"submit_batch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["pay", "reverse", "quotation", "notice", "refused", "register_customer", "change_account", "ask_consent", "change_consent", "present_bill", "submit_batch", "decide_batch"]  # noqa: Y015
+    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["pay", "reverse", "quotation", "notice", "refused", "register_customer", "change_account", "ask_consent", "change_consent", "present_bill", "submit_batch", "decide_batch", "ask_standing_order"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_kind) -> _WhichOneofReturnType_kind | None: ...
 

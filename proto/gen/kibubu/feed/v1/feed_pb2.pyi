@@ -13,6 +13,7 @@ from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
 from kibubu.rails.v1 import rails_pb2 as _rails_pb2
 from kibubu.savings.v1 import savings_pb2 as _savings_pb2
+from kibubu.standing_orders.v1 import standing_orders_pb2 as _standing_orders_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -527,6 +528,7 @@ class Event(_message.Message):
     TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
     PAYMENT_KIND_FIELD_NUMBER: _builtins.int
     PAYMENT_FIELD_NUMBER: _builtins.int
+    STANDING_ORDER_FIELD_NUMBER: _builtins.int
     TRANSFER_FIELD_NUMBER: _builtins.int
     PAY_REQUEST_FIELD_NUMBER: _builtins.int
     ACCOUNT_FIELD_NUMBER: _builtins.int
@@ -545,6 +547,10 @@ class Event(_message.Message):
     """for a transfer: the kind of the payment that it belongs to or whose reservation it ends; 0 = none"""
     @_builtins.property
     def payment(self) -> Global___PaymentEvent: ...
+    @_builtins.property
+    def standing_order(self) -> _standing_orders_pb2.StandingOrderEvent:
+        """a notice: a change, reminder or failure"""
+
     @_builtins.property
     def transfer(self) -> _ledger_pb2.StoredTransfer:
         """includes refused transfers; check the status"""
@@ -593,6 +599,7 @@ class Event(_message.Message):
         timestamp_ns: _builtins.int = ...,
         payment_kind: _builtins.int = ...,
         payment: Global___PaymentEvent | None = ...,
+        standing_order: _standing_orders_pb2.StandingOrderEvent | None = ...,
         transfer: _ledger_pb2.StoredTransfer | None = ...,
         pay_request: Global___PayRequestEvent | None = ...,
         account: Global___AccountEvent | None = ...,
@@ -604,11 +611,11 @@ class Event(_message.Message):
         token: _rails_pb2.Token | None = ...,
         savings: _savings_pb2.SavingsEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "standing_order", b"standing_order", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "standing_order", b"standing_order", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "standing_order", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 

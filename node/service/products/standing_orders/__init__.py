@@ -1,0 +1,1 @@
+"""Standing orders: payments that the leader makes on a schedule that the customer has approved with the PIN."""

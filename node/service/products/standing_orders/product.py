@@ -1,0 +1,52 @@
+"""Declares the standing orders product."""
+
+from __future__ import annotations
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.raft.v1 import raft_pb2
+from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
+from kibubu.standing_orders.v1.standing_orders_pb2_grpc import add_StandingOrdersServiceServicer_to_server
+
+from node.service.payments.view import LedgerView
+from node.service.product import Notification, Product, Service, Setting
+from node.service.products.standing_orders import schedule
+from node.service.products.standing_orders.api_orders import AskStandingOrderKind
+from node.service.products.standing_orders.instalments import NOTICE, event_of
+from node.service.products.standing_orders.run import OrderRun
+from node.service.products.standing_orders.servicer import StandingOrdersServicer
+from node.service.products.standing_orders.settings import SETTINGS, settings_now
+from node.service.products.standing_orders.store import ORDER
+from node.service.rpc.roles import ALL_METHODS, APPROVERS, STAFF
+
+
+def _addressed(view: LedgerView, event: pb.StandingOrderEvent) -> feed_pb2.Event:
+    """Add the current phone number, because an earlier one may now belong to somebody else."""
+    event.msisdn = view.parties.handle_of(event.account_number, "msisdn")
+    event.language = view.parties.language_of(event.account_number)
+    return feed_pb2.Event(standing_order=event)
+
+
+def _state_changed(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
+    stored = ORDER.decode(put.body)
+    day = schedule.next_day(stored.terms, stored.active_from_day) if stored.state == pb.ORDER_STATE_ACTIVE else 0
+    return _addressed(view, event_of(view, stored, pb.OCCASION_STATE_CHANGED, stored.state, day))
+
+
+PRODUCT = Product(
+    settings=[Setting(SETTINGS.record.name, SETTINGS.check_document)],
+    notifications=[
+        Notification(ORDER.name, _state_changed),
+        Notification(NOTICE.name, lambda view, put: _addressed(view, NOTICE.decode(put.body))),
+    ],
+    services=[Service(add_StandingOrdersServiceServicer_to_server, StandingOrdersServicer)],
+    permissions={
+        "kibubu.standing_orders.v1.StandingOrdersService": {
+            ALL_METHODS: {"operator", "edge"},
+            "GetAccountOrders": STAFF,
+            "ListRuns": APPROVERS,
+        }
+    },
+    api_orders=lambda parts: {"ask_standing_order": AskStandingOrderKind(parts.view)},
+    jobs=lambda parts, consensus, config: [OrderRun(parts).run()],
+    is_offered=lambda view, currency: settings_now(view, currency) is not None,
+)

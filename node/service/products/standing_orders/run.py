@@ -1,0 +1,170 @@
+"""Pays each day's orders on the leader, and then reminds customers of the next day's.
+
+One record for each currency holds the last finished day. A new leader repeats an unfinished day from its start, which
+is safe because each instalment and each reminder has one ID.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+
+from kibubu.payments.v1.payments_pb2 import Outcome
+from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
+
+from kibubu_client.country_clock import clock_of
+from node.ledger.statuses import PaymentStatus
+from node.service.background import repeat
+from node.service.payments.order import Order
+from node.service.product import NodeParts
+from node.service.products.bulk.public import TimeSlicer
+from node.service.products.standing_orders import instalments, schedule
+from node.service.products.standing_orders.settings import SETTINGS, settings_now
+from node.service.products.standing_orders.store import ORDER, RUN, OrderStore, is_closed
+from node.service.rpc.errors import NotAppliedError, ServiceError
+from node.storage.damage import STORAGE_FAILURES
+
+_log = logging.getLogger("kibubu.service")
+POLL_S, RETRY_S = 1.0, 0.05
+PAGE_ORDERS_MAX, SLICE_ORDERS_MAX, SLICES_IN_FLIGHT_MAX = 256, 32, 8
+_PAID = (PaymentStatus.OK, PaymentStatus.HELD_FOR_REVIEW, PaymentStatus.MAY_STILL_BE_STOPPED)
+
+
+class OrderRun:
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._pipeline, self._admission = parts.view, parts.pipeline, parts.admission
+        self._turns = TimeSlicer(lambda: parts.pipeline.queue_length)
+
+    async def run(self) -> None:
+        await repeat(self.look, POLL_S)
+
+    async def look(self) -> None:
+        for currency in sorted(self._view.cached(SETTINGS).currencies) if self._admission.ready_term else ():
+            try:
+                await self._catch_up(currency, self._admission.ready_term)
+            except ServiceError as error:
+                _log.warning("the run of standing orders will be repeated: %s", type(error).__name__)
+
+    async def _catch_up(self, currency: str, term: int) -> None:
+        view, clock = self._view, clock_of(currency)
+        while (settings := settings_now(view, currency)) is not None:
+            self._require_term(term)
+            last, today = RUN.newest(view.store, currency), clock.day_number(view.time_ns())
+            run = pb.Run(day=today - 1 if last is None else last.value.day + 1)
+            if run.day > today or (run.day == today and clock.local(view.time_ns()).hour < settings.pay_hour):
+                return
+            await self._pay_day(currency, run, term, is_too_late=run.day < today - settings.catch_up_days)
+            run.end_time_ns = view.time_ns()
+            if run.day == today:
+                await self._remind(currency, today + 1, term)
+            done = RUN.put(currency, run, replaces_version=0 if last is None else last.version)
+            await self._admission.submit(commands=[done], term=term)
+
+    def _require_term(self, term: int) -> None:
+        if not term or self._admission.ready_term != term:
+            raise NotAppliedError("this node is no longer the leader")
+
+    async def _due(self, currency: str, day: int) -> AsyncIterator[Sequence[str]]:
+        """Yield the keys of the day's orders in slices, and leave time for other payments between them."""
+        for slot in schedule.slots_on(day):
+            after = prefix = f"{currency}/{slot}/"
+            while page := [
+                one for one in ORDER.page(self._view.store, after, PAGE_ORDERS_MAX) if one.key.startswith(prefix)
+            ]:
+                after = page[-1].key
+                async for some in self._turns.slices(page, SLICE_ORDERS_MAX):
+                    if keys := [one.key for one in some if self._is_due(one.value, day)]:
+                        yield keys
+                await asyncio.sleep(0)
+
+    def _is_due(self, stored: pb.StoredOrder, day: int) -> bool:
+        is_active = stored.state == pb.ORDER_STATE_ACTIVE and stored.active_from_day <= day
+        return is_active and schedule.is_due(stored.terms, day) and not is_closed(self._view, stored.account_number)
+
+    async def _pay_day(self, currency: str, run: pb.Run, term: int, *, is_too_late: bool) -> None:
+        running: set[asyncio.Task[None]] = set()
+        try:
+            async for keys in self._due(currency, run.day):
+                running.add(asyncio.create_task(self._pay_slice(keys, run, term, is_too_late)))
+                if len(running) >= SLICES_IN_FLIGHT_MAX:
+                    done, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+                    await asyncio.gather(*done)
+                    running -= done
+            await asyncio.gather(*running)
+        except Exception:  # The slices keep their claims until their payments are decided.
+            await asyncio.gather(*running, return_exceptions=True)
+            raise
+        finally:
+            for task in running:
+                task.cancel()
+
+    async def _pay_slice(self, keys: Sequence[str], run: pb.Run, term: int, is_too_late: bool) -> None:
+        while keys := await self._attempt(keys, run, term, is_too_late):
+            await asyncio.sleep(RETRY_S)
+
+    async def _attempt(self, keys: Sequence[str], run: pb.Run, term: int, is_too_late: bool) -> list[str]:
+        """Pay the orders, and return those that must be tried again because they or the queue were busy.
+
+        Nothing is awaited between reading an order and claiming it, so a cancellation is either seen here or waits.
+        """
+        self._require_term(term)
+        claims, again, claimed, due = self._pipeline.claims, list[str](), set[int](), dict[str, Order]()
+        for key in keys:
+            stored = ORDER.read_or_empty(self._view.store, key)
+            if (claim := instalments.claim_of(stored)) in claims:
+                again.append(key)
+            elif self._is_due(stored, run.day) and (order := self._order(stored, run, is_too_late)) is not None:
+                due[key] = order
+                claimed.add(claim)
+        if not due:
+            return again
+        claims |= claimed
+        try:
+            with self._turns.under_way(len(due)):
+                results = await self._pipeline.decide_all([(order, "") for order in due.values()])
+        finally:
+            claims -= claimed
+        for key, result in zip(due, results, strict=True):
+            if isinstance(result, NotAppliedError):
+                again.append(key)
+            elif isinstance(result, ServiceError):
+                raise result
+            else:
+                _count(run, result)
+        return again
+
+    def _order(self, stored: pb.StoredOrder, run: pb.Run, is_too_late: bool) -> Order | None:
+        try:
+            order = instalments.instalment(self._view, stored, run.day, is_too_late=is_too_late)
+        except STORAGE_FAILURES:
+            raise
+        except Exception as error:  # One bad order must not stop the others.
+            _log.error("a standing order of account %d failed: %s", stored.account_number, type(error).__name__)
+            order = PaymentStatus.REFUSED_BY_LEDGER
+        if isinstance(order, Order):
+            return order
+        run.refused[order.name.lower()] += 1
+        return None
+
+    async def _remind(self, currency: str, day: int, term: int) -> None:
+        """Write a notice for each order that is due on `day`. A daily order's receipt serves as its reminder."""
+        async for keys in self._due(currency, day):
+            book, commands = OrderStore(self._view), []
+            for stored in (ORDER.read_or_empty(self._view.store, key) for key in keys):
+                notice_id = instalments.id_of(stored, "reminder", day).to_bytes(16, "big")
+                if stored.terms.every_days != 1 and self._view.store.remembered(notice_id) is None:
+                    state = book.state(stored, book.quote(stored)[2])
+                    event = instalments.event_of(self._view, stored, pb.OCCASION_DUE_TOMORROW, state, day)
+                    commands.append(instalments.NOTICE.put(stored.account_number, event, request_id=notice_id))
+            if commands:
+                await self._admission.submit(commands=commands, term=term)
+
+
+def _count(run: pb.Run, outcome: Outcome) -> None:
+    if outcome.status in _PAID:
+        run.paid += 1
+        run.paid_minor += outcome.amount_minor
+        run.fees_minor += outcome.fee_minor
+    else:
+        run.refused[outcome.status_name] += 1

@@ -1,0 +1,73 @@
+"""Standing orders from the phone, on the real ledger."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+from kibubu.raft.v1 import raft_pb2
+from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
+
+from tests.service.one_node import PIN
+from tests.service.products.standing_orders.customer import KEY, SETTINGS
+from tests.ussd_edge.sms.events import STYLE, WORDS_OF
+from tests.ussd_edge.streets import Streets
+from tests.ussd_edge.test_rails import texts_of, typed
+from tests.ussd_edge.wires import AfricasTalking, Arkesel, Wire
+from ussd_edge.menu.texts import LANGUAGES
+from ussd_edge.septets import length
+from ussd_edge.sms.formatting import SmsFormatters
+from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
+from ussd_edge.sms.standing_orders import text_of
+
+MENU = ("21", "3")
+RENT = (*MENU, "1", "0712000002", "500", "3", "31")
+
+
+@pytest.fixture(autouse=True)
+async def _offered(streets: Streets) -> None:
+    streets.town.connect_partner()
+    put = raft_pb2.PutDocument(kind="standing_orders", key=KEY, body=SETTINGS, author="amina")
+    streets.town.node.command(put_document=put)
+
+
+@pytest.mark.parametrize("wire", [AfricasTalking, Arkesel])
+async def test_an_order_is_created_paused_resumed_and_cancelled(streets: Streets, wire: type[Wire]) -> None:
+    async with streets.edge() as edge:
+        phone = wire()
+        text = (await typed(streets, edge, phone, *RENT)).text
+        assert "Pay Otieno 0712000002 KES 500.00, fee KES 7.00. Monthly from 30/11/2026. Usually on day 31." in text
+        assert "Wrong PIN" in (await typed(streets, edge, phone, "1111", dials=False)).text
+        assert "101 is active" in (await typed(streets, edge, phone, PIN, dials=False)).text
+        for at, (inputs, expected) in enumerate((
+            (("6", "101", "1"), "101 is paused"), (("5",), "101: Otieno 500.00 (paused)"),
+            (("5", "101", PIN), "101 is active"), (("7", "101", "1"), "101 is cancelled"), (("7",), "no such"),
+            (("2", "999999", "50", "1", "5"), "not found"), (("4", "50", "1", "32"), "from 1 to 31"),
+        )):  # fmt: skip
+            assert expected in (await typed(streets, edge, wire(session=f"next{at}"), *MENU, *inputs)).text
+    assert sum("Standing order 101" in text for text in texts_of(streets, shards=3)) == 4
+
+
+async def test_the_pin_does_not_approve_a_first_day_that_was_not_shown(streets: Streets) -> None:
+    leader = streets.town.leader
+    leader.now_ns += (86_400 - (leader.now_ns // 10**9 + 3 * 3_600) % 86_400 - 23) * 10**9
+    async with streets.edge() as edge:
+        phone = AfricasTalking()
+        assert "from 25/11/2026" in (await typed(streets, edge, phone, *RENT[:-1], "25")).text
+        assert "changed" in (await typed(streets, edge, phone, PIN, dials=False)).text
+    assert texts_of(streets) == []
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+async def test_the_confirmation_fits_one_screen_and_each_notice_one_sms(streets: Streets, language: str) -> None:
+    async with streets.edge(default_language=language) as edge:
+        text = (await typed(streets, edge, AfricasTalking(), *MENU, "3", "888880", "flat-7", "5000", "2", "5")).text
+    assert ("(flat-7)" in text, "\n98 " in text) == (True, False), text
+    writer = SmsFormatters(WORDS_OF, STYLE)[language, "KES"]
+    statuses = ("", "pin_not_set", "payee_not_found", "quote_has_expired", "request_expired", "payer_frozen")
+    for state, status in product(pb.OrderState.values(), statuses):
+        terms = pb.Terms(payee="888880", amount_minor=15_000_000)
+        order = pb.StandingOrder(number=101, terms=terms, state=state, payee_name="Adaeze Okonkwo-Obi", next_day=21_180)
+        occasion = pb.OCCASION_NOT_PAID if status else pb.OCCASION_DUE_TOMORROW
+        sms = text_of(pb.StandingOrderEvent(occasion=occasion, order=order, status_name=status), writer)
+        assert 0 < length(sms) <= ONE_SMS_SEPTETS_MAX, sms

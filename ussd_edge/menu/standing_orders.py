@@ -1,0 +1,165 @@
+"""This module implements the journeys that create, resume, pause and cancel standing orders.
+
+A screen that asks for the PIN stores a digest of the payee, fee and first day that it showed, and the ledger accepts
+the PIN only for that digest.
+"""
+
+from __future__ import annotations
+
+from kibubu_client.amounts import typed_minor
+from kibubu_client.country_clock import date_of_day
+from ussd_edge.menu import menus, texts
+from ussd_edge.menu import standing_order_journeys as j
+from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer, StandingOrder
+from ussd_edge.menu.asks import (
+    AskChangeStandingOrder,
+    AskCreateStandingOrder,
+    Asking,
+    AskOffer,
+    AskQuoteStandingOrder,
+    AskStandingOrders,
+)
+from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
+from ussd_edge.menu.marks import Mark
+from ussd_edge.menu.orders import Kind
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.state import MenuState, last_view
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.tree import Journey, Menu
+from ussd_edge.menu.words import Words
+from ussd_edge.septets import to_gsm
+
+JOURNEYS = j.MENU.items
+MY_SAVINGS = N_("my savings")
+PAUSED, CANCELLED = N_("Standing order {number} is paused."), N_("Standing order {number} is cancelled.")
+_SAVE_KIND = 22
+_KINDS: dict[Journey | Menu, int] = {
+    j.TO_PERSON: Kind.SEND_MONEY, j.TO_TILL: Kind.PAY_TILL, j.TO_BILL: Kind.PAY_BILL, j.TO_SAVINGS: _SAVE_KIND,
+}  # fmt: skip
+_FREQUENCIES = {"1": (N_("Daily"), 1, 0), "2": (N_("Weekly"), 7, 0), "3": (N_("Monthly"), 0, 1)}  # days and months
+_STATES = {"requested": N_("(new)"), "paused": N_("(paused)"), "needs_pin": N_("(paused)")}
+_LISTED: dict[Journey | Menu, tuple[str, ...]] = {
+    j.RESUME: tuple(_STATES), j.PAUSE: ("active",), j.CANCEL: ("active", *_STATES),
+}  # fmt: skip
+_NONE = N_("You have no such standing order.")
+_REFUSALS = {
+    "too_many_orders": N_("You have too many standing orders. Cancel one first."),
+    "payee_not_found": N_("This recipient was not found."),
+    "request_not_found": _NONE,
+    "request_expired": _NONE,
+}
+
+
+def view(at: MenuState) -> Asking[View]:
+    words, place = at.words, at.place
+    if (barred := (yield from menus.barred(at))) is not None:
+        return barred
+    if at.tries_left is not None:
+        return at.view(words.wrong_pin(at.tries_left), words(place.field.prompt), outcome="pin_wrong")
+    if place.node not in _KINDS:
+        return (yield from _of_existing(at))
+    if place.field is j.FREQUENCY:
+        return at.view(words(j.FREQUENCY.prompt), *(f"{key} {words(one[0])}" for key, one in _FREQUENCIES.items()))
+    if not place.is_last:
+        return at.asking(place.field, at.notice)
+    answer = yield AskQuoteStandingOrder(_typed(at))
+    if answer.status == "ok":
+        return (yield from _confirmation(at, answer.standing_orders[0]))
+    is_without_savings = answer.status == "payee_not_found" and place.node is j.TO_SAVINGS
+    text = words(N_("Open a savings account first.")) if is_without_savings else _refusal(words, answer)
+    return last_view(text, answer.status)
+
+
+def _refusal(words: Words, answer: Answer) -> str:
+    return words(_REFUSALS[answer.status]) if answer.status in _REFUSALS else refused(words, answer)
+
+
+def _typed(at: MenuState) -> StandingOrder:
+    *payee, amount, frequency, day = at.place.given
+    number, reference, *_ = *payee, "", ""
+    _, days, months = _FREQUENCIES[frequency]
+    return StandingOrder(
+        _KINDS[at.place.node], number.replace(" ", ""), reference, typed_minor(amount, at.words.currency), days, months,
+        int(day),
+    )  # fmt: skip
+
+
+def _of_existing(at: MenuState) -> Asking[View]:
+    words, place, answer = at.words, at.place, (yield AskStandingOrders())
+    if answer.status != "ok":
+        return last_view(words(texts.BUSY_READING), answer.status)
+    listed = [one for one in answer.standing_orders if one.state in _LISTED[place.node]]
+    if not place.given and listed:
+        return at.view(*(_line(words, one) for one in listed), prompt=words(place.field.prompt))
+    chosen = next((one for one in listed if (str(one.number),) == place.given), None)
+    if chosen is None:
+        return last_view(words(_NONE), "request_not_found" if place.given else "ok")
+    if place.node is j.RESUME:
+        return (yield from _confirmation(at, chosen))
+    question = N_("Pause it?") if place.node is j.PAUSE else N_("Cancel it?")
+    return at.view(described(words, chosen), words(question), words(place.field.prompt))
+
+
+def _line(words: Words, order: StandingOrder) -> str:
+    name = words.name(order.payee_name, order.payee, LISTED_NAME_SEPTETS_MAX) if order.payee else words(MY_SAVINGS)
+    state = words(_STATES[order.state]) if order.state in _STATES else ""
+    return f"{order.number}: {name} {words.currency.plain(order.amount_minor)} {state}".rstrip()
+
+
+def described(words: Words, order: StandingOrder) -> str:
+    """Return everything that the customer's PIN approves."""
+    name = words.name_and_number(order.payee_name, order.payee) if order.payee else words(MY_SAVINGS)
+    values = {
+        "name": f"{name} ({to_gsm(order.reference)})" if order.reference else name,
+        "amount": words.currency.text(order.amount_minor),
+        "fee": words.currency.text(order.fee_minor),
+        "start": f"{date_of_day(order.next_day):%d/%m/%Y}",
+        "end": f"{date_of_day(order.last_day):%d/%m/%Y}",
+        "interval": order.every_months,
+        "day": order.day_of_month,
+    }
+    sentences = [N_("Pay {name} {amount}, fee {fee}."), _how_often(order)]
+    if order.every_months and order.day_of_month != date_of_day(order.next_day).day:
+        sentences.append(N_("Usually on day {day}."))
+    if order.last_day:
+        sentences.append(N_("Until {end}."))
+    return " ".join(words.say(one, **values) for one in sentences)
+
+
+def _how_often(order: StandingOrder) -> str:
+    if order.every_months:
+        return N_("Monthly from {start}.") if order.every_months == 1 else N_("Every {interval} months from {start}.")
+    if order.every_days:
+        return N_("Daily from {start}.") if order.every_days == 1 else N_("Weekly from {start}.")
+    return N_("Once, on {start}.")
+
+
+def _about(at: MenuState) -> str:
+    return "\n".join(("standing order", *at.accepted))
+
+
+def _confirmation(at: MenuState, order: StandingOrder) -> Asking[View]:
+    offer = Offer(described(at.words, order), quote_digest=order.quote_digest)
+    if (shown := (yield AskOffer(at.screen, _about(at), offer)).offer) is None:
+        return last_view(at.words(texts.BUSY_READING), NOT_APPLIED)
+    return at.view(shown.text, prompt=at.words(at.place.field.prompt))
+
+
+def do(at: MenuState, typed: str) -> Asking[Mark]:
+    """Carry out the journey's last input, which is the PIN or a yes."""
+    node, first = at.place.node, at.place.given[0]
+    if node in (j.PAUSE, j.CANCEL):
+        answer = yield AskChangeStandingOrder(int(first), "paused" if node is j.PAUSE else "cancelled")
+    elif (offer := (yield from at.recall(_about(at)))) is None:
+        return at.lost()
+    elif node is j.RESUME:
+        answer = yield AskChangeStandingOrder(int(first), "active", typed, at.screen, offer.quote_digest)
+    else:
+        answer = yield AskCreateStandingOrder(_typed(at), typed, at.screen, offer.quote_digest)
+    if answer.status != "ok":
+        return at.end(_REFUSALS[answer.status], answer.status) if answer.status in _REFUSALS else at.failed(answer)
+    order = answer.standing_orders[0]
+    if order.state == "active":
+        return at.done(N_("Standing order {number} is active. You will get an SMS."), number=order.number)
+    return at.end(CANCELLED if order.state in ("cancelled", "ended") else PAUSED, number=order.number)
