@@ -34,17 +34,14 @@ from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PROOF_NUMBERS_MAX, RECENT_WALK_MAX
 from node.service.payments.destinations import PARTNER_KINDS, is_own_phone
+from node.service.payments.fraud_labels import LABEL
 from node.service.payments.history import reference_text
 from node.service.payments.order import Order
 from node.service.payments.recent_payees import HistoryCache, RecentPayees
 from node.service.payments.view import LedgerView
-from node.service.records.codecs import ID_KEY, TEXT
-from node.service.records.record_type import RecordType
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
-CUSTOMER_AUTHOR = "customer"  # The author of a fraud label that comes from a customer's answer.
-_LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR)  # TOML, like the labels that analysts write.
 OLD_NS = relations.YOUNG_H * HOUR_NS
 SPARES_ANYBODY_H = 1  # For this long, a right proof also spares the payer mild challenges about other payees.
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
@@ -118,7 +115,7 @@ def fraud_report(order: Order) -> raft_pb2.Command:
     payment_id, question = answered_id(order.payment_id), order.signing.question
     rows = {"label": "fraud", "source": "customer_report", "comment": f"yes to the question {question.name.lower()}"}
     body = "".join(f"{name} = {json.dumps(text)}\n" for name, text in rows.items())
-    return _LABEL.put(payment_id, body, request_id=derived_id(payment_id, "answered yes"), replaces_version=0)
+    return LABEL.put(payment_id, body, request_id=derived_id(payment_id, "answered yes"), replaces_version=0)
 
 
 def _form(question: Question) -> str:

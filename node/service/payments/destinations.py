@@ -14,6 +14,7 @@ from node.ledger.features import HOUR_NS, OUTSIDE_KINDS
 from node.ledger.statuses import PaymentKind
 from node.service.limits import RECENT_WALK_MAX
 from node.service.payments.extensions import REVERSAL_FINDERS
+from node.service.payments.fraud_labels import is_labelled_fraud
 from node.service.payments.history import reference_text
 from node.service.payments.order import Order
 from node.service.payments.outside import OutsideParty, outside_party
@@ -35,13 +36,16 @@ def is_known(view: LedgerView, order: Order, now_ns: int) -> bool:
     """Return whether the destination gets, within a week, at most twice the largest amount that it received earlier.
 
     Only delivered payments that are over a week old count as earlier, so a thief cannot quickly make a destination
-    known. The payer's own phone counts as having received the payer's usual amount.
+    known. The payer's own phone counts as having received the payer's usual amount. A payment that is labelled as
+    fraud makes its destination unknown, or a reported theft would vouch for the next one.
     """
     if order.terms.kind not in _RAILS:
         return False
     row, recent_minor = view.store.columns[order.payer_account], order.amount_minor
     largest_minor = relations.usual_minor(row, relations.OUT_WORD) if is_own_phone(view, order) else 0
     for stored in _earlier_payments(view, order):
+        if is_labelled_fraud(view.store, stored):
+            return False
         amount_minor = int(stored.record["amount_minor"])
         if stored.timestamp_ns > now_ns - _YOUNG_NS:
             recent_minor += 0 if view.past.end(stored) in (layout.VOIDED, layout.EXPIRED) else amount_minor
@@ -65,7 +69,7 @@ def _earlier_payments(view: LedgerView, order: Order) -> Iterator[StoredPayment]
 
 
 def _identity(party: OutsideParty | None, reference: str) -> tuple[str, str]:
-    """The same number at another institution belongs to somebody else."""
+    """Return the institution and the number, because the same number elsewhere belongs to somebody else."""
     return (party.institution, party.number) if party is not None else ("", reference)
 
 

@@ -25,6 +25,7 @@ from node.service.payments.stages.intake import order_of
 from node.service.products.airtime.delivery import AirtimeRunner
 from node.service.products.airtime.providers import SimulatedProvider
 from node.service.products.rails import routes
+from node.service.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.leader import SENT, Check, Leader, available_minor
 from tests.service.one_node import PIN, OneNode
@@ -174,6 +175,42 @@ async def test_only_an_old_delivered_payment_makes_a_destination_known(
     customer.days_pass(days)
     customer.check.would_ask = True
     assert await customer.pay(rail | changes, amount_minor) == status
+
+
+@on_each_rail
+@pytest.mark.parametrize(("label", "status"), [("fraud", CHALLENGED), ("honest", RESERVED)])
+@pytest.mark.parametrize("labelled", ["old", "answered", "recent"])
+async def test_payment_marked_as_fraud_makes_its_destination_unknown(
+    customer: Customer, rail: Rail, labelled: str, label: str, status: str
+) -> None:
+    await customer.pays_with_outcomes(rail, pb.OUTCOME_SETTLED)
+    if labelled == "answered":
+        customer.check.would_ask = True
+        assert (await customer.pay(rail), await customer.answer(rail, 50_000)) == (CHALLENGED, RESERVED)
+    customer.days_pass(8)
+    customer.check.would_ask = True
+    if labelled == "recent":
+        assert await customer.pay(rail, 10_000) == RESERVED
+    body = f'label = "{label}"\nsource = "confirmed"\n'.encode()
+    put = {"kind": "fraud_label", "key": f"{customer.last:032x}", "body": body, "author": "amina"}
+    customer.node.command(put_document=put)
+    assert await customer.pay(rail, 60_000) == status
+
+
+@pytest.mark.parametrize(
+    ("verdict", "status"), [(Rule.REFUSE_LIST, REFUSED), (Rule.HOLD_LIST, REFUSED), (Rule.ALLOW_LIST, RESERVED)]
+)
+async def test_listed_agent_cannot_settle_to_the_bank(customer: Customer, verdict: Rule, status: str) -> None:
+    node, leader, phone = customer.node, customer.leader, "254711000001"
+    own = BankAccount(institution="first", account="0123456789", name="Agent One")
+    node.command(put_document=BANK_ACCOUNT.put(node.agents()["agent"], own).put_document)
+    rules = FraudRules(lists=(Listed(phone, verdict, leader.now_ns + HOUR_NS),))
+    leader.pipeline = PaymentPipeline(
+        leader.view, leader.admission, customer.check, leader.metrics, unscored_allow_max_minor=0, rules=lambda: rules
+    )
+    settlement = {"kind": payments_pb2.PAYMENT_KIND_SETTLE_TO_BANK, "payer_msisdn": phone, "payee": ""}
+    assert await customer.pay(settlement | {"pin": "9753"}) == "pin_wrong"  # The list is not revealed without the PIN.
+    assert await customer.pay(settlement) == status
 
 
 async def test_same_number_at_another_bank_is_not_known(customer: Customer) -> None:

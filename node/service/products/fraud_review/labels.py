@@ -14,7 +14,7 @@ from kibubu.review.v1 import review_pb2
 
 from node.ledger.history import Document
 from node.payments.document_rules import parse_toml
-from node.service.payments.challenges import CUSTOMER_AUTHOR
+from node.service.payments.fraud_labels import CUSTOMER_AUTHOR
 from node.service.products.fraud_review.queue import ReviewQueue
 from node.service.products.fraud_review.verdicts import OPINIONS
 from node.storage.books.ledger_store import LedgerStore, StoredPayment

@@ -22,7 +22,7 @@ PAY_UTILITY = _outgoing(PaymentKind.PAY_UTILITY)
 SEND_TO_WALLET = _outgoing(PaymentKind.SEND_TO_WALLET)
 SEND_ABROAD = replace(SEND_TO_WALLET, priced_as=PaymentKind.REMITTANCE)
 SEND_TO_BANK = _outgoing(PaymentKind.SEND_TO_BANK)
-# It is not scored, because two members of staff have approved its only destination.
+# It is not scored, because two members of staff have approved its only destination. The fraud lists still apply.
 SETTLE_TO_BANK = replace(
     SEND_TO_BANK, kind=PaymentKind.SETTLE_TO_BANK, scored_as=0, payer_keys=BUSINESS_KEYS, payer_kinds=BUSINESS_KINDS,
     not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT,
