@@ -129,9 +129,12 @@ async def test_a_quotation_fixes_what_arrives_for_one_payment(api: Api, gsma: Ca
     }
     path = "/transactions/type/inttransfer"
     assert (await gsma.failed(path, to(api, ABROAD, **terms) | {"amount": "600.00"}))[1].endswith("quotationReference")
-    await with_partner(gsma, "inttransfer", to(api, ABROAD, **terms))
+    first = await with_partner(gsma, "inttransfer", to(api, ABROAD, **terms))
     assert [one.wallet.receive_minor for one in await partner.claim()] == [14_000]
     assert (await gsma.failed(path, to(api, ABROAD, **terms)))[0] == "quoteHasExpired"
+    # The payment holds the same signed quote, but is no quotation.
+    terms["internationalTransferInformation"]["quotationReference"] = first["serverCorrelationId"]
+    assert (await gsma.failed(path, to(api, ABROAD, **terms)))[0] == "identifierError"
 
 
 async def test_refused_orders_move_nothing(api: Api, gsma: Caller, partner: Partner) -> None:

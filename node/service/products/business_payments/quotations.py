@@ -68,7 +68,9 @@ def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction)
     currency = pay.payee_currency
     if pay.quotation_id:
         found = draft.operation(pay.quotation_id)
-        if found is None or not parties.concerns(key, found) or not found.transaction.quote:
+        # A payment holds its quote too, which must not guarantee the rate for a second payment.
+        is_quotation = found is not None and found.order.HasField("quotation") and found.transaction.quote
+        if found is None or not is_quotation or not parties.concerns(key, found):
             raise RefusedError(common.REASON_NOT_FOUND, "quotation_id", "there is no such quotation")
         transaction.quote, transaction.rate = found.transaction.quote, found.transaction.rate
         currency = currency or found.transaction.payee_currency
