@@ -251,6 +251,15 @@ def key_account(name: str, currency: str) -> KeyAccount:
     return KeyAccount(kind=kind.strip().lower(), number=number.strip(), currency=currency)
 
 
+def daily_limit(text: str, currency: str) -> tuple[str, int]:
+    """Return the currency and the amount of a limit such as 5000 or 5000/UGX."""
+    amount, _, own_currency = text.partition("/")
+    currency = own_currency.upper() or currency
+    if currency not in CURRENCIES or (minor := _limit_minor(amount, currency, "--daily-max")) is None:
+        raise click.BadParameter("write an amount as 5000, or with its currency as 5000/UGX", param_hint="--daily-max")
+    return currency, minor
+
+
 def _limit_minor(text: str, currency: str, option: str) -> int | None:
     if text in ("none", "0"):
         return None if text == "none" else 0

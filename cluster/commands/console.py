@@ -43,6 +43,13 @@ console.add_command(console_records.verify_audit_log, "verify-audit-log")
     help="With --role business: a right. The default is all.",
 )
 @click.option(
+    "--daily-max",
+    "daily_limits",
+    multiple=True,
+    metavar="AMOUNT",
+    help="With --role business: the user's daily limit, in --currency or as 5000/UGX. Repeatable.",
+)
+@click.option(
     "--valid-days",
     type=click.IntRange(1, 3_650),
     default=INVITATION_DAYS,
@@ -57,6 +64,7 @@ def invite(
     business: str,
     accounts: Sequence[str],
     rights: Sequence[str],
+    daily_limits: Sequence[str],
     valid_days: int,
     currency: str,
     person: str,
@@ -67,18 +75,21 @@ def invite(
     """
     from kibubu.business.v1.keys_pb2 import Key
 
-    from cluster.commands.api_keys import key_account
+    from cluster.commands.api_keys import daily_limit, key_account
     from cluster.operations import api_keys, console_users, proposals
     from kibubu_admin.access.console_users import BUSINESS, ConsoleUserError, new_token
 
     if (role == BUSINESS) != bool(business and accounts) or (role != BUSINESS and (business or accounts or rights)):
         raise click.UsageError("--business and --account go with --role business, which needs both")
+    if daily_limits and role != BUSINESS:
+        raise click.UsageError("--daily-max goes with --role business")
     token, proposal_id = new_token(), ""
     with cluster_errors(ConsoleUserError):
         layout = _layout()
         if role == BUSINESS:
             granted = [api_keys.RIGHTS[right] for right in {"read", *(rights or RIGHT_NAMES)}]
             key = Key(business=business, accounts=[key_account(one, currency) for one in accounts], rights=granted)
+            key.daily_max_minor.update(daily_limit(one, currency) for one in daily_limits)
             with caller_as(person) as caller:
                 proposal_id = console_users.invite_to_business(layout, caller, name, token, key, valid_days=valid_days)
         else:

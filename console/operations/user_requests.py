@@ -23,7 +23,9 @@ from console.web.context import RequestContext
 from kibubu_admin.access import console_users
 from kibubu_admin.access.certificate_authority import CertificateError
 from kibubu_admin.access.console_users import BUSINESS, FINANCE, OPERATIONS, ConsoleUser, ConsoleUserError, secret_of
+from kibubu_admin.money import plain
 from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, INVITATION_DAYS, RIGHT_NAMES
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError
 
 PENDING, APPROVED, REJECTED = "pending", "approved", "rejected"
@@ -182,12 +184,12 @@ def _decide(ctx: RequestContext, db: sa.Connection, request: sa.RowMapping, stat
 
 def command_for(request: sa.RowMapping) -> str:
     """Return the command with which the holder of the certificate authority carries out an approved request."""
-    key, words = (
-        Key.FromString(request["api_key"]),
-        ["kibubu console invite", request["name"], "--role", request["role"]],
-    )
+    key = Key.FromString(request["api_key"])
+    words = ["kibubu console invite", request["name"], "--role", request["role"]]
     if key.business:
-        words += ["--business", shlex.quote(key.business), "--currency", key.accounts[0].currency]
-        words += [f"--account {shlex.quote(f'{one.kind}:{one.number}')}" for one in key.accounts]
+        words += ["--business", shlex.quote(key.business)]
+        words += [f"--account {shlex.quote(f'{one.kind}:{one.number}/{one.currency}')}" for one in key.accounts]
         words += [f"--right {RIGHT_NAMES[right - 1]}" for right in key.rights]
+        limits = sorted(key.daily_max_minor.items())
+        words += [f"--daily-max {plain(minor, CURRENCIES[letters])}/{letters}" for letters, minor in limits]
     return " ".join(words)

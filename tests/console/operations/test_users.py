@@ -1,11 +1,17 @@
 """A new login needs two people, its invitation expires, and a disabled user is out at once."""
 
 import re
+import shlex
 import time
+from contextlib import nullcontext
 
 import pytest
+from click.testing import CliRunner
+from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key, KeyAccount
 
+from cluster.commands.console import console as console_command
 from cluster.operations.console_users import invite as invite_by_command
+from console.operations.user_requests import command_for
 from kibubu_admin.access import console_users
 from kibubu_admin.layout import Layout
 from tests.console.access.invited import Invited, is_inside
@@ -134,6 +140,18 @@ def test_without_the_authority_an_approval_gives_the_command(serve, invite):
     maker.post("/users", name="baraka", role="auditor")
     assert "kibubu console invite baraka --role auditor" in checker.post(request_path(checker), decision="approve")
     assert served.parts.roster.named("baraka") is None
+
+
+def test_the_command_grants_exactly_the_requested_accounts_and_limits(monkeypatch):
+    accounts = [KeyAccount(kind="till", number="123456", currency=letters) for letters in ("KES", "UGX")]
+    key = Key(business="duka", accounts=accounts, rights=[RIGHT_READ], daily_max_minor={"KES": 123_450, "UGX": 0})
+    words = shlex.split(command_for({"name": "otieno", "role": "business", "api_key": key.SerializeToString()}))
+    invited = []
+    monkeypatch.setattr("cluster.commands.console._layout", lambda: None)
+    monkeypatch.setattr("cluster.commands.console.caller_as", nullcontext)
+    monkeypatch.setattr("cluster.operations.console_users.invite_to_business", lambda *got, **_: invited.append(got[4]))
+    result = CliRunner().invoke(console_command, words[2:])
+    assert (result.exit_code, invited) == (0, [key]), result.output
 
 
 def test_the_commands_invitation_expires_too(tmp_path):
