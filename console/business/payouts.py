@@ -163,7 +163,8 @@ def _described(operation: pb.Operation) -> str:
         what = f"{total}a batch of {batch.accepted_rows} rows"
     else:
         amount = money(transaction.currency, transaction.amount_minor) if transaction.currency else ""
-        what = f"{amount} to {transaction.payee.name} {transaction.payee.number}".strip()
+        payee = transaction.payee
+        what = " ".join(filter(None, (amount, "to", payee.name, payee.institution_name, payee.number)))
     return f"{what} (operation {operation.operation_id.hex()})"
 
 

@@ -12,7 +12,7 @@ from kibubu.rails.v1 import rails_pb2
 from starlette.responses import Response
 
 from console.business import payouts
-from console.business.accounts import account_in_form, balance_of, own_key, party_of
+from console.business.accounts import account_in_form, balance_of, credential_of, own_key, party_of
 from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
@@ -26,9 +26,8 @@ _ROLES = (BUSINESS,)
 
 
 def _bank_account(ctx: RequestContext, account: keys_pb2.KeyAccount) -> rails_pb2.BankAccount:
-    found: rails_pb2.BankAccount = ctx.ask(
-        rails_pb2.GetBankAccountRequest(account_number=account.account_number)
-    ).bank_account
+    request = rails_pb2.GetBankAccountRequest(account_number=account.account_number, credential=credential_of(ctx))
+    found: rails_pb2.BankAccount = ctx.ask(request).bank_account
     return found
 
 

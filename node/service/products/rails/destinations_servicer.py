@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from kibubu.business.v1.common_pb2 import Credential
+from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import rails_pb2_grpc
 
@@ -15,12 +17,14 @@ from node.service.products.rails.plan import Institution, Wallet
 from node.service.products.rails.quoting import OutgoingQuotes
 from node.service.products.rails.routes import routes_of
 from node.service.rpc.auth import role_of
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.roles import BUSINESS
 
 
 class DestinationsServicer(rails_pb2_grpc.DestinationsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._guard, self._barrier = parts.view, parts.guard, parts.barrier
-        self._quotes = parts.shared(OutgoingQuotes)
+        self._quotes, self._keys = parts.shared(OutgoingQuotes), parts.keys
 
     async def ListInstitutions(self, request: pb.ListInstitutionsRequest, context: Any) -> pb.ListInstitutionsResponse:
         async with self._guard.call("ListInstitutions", context):
@@ -67,7 +71,13 @@ class DestinationsServicer(rails_pb2_grpc.DestinationsServiceServicer):
         async with self._guard.call("GetBankAccount", context):
             await self._barrier()
             account = request.account_number or self._view.parties.customer(request.currency, request.msisdn)
+            if role_of(context.auth_context()) == BUSINESS and not self._may_read(request.credential, account):
+                raise InvalidRequestError("credential: must be that of an API key that may read this account")
             return pb.GetBankAccountResponse(bank_account=bank_accounts.registered(self._view, account))
+
+    def _may_read(self, credential: Credential, account: int) -> bool:
+        key = self._keys.check(credential)
+        return key is not None and RIGHT_READ in key.rights and account in (one.account_number for one in key.accounts)
 
 
 def _described(key: str, institution: Institution, currency: str) -> pb.Institution:

@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from kibubu.business.v1 import common_pb2 as _common_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
 import builtins as _builtins
 import sys
@@ -1740,20 +1741,26 @@ class GetBankAccountRequest(_message.Message):
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     MSISDN_FIELD_NUMBER: _builtins.int
     CURRENCY_FIELD_NUMBER: _builtins.int
+    CREDENTIAL_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     msisdn: _builtins.str
     """with currency, instead of account_number: the phone of the business or agent"""
     currency: _builtins.str
+    @_builtins.property
+    def credential(self) -> _common_pb2.Credential:
+        """Required of the role `business`: an API key that may read this account."""
+
     def __init__(
         self,
         *,
         account_number: _builtins.int = ...,
         msisdn: _builtins.str = ...,
         currency: _builtins.str = ...,
+        credential: _common_pb2.Credential | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "credential", b"credential", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
