@@ -34,7 +34,8 @@ _OF_PAYEE = [_FLAGS, _KIND]
 _NEEDED = int(Column.FEATURES)  # Rules read only the columns before the fraud features.
 _NOBODY, _RIGHT = Signer.NOBODY, PinVerdict.RIGHT
 # These kinds are not scored, so the fraud lists need a rule of their own for them.
-CHECKED_BY_LISTS = frozenset({PaymentKind.BULK_PAYOUT, PaymentKind.SETTLE_TO_BANK, PaymentKind.RECEIVE_FROM_PARTNER})
+_LISTED_WITHOUT_PIN = frozenset({PaymentKind.BULK_PAYOUT, PaymentKind.RECEIVE_FROM_PARTNER})
+CHECKED_BY_LISTS = _LISTED_WITHOUT_PIN | {PaymentKind.SETTLE_TO_BANK}
 
 
 def _recheck(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
@@ -171,7 +172,7 @@ RULES = (
     # Fast-path payments have no `last_look` and answer no challenge.
     PaymentRule("order still valid", _recheck, Phase.RECHECK, OnFastPath.NOT_APPLICABLE, EVERY_KIND),
     PaymentRule("order and price", _order_and_price, Phase.ORDER, _CHECKED, EVERY_KIND),  # find_parties, `clear`
-    PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, CHECKED_BY_LISTS),  # bulk/engine.py
+    PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, _LISTED_WITHOUT_PIN),  # bulk/engine.py
     PaymentRule(  # by_column.clear
         "account states", _account_states, Phase.ACCOUNTS, _CHECKED, EVERY_KIND,
         in_quotes=(Phase.ORDER, _account_states),
@@ -181,6 +182,9 @@ RULES = (
     PaymentRule("funds", _funds, Phase.FUNDS, _CHECKED, in_quotes=(Phase.ORDER, _public_funds)),  # by_column.clear
     PaymentRule("KYC limits", _kyc_limits, Phase.FUNDS, _CHECKED, in_quotes=(Phase.FUNDS, _kyc_limits)),  # likewise
     PaymentRule("balance cap probing", _cap_probes, Phase.FUNDS, _CHECKED),  # FastValidator._pack
+    PaymentRule(  # A settlement has no fast path. The rule follows the PIN, because a listing is confidential.
+        "fraud lists for settlements", _blocklist, Phase.FUNDS, OnFastPath.NOT_APPLICABLE, {PaymentKind.SETTLE_TO_BANK}
+    ),
     PaymentRule("payee approval", _payee_approval, Phase.PAYEE, _CHECKED),  # FastValidator.validate
     PaymentRule("step-up challenge", _step_up, Phase.RISK, _CHECKED),  # RiskCheck.allow_fast
     PaymentRule("operator's fraud rules", _operator_rules, Phase.RISK, _CHECKED),  # RiskCheck.allow_fast
