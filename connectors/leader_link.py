@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Generic, TypeVar
 
@@ -15,6 +16,7 @@ QUEUED_MAX = 5_000
 READS_MAX = 32  # concurrent calls that cannot be batched; one message of a bank may ask about a thousand payments
 
 CallLeader = Callable[[str, Any], Awaitable[Any]]  # takes a method of ConnectorService and its request
+_log = logging.getLogger("kibubu.connectors")
 Item = TypeVar("Item")
 Reply = TypeVar("Reply")
 
@@ -67,8 +69,10 @@ class LeaderLink:
     to repeat.
     """
 
-    def __init__(self, partner: str, call_leader: CallLeader) -> None:
-        self._partner, self._call_leader = partner, call_leader
+    def __init__(
+        self, partner: str, call_leader: CallLeader, on_discrepancy: Callable[[], None] = lambda: None
+    ) -> None:
+        self._partner, self._call_leader, self._on_discrepancy = partner, call_leader, on_discrepancy
         self._reads = asyncio.Semaphore(READS_MAX)
         self._reports = Batcher(self._send_reports)
         self._incoming = Batcher(self._send_incoming)
@@ -83,10 +87,8 @@ class LeaderLink:
         incoming.partner = self._partner
         return await self._incoming.submit(incoming)
 
-    async def get_received(self, reference: str, *, is_trust_deposit: bool = False) -> pb.Received:
-        request = pb.GetReceivedPaymentRequest(
-            partner=self._partner, reference=reference, is_trust_deposit=is_trust_deposit
-        )
+    async def get_received(self, reference: str) -> pb.Received:
+        request = pb.GetReceivedPaymentRequest(partner=self._partner, reference=reference)
         received: pb.Received = (await self._read("GetReceivedPayment", request)).result
         return received
 
@@ -94,6 +96,11 @@ class LeaderLink:
         request = pb.FindCustomerRequest(partner=self._partner, currency=currency, msisdn=msisdn)
         customer: pb.FindCustomerResponse = await self._read("FindCustomer", request)
         return customer
+
+    def note_discrepancy(self, description: str) -> None:
+        """Log and count a difference between the partner's books and the ledger that only staff can correct."""
+        _log.error("%s: discrepancy: %s", self._partner, description)
+        self._on_discrepancy()
 
     async def _read(self, method: str, request: Any) -> Any:
         async with self._reads:

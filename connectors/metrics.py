@@ -19,6 +19,10 @@ class Metrics:
             "kibubu_connector_breaker_open", "1 while a partner's circuit breaker is open", ["partner"],
             registry=registry,
         )  # fmt: skip
+        self.discrepancies = Counter(
+            "kibubu_connector_discrepancies", "Messages in which a partner's books differ from the ledger", ["partner"],
+            registry=registry,
+        )  # fmt: skip
         self.callbacks = Counter(
             "kibubu_connector_callbacks", "Partners' requests, by outcome", ["partner", "outcome"], registry=registry
         )

@@ -46,7 +46,8 @@ class Partner:
         table = config.table
         self.name, self._concurrency, self._metrics, self._clock = name, table.concurrency, metrics, clock
         self._http = ProviderHttp(URL(table.url), timeout_s=table.timeout_s, tls=config.tls)
-        self._leader, self._timeout_s = LeaderLink(name, call_leader), table.timeout_s
+        self._leader = LeaderLink(name, call_leader, metrics.discrepancies.labels(name).inc)
+        self._timeout_s = table.timeout_s
         self.adapter = config.make_adapter(self._http, self._leader)
         self._lookups_running = 0
         self.in_flight = Counter[int]()  # the claims whose outcome the leader has not yet recorded, by action

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import unicodedata
+from collections.abc import Sequence
 
 BYTES_MAX = 32  # the size of a transfer's narrative
 _HASH_DIGITS = 12
@@ -29,6 +30,16 @@ def normalise(reference: str) -> str:
         return whole.decode()
     start = whole[: BYTES_MAX - _HASH_DIGITS].decode(errors="ignore")
     return start + hashlib.sha256(whole).hexdigest()[:_HASH_DIGITS].upper()
+
+
+def references_of_parts(entry_reference: str, own_references: Sequence[str]) -> list[str]:
+    """Return the reference of each payment in a batch entry: its own if all are distinct, or else one by position.
+
+    The connector and the console must agree on these, or a notified deposit could be issued again from the statement.
+    """
+    if len({*map(normalise, own_references)} - {"", normalise(entry_reference)}) == len(own_references):
+        return [*own_references]
+    return [entry_reference and f"{entry_reference}/part {number}" for number in range(1, len(own_references) + 1)]
 
 
 def narrative_of(reference: str) -> str:

@@ -401,6 +401,12 @@ groups:
         annotations:
           summary: "A payment through the partner {{ $labels.partner }} has kept a customer's money reserved for over a day."
           runbook: "Check that a connector serves this partner, and resolve the payments in review. See docs/operate/connector.md"
+      - alert: KibubuPartnerDiscrepancy
+        expr: sum by (partner) (increase(kibubu_connector_discrepancies_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The partner {{ $labels.partner }} has taken back money that was credited, or reported money that was not booked."
+          runbook: "Search the connector's log for the word discrepancy, and correct each payment by hand. See docs/operate/connector.md"
       - alert: KibubuMoneyInSuspense
         expr: max by (currency) (kibubu_suspense_minor) > 0
         for: 5m

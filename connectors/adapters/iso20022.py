@@ -7,7 +7,6 @@ directions are authenticated, so a posted status is reported without a query.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -38,7 +37,6 @@ _UNKNOWN_REASONS = ("AM05", "DUPL", "DU01", "DU02", "DU03", "DU04", "DU05", "RF0
 _REASONS = {"payee_not_found": "AC01", "payee_closed": "AC04", "payee_frozen": "AC06", "currency_differs": "AM03"}
 _NO_SUCH_ACCOUNT, _BLOCKED_ACCOUNT = ("", "AC01", "AC03", "BE01"), ("AC04", "AC06", "AC07", "AG01")
 _BOOKED = (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)
-_log = logging.getLogger("kibubu.connectors")
 Value = TypeVar("Value")
 
 
@@ -243,26 +241,28 @@ class Iso20022(Adapter):
 
     async def _take_deposits(self, document: Document) -> bytes:
         async def book(deposit: Deposit) -> None:
-            for other, is_deposit in ((deposit.batch_reference, True), (deposit.transaction_id, False)):
-                if other and (await self._leader.get_received(other, is_trust_deposit=is_deposit)).result in _BOOKED:
-                    _log.warning("the deposit %r is skipped, because %r is booked", deposit.incoming.reference, other)
-                    return
-            await self._keep(deposit.incoming)
+            incoming, other = deposit
+            if other and (await self._leader.get_received(other)).result in _BOOKED:
+                self._leader.note_discrepancy(
+                    f"the deposit {incoming.reference!r} is skipped, because the transfer {other!r} is already booked"
+                )
+            else:
+                await self._keep(incoming)
 
         deposits, problems = read_deposits(document, self._table.trust_accounts)
         for problem in problems:
-            _log.warning("a trust account entry must be booked by hand: %s", problem)
+            self._leader.note_discrepancy(f"a trust account entry must be booked by hand: {problem}")
         await _all(map(book, deposits))
         return b""
 
     async def _keep(self, incoming: pb.Incoming) -> None:
         """Book money that has already arrived, and therefore cannot be rejected."""
         received = await self._leader.receive(incoming)
-        if received.result in (pb.INCOMING_RESULT_TRY_AGAIN, pb.INCOMING_RESULT_INVALID):  # Nothing was recorded.
+        if received.result in (pb.INCOMING_RESULT_TRY_AGAIN, pb.INCOMING_RESULT_INVALID):  # Nothing was booked.
             raise UnknownOutcomeError(f"{incoming.reference!r} must be repeated: {received.detail}")
         if received.result not in _BOOKED:
             reason = f"{pb.IncomingResult.Name(received.result)} {received.status_name} {received.detail}"
-            _log.warning("the credit %r was not booked, and needs reconciliation: %s", incoming.reference, reason)
+            self._leader.note_discrepancy(f"the credit {incoming.reference!r} was not booked: {reason}")
 
 
 def _answer_of(holder: Holder) -> pb.LookupAnswer:

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import hashlib
 import hmac
-import logging
 import uuid
 from collections.abc import Callable, Sequence
 from typing import Protocol
@@ -64,7 +63,6 @@ _REJECTED = Error.of(Code.REJECTED, "The payee's provider has rejected the trans
 _NOT_QUOTED = Error.of(Code.QUOTE_NOT_FOUND, "The packet, condition, amount and providers must be those of a quote")
 _EXPIRED = Error.of(Code.TRANSFER_EXPIRED, "The transfer or its quote has expired, or expires within 5 seconds")
 _MODIFIED = Error.of(Code.MODIFIED_REQUEST, "This transfer ID was used with other content")
-_log = logging.getLogger("kibubu.connectors")
 
 
 class Books(Protocol):
@@ -75,6 +73,8 @@ class Books(Protocol):
     async def receive(self, incoming: pb.Incoming) -> pb.Received: ...
 
     async def get_received(self, reference: str) -> pb.Received: ...
+
+    def note_discrepancy(self, description: str) -> None: ...
 
 
 class Payee:
@@ -213,13 +213,12 @@ class Payee:
         await self._link.call_back(request.path, request.source, answer, date_ns=asked_ns)
 
     async def check_abort(self, transfer_id: str) -> None:
-        """Log an error if the switch has aborted a transfer that we credited, because our result came too late."""
+        """Alert staff if the switch has aborted a transfer that we credited, because our result came too late."""
         received = await self._books.get_received(transfer_id)
         if received.result == pb.INCOMING_RESULT_CREDITED:
-            _log.error(
-                "%s has aborted the transfer %s, which was credited with the receipt %s; reconcile it with the partner",
-                self._link.settings.partner_fsp_id, transfer_id, received.receipt,
-            )  # fmt: skip
+            self._books.note_discrepancy(
+                f"the partner has aborted the transfer {transfer_id}, which was credited as {received.receipt}"
+            )
 
 
 def _committed(received: pb.Received) -> TransferResult:

@@ -14,14 +14,13 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.iso20022.documents import Document, MessageError, money_at, text_at
 from connectors.iso20022.reading import ABSENT, ENTRIES_MAX
-from kibubu_client.bank_references import normalise
+from kibubu_client.bank_references import normalise, references_of_parts
 
 _TEXT_LENGTH_MAX, _REFERENCE_LENGTH_MAX = 140, 35
 
 
 class Deposit(NamedTuple):
     incoming: pb.Incoming
-    batch_reference: str  # The same money may have been booked under it, if the batch first came without details.
     transaction_id: str  # The same money may have been booked under it, if it came in a pacs.008.
 
 
@@ -64,9 +63,7 @@ def _deposits(entry: Element, reference: str) -> list[Deposit]:
     are_usable = all(minor and letters == currency for minor, letters in amounts)
     if not (are_credits and are_usable and sum(minor for minor, _ in amounts) == amount_minor):
         return [_deposit(Element("none"), reference, amount_minor, currency, "")]
-    references = [_reference(one, "Refs/AcctSvcrRef") for one in details]
-    if not all(references) or len({*map(normalise, references)}) < len(details):
-        references = [reference and f"{reference}/part {number}" for number in range(1, len(details) + 1)]
+    references = references_of_parts(reference, [_reference(one, "Refs/AcctSvcrRef") for one in details])
     return [
         _deposit(one, own, minor, currency, _payee_text(one), reference)
         for one, own, (minor, _) in zip(details, references, amounts, strict=True)
@@ -79,8 +76,9 @@ def _deposit(detail: Element, reference: str, amount_minor: int, currency: str, 
     incoming = pb.Incoming(
         reference=reference, amount_minor=amount_minor, currency=currency, payee=text[:_TEXT_LENGTH_MAX],
         payer_name=payer_name[:_TEXT_LENGTH_MAX], payer_account=payer_account[:_TEXT_LENGTH_MAX], is_trust_deposit=True,
+        batch_reference=batch,
     )  # fmt: skip
-    return Deposit(incoming, batch if batch != reference else "", _reference(detail, "Refs/TxId"))
+    return Deposit(incoming, _reference(detail, "Refs/TxId"))
 
 
 def _money_of(detail: Element) -> tuple[int, str]:

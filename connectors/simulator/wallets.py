@@ -86,6 +86,9 @@ class MemoryBooks:
     async def get_received(self, reference: str) -> pb.Received:
         return self.transfers[reference][1] if reference in self.transfers else pb.Received()
 
+    def note_discrepancy(self, description: str) -> None:
+        """The simulated providers have no staff to alert."""
+
     async def report(self, report: pb.Report) -> pb.State.ValueType:
         return pb.STATE_SENDING
 

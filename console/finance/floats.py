@@ -103,6 +103,7 @@ def _terms(ctx: RequestContext, bank: BankEvidence) -> tuple[int, str, Evidence]
     reference = ctx.needed("reference", _REFERENCE_BYTES_MAX)
     if not normalise(reference):
         raise RefusedError(N_("A bank reference must contain a letter or a digit."), field="reference")
+    reference = bank.reference_for(amount_minor, reference)
     return amount_minor, reference, bank.of_float(amount_minor, reference)
 
 

@@ -154,6 +154,24 @@ async def test_money_that_has_arrived_in_another_message_issues_no_float(rig: Ri
     assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 3_000)
 
 
+async def test_a_batch_whose_payments_are_booked_is_not_booked_again_as_a_whole(rig: Rig) -> None:
+    await rig.post_as_bank(notification(entry("B1", "30", detail("10", "123456"), detail("20", "123456"))))
+    assert (await rig.post_as_bank(notification(entry("B1", "30")))).status == 204
+    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (3_000, 0)
+
+
+async def test_each_credit_that_is_not_booked_counts_as_a_discrepancy(rig: Rig) -> None:
+    def count() -> float | None:
+        return rig.registry.get_sample_value("kibubu_connector_discrepancies_total", {"partner": BANK})
+
+    for _ in range(2):
+        await rig.post_as_bank(notification(entry("D1", "5", detail("5", "123456"))))
+    assert count() == 0
+    reversal = entry("D1", "5").replace("<Sts>", "<RvslInd>true</RvslInd><Sts>")
+    await rig.post_as_bank(notification(reversal, entry("", "5"), entry("D1", "6", detail("6", "123456"))))
+    assert (count(), rig.balance_minor("till")) == (3, 500)
+
+
 @pytest.mark.filterwarnings("ignore:Sending a large body")
 async def test_bad_messages_are_refused(rig: Rig) -> None:
     transfer = bank.transfer(raw(7), OTIENO, 500, "KES")

@@ -79,8 +79,11 @@ class AgreeableLeader:
         self.moved.append(incoming)
         return pb.Received(result=pb.INCOMING_RESULT_CREDITED, receipt="R1")
 
-    async def get_received(self, reference: str, *, is_trust_deposit: bool = False) -> pb.Received:
+    async def get_received(self, reference: str) -> pb.Received:
         return pb.Received()
+
+    def note_discrepancy(self, description: str) -> None:
+        assert description
 
     async def find_customer(self, msisdn: str) -> pb.FindCustomerResponse:
         return pb.FindCustomerResponse(status_name="ok" if msisdn.isdigit() else "payee_not_found", name="A & B")

@@ -57,6 +57,7 @@ bank_lines = sa.Table(
     sa.Column("entry", Int64),  # the batch entry of which this line is a part; balances count only the entry
     sa.Column("is_retired", sa.Boolean, nullable=False, server_default=sa.false()),  # split into parts, or removed
     sa.Column("reference_key", Text, nullable=False, server_default=""),  # the normalised reference
+    sa.Column("bank_reference", Text, nullable=False, server_default=""),  # as in BankLine
     sa.Column("used_for", Text, nullable=False, server_default=""),  # a float's reference, or an interest period
     sa.Index("bank_lines_by_reference", "currency", "reference_key"),
     sa.Index("bank_lines_open", "currency", "settlement", "day"),

@@ -18,7 +18,7 @@ from console.database.tables.bank import bank_accounts, bank_files, bank_lines, 
 from console.errors import not_found
 from console.finance.bank.merging import BankAccount, joined
 from console.finance.bank.scope import Scope
-from console.finance.bank.statement import BankLine, Statement
+from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement
 from console.limits import MATCH_DAYS_MAX
 from kibubu_client.bank_references import normalise
 from kibubu_tables.problems import TableError
@@ -175,6 +175,7 @@ class BankAccounts:
         return {
             "currency": self._letters, "bank_account": name, "day": line.day, "amount_minor": line.amount_minor,
             "reference": line.reference, "reference_key": normalise(line.reference), "text": line.text, "file": file,
+            "bank_reference": line.bank_reference[:TEXT_CHARACTERS_MAX],
         }  # fmt: skip
 
     def _split(self, db: sa.Connection, name: str, entry: int, line: BankLine, file: int) -> None:

@@ -23,6 +23,7 @@ from console.finance.bank.statement import (
     check_line_count,
 )
 from kibubu_client.amounts import whole_minor
+from kibubu_client.bank_references import references_of_parts
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.saved_text import unicode_encoding
 from kibubu_tables.problems import TableError, quoted
@@ -140,20 +141,26 @@ def _line(entry: Element, currency: str) -> BankLine:
     """Return an entry as a line. The credit/debit indicator gives the direction of a reversal too."""
     day = _day(entry, "ValDt" if entry.find("BookgDt") is None else "BookgDt")
     amount_minor, payments = _signed(entry, currency), entry.findall("NtryDtls/TxDtls")
+    entry_reference, of_payments = _bank_reference(entry), [_bank_reference(one, "Refs/") for one in payments]
     if len(payments) < 2:
-        return BankLine(day, amount_minor, *_words(entry, entry.iter()))
+        own = entry_reference or "".join(of_payments)
+        return BankLine(day, amount_minor, *_words(entry, entry.iter()), bank_reference=own)
     # The reference of one payment must not match the whole batch.
     reference, text = _words(entry, entry)
     amounts_minor = [_payment_minor(one, _text(entry, "CdtDbtInd"), currency) for one in payments]
     if not all(amounts_minor) or sum(amounts_minor) != amount_minor:  # for example, the bank has deducted a charge
-        return BankLine(day, amount_minor, reference, text)
-    parts, entry_reference = [], _text(entry, "AcctSvcrRef")
-    for number, (payment, minor) in enumerate(zip(payments, amounts_minor, strict=True), 1):
+        return BankLine(day, amount_minor, reference, text, bank_reference=entry_reference)
+    parts, part_references = [], references_of_parts(entry_reference, of_payments)
+    for payment, minor, own in zip(payments, amounts_minor, part_references, strict=True):
         own_reference, own_text = _words(payment, payment.iter())
-        if entry_reference and not _text(payment, "Refs/AcctSvcrRef"):  # as the connector names a notified deposit
-            own_text = f"{entry_reference}/part {number} {own_text}".strip()[:TEXT_CHARACTERS_MAX]
-        parts.append(BankLine(day, minor, own_reference, own_text))
-    return BankLine(day, amount_minor, reference, text, tuple(parts))
+        if own != _bank_reference(payment, "Refs/"):
+            own_text = f"{own} {own_text}".strip()[:TEXT_CHARACTERS_MAX]
+        parts.append(BankLine(day, minor, own_reference, own_text, bank_reference=own))
+    return BankLine(day, amount_minor, reference, text, tuple(parts), entry_reference)
+
+
+def _bank_reference(element: Element, parent: str = "") -> str:
+    return "".join(_texts(element.findall(f"{parent}AcctSvcrRef")[:1], ("AcctSvcrRef",)))
 
 
 def _words(whole: Element, identifying: Iterable[Element]) -> tuple[str, str]:

@@ -75,7 +75,9 @@ class BankEvidence:
 
     @staticmethod
     def _has(line: Line, key: str) -> bool:
-        """Return whether the line has the key as a whole, distinctive reference."""
+        """Return whether the key is the bank's reference of the line, or another whole, distinctive reference."""
+        if key == normalise(line.bank_reference):
+            return True
         is_whole = key in matching.whole_references(line_of(line))
         return is_whole and matching.is_distinctive(key, line.day, line.amount_minor)
 
@@ -96,10 +98,12 @@ class BankEvidence:
     def reference_of(self, line: Line) -> str:
         """Return the one reference under which float is requested from this line.
 
-        That is the bank's own reference or, without one, the only word of the text that looks like a reference. If it
-        is too plain or an earlier line has it, a reference is derived from the line. The result is the same if the
-        statement is removed and imported again.
+        That is the bank's own reference, under which a connector issues the same deposit. Without one, it is the line's
+        reference, or the only word of the text that looks like one. If that is too plain or an earlier line has it, a
+        reference is derived from the line. The result is the same if the statement is removed and imported again.
         """
+        if self._is_named_by_bank(line):
+            return str(line.bank_reference)
         c, reference = bank_lines.c, str(line.reference or matching.reference_in_text(line_of(line)))
         key = normalise(reference)
         if line.used_for:
@@ -115,6 +119,20 @@ class BankEvidence:
         )  # fmt: skip
         identity = f"{line.bank_account} {line.day} {line.amount_minor} {len(twins)}"
         return f"LINE{hashlib.sha256(identity.encode()).hexdigest()[:16].upper()}"
+
+    def _is_named_by_bank(self, line: Line) -> bool:
+        c, key = bank_lines.c, normalise(line.bank_reference)
+        if not key or line.used_for:
+            return bool(key) and line.used_for == key
+        same_way = c.amount_minor > 0 if line.amount_minor > 0 else c.amount_minor < 0
+        is_earlier = (c.bank_reference == line.bank_reference) & (c.number < line.number)
+        return not self._lines(same_way, is_earlier | (c.used_for == key))
+
+    def reference_for(self, amount_minor: int, typed: str) -> str:
+        """Return the bank's own reference of the line that a typed reference names, or else the typed one."""
+        evidence = self.of_float(amount_minor, typed)
+        is_replaced = evidence.verdict in (FOUND, TAKEN) and self._is_named_by_bank(evidence.lines[0])
+        return str(evidence.lines[0].bank_reference) if is_replaced else typed
 
     def reserve(self, number: int, reference: str, recent: Iterable[tuple[int, str]]) -> None:
         """Tie a line to the reference of its float. Raises RefusedError if other float may already be for this line.

@@ -139,7 +139,7 @@ def _line(entry: Field, description: list[str], currency: str, closing_day: date
     # Without a booking date there is only the value date, which may lie after the statement's end.
     day = data.get("entry_date") or min(data["date"], closing_day)
     own_reference, _, name = (data["customer_reference"] or "").strip().partition("  ")  # some banks append a name
-    named = (cleaned(one or "") for one in (own_reference, data["bank_reference"]))
+    named = [cleaned(one or "") for one in (own_reference, data["bank_reference"])]
     references = [one for one in named if one.upper() not in _NO_REFERENCE] or [""]
     unwrapped = "".join(line if len(line) == _LINE_CHARACTERS else f"{line} " for line in description)
     text = cleaned(" ".join((*references[1:], name, _SUBFIELD.sub(" ", unwrapped), *more)))
@@ -148,6 +148,7 @@ def _line(entry: Field, description: list[str], currency: str, closing_day: date
         _minor(number, data["amount"], currency),
         references[0][:TEXT_CHARACTERS_MAX],
         text[:TEXT_CHARACTERS_MAX],
+        bank_reference="" if named[1].upper() in _NO_REFERENCE else named[1],
     )
 
 

@@ -24,6 +24,7 @@ class BankLine(NamedTuple):
     reference: str
     text: str
     parts: tuple[BankLine, ...] = ()  # the single payments of a batch entry, which add up to its amount
+    bank_reference: str = ""  # the bank's own reference, if the format tells it from the payer's
 
 
 @dataclass(frozen=True, slots=True)

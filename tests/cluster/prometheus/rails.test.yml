@@ -65,6 +65,18 @@ tests:
           - exp_labels: {severity: critical, partner: a}
             exp_annotations:
               summary: "A payment through the partner a has kept a customer's money reserved for over a day."
+  - name: KibubuPartnerDiscrepancy fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_connector_discrepancies_total{partner="a"}', values: '0x4 1x15'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KibubuPartnerDiscrepancy, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuPartnerDiscrepancy
+        exp_alerts:
+          - exp_labels: {severity: critical, partner: a}
+            exp_annotations:
+              summary: "The partner a has taken back money that was credited, or reported money that was not booked."
   - name: KibubuMoneyInSuspense fires only after the change
     interval: 1m
     input_series:

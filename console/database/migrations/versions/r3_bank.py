@@ -36,6 +36,7 @@ def _add_columns() -> None:
         ("bank_lines", sa.Column("entry", Int64)),
         ("bank_lines", sa.Column("is_retired", sa.Boolean, nullable=False, server_default=sa.false())),
         ("bank_lines", sa.Column("reference_key", Text, nullable=False, server_default="")),
+        ("bank_lines", sa.Column("bank_reference", Text, nullable=False, server_default="")),
         ("bank_lines", sa.Column("used_for", Text, nullable=False, server_default="")),
         ("settlements", sa.Column("rule", Text, nullable=False, server_default="manual")),
         ("settlements", sa.Column("checker", Text, nullable=False, server_default="")),

@@ -76,8 +76,5 @@ class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
     ) -> pb.GetReceivedPaymentResponse:
         async with self._guard.call("GetReceivedPayment", context, leader_only=True):
             await self._barrier()
-            return pb.GetReceivedPaymentResponse(
-                result=await self._incoming.result_of(
-                    request.partner, request.reference, is_trust_deposit=request.is_trust_deposit
-                )
-            )
+            result = await self._incoming.result_of(request.partner, request.reference)
+            return pb.GetReceivedPaymentResponse(result=result)

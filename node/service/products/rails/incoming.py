@@ -28,7 +28,7 @@ from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, 
 from node.service.products.rails.kinds import RECEIVE_FROM_PARTNER
 from node.service.products.rails.plan import Partner
 from node.service.products.rails.states import printable
-from node.service.products.treasury.public import USED, BankReferences
+from node.service.products.treasury.public import USED, BankReferences, Conflict
 from node.service.records.transaction import Transaction
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
 
@@ -77,11 +77,9 @@ class IncomingPayments:
         received.is_repeat = earlier is not None
         return received
 
-    async def result_of(self, partner: str, reference: str, *, is_trust_deposit: bool = False) -> pb.Received:
+    async def result_of(self, partner: str, reference: str) -> pb.Received:
         """Return a payment's result, after finishing it if an earlier call could not. Raises a ServiceError."""
-        facts = INCOMING.read(
-            self._store, incoming_states.incoming_id(partner, reference, is_trust_deposit=is_trust_deposit)
-        )
+        facts = INCOMING.read(self._store, incoming_states.incoming_id(partner, reference))
         return await self._finish(facts) if facts is not None else pb.Received()
 
     def _partner(self, currency: str, name: str) -> Partner:
@@ -94,6 +92,9 @@ class IncomingPayments:
             raise InvalidRequestError(f"reference: must have 1 to {REFERENCE_LENGTH_MAX} printable characters")
         if is_deposit and not normalise(reference):
             raise InvalidRequestError("reference: must contain a letter or a digit")
+        batch = normalise(incoming.batch_reference[:REFERENCE_LENGTH_MAX])
+        if incoming.batch_reference and not batch:
+            raise InvalidRequestError("batch_reference: must be empty, or contain a letter or a digit")
         if not 0 < incoming.amount_minor <= AMOUNT_MINOR_MAX:
             raise InvalidRequestError(f"amount_minor: must be from 1 to {AMOUNT_MINOR_MAX}")
         if len(incoming.digest) > DIGEST_BYTES_MAX:
@@ -102,7 +103,7 @@ class IncomingPayments:
         return Facts(
             partner=incoming.partner, reference=reference, amount_minor=incoming.amount_minor,
             currency=incoming.currency, payee=printable(incoming.payee, PAYEE_LENGTH_MAX), digest=incoming.digest.hex(),
-            may_refuse=may_refuse, is_trust_deposit=is_deposit, time_ns=now_ns,
+            may_refuse=may_refuse, is_trust_deposit=is_deposit, batch_reference=batch, time_ns=now_ns,
             payer_name=printable(incoming.payer_name, HOLDER_LENGTH_MAX).strip(),
             payer_account=printable(incoming.payer_account, ACCOUNT_LENGTH_MAX),
             partner_name=self._partner(incoming.currency, incoming.partner).name or incoming.partner,
@@ -169,6 +170,8 @@ class IncomingPayments:
             raise NotAppliedError("the issuance account is missing or frozen")
         payee = self._depositor(ledger, facts.payee) or await self._suspense(facts)
         other = await self._bank_references.claim(ledger, facts.reference, transfer_id)
+        if other is None and facts.batch_reference:
+            other = await self._claim_batch(ledger, facts, transfer_id)
         if other is None:
             narrative = narrative_of(facts.reference).encode()
             leg = Leg(issuance, payee, facts.amount_minor, TransferCode.ISSUE, ledger, narrative=narrative)
@@ -177,7 +180,15 @@ class IncomingPayments:
             issued = replace(facts, issued_by=f"{other.transfer_id:032x}")
             await self._admission.submit(commands=[INCOMING.put(facts.incoming_id, issued, author=_AUTHOR)])
         else:
-            raise NotAppliedError("float under this bank reference is pending approval")
+            raise NotAppliedError("other float under this bank reference is in progress, or pending approval")
+
+    async def _claim_batch(self, ledger: int, facts: Facts, transfer_id: int) -> Conflict | None:
+        """The first payment of a batch uses the batch's reference up, so that nobody issues the whole batch again."""
+        other = await self._bank_references.claim(ledger, facts.batch_reference, transfer_id)
+        if other is None or other.status_name != USED:
+            return other
+        first = incoming_states.facts_of_attempt(self._store, other.transfer_id)
+        return None if first is not None and first.batch_reference == facts.batch_reference else other
 
     def _depositor(self, ledger: int, text: str) -> int:
         """Return the one open account that a deposit's text names, or 0."""

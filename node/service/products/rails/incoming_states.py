@@ -36,11 +36,12 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     digest: str = ""  # in hexadecimal
     may_refuse: bool = False
     is_trust_deposit: bool = False
+    batch_reference: str = ""  # normalised; set if the deposit is one of several payments in a bank's entry
     payer_name: str = ""
     payer_account: str = ""
     partner_name: str = ""
     time_ns: int = 0
-    expire_time_ns: int = 0  # the sender's deadline, after which it must not be credited; 0 if there is none
+    expire_time_ns: int = 0  # the sender's deadline, after which it must not be credited; 0 means no deadline
     issued_by: str = ""  # the hexadecimal ID of another transfer that had already used this bank reference
 
     @property
@@ -72,8 +73,12 @@ def index_start(owner: int | str, time_ns: int) -> str:
     return f"{owner}/{time_ns:016x}"
 
 
+def facts_of_attempt(store: LedgerStore, attempt_id: int) -> Facts | None:
+    return INCOMING.read(store, attempt_id & ~_ATTEMPT_MASK)
+
+
 def party_of(store: LedgerStore, stored: StoredPayment) -> OutsideParty | None:
-    if (facts := INCOMING.read(store, id_of(stored) & ~_ATTEMPT_MASK)) is None:
+    if (facts := facts_of_attempt(store, id_of(stored))) is None:
         return None
     name = facts.payer_name or facts.partner_name
     return OutsideParty(name, facts.payer_account, facts.partner, facts.partner_name, facts.reference, is_payer=True)

@@ -4,8 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from connectors.iso20022.documents import parse
+from connectors.iso20022.notifications import read_deposits
+from connectors.simulator.bank import TRUST_ACCOUNT
 from console.errors import RefusedError
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, TAKEN, BankEvidence
+from tests.connectors.test_iso20022 import detail, entry, notification
+from tests.console.finance.bank import test_camt as camt
 from tests.console.finance.bank.desk import day, statement
 
 
@@ -36,6 +41,39 @@ def test_a_line_with_two_references_is_used_under_one(bank):
     assert evidence.of_float(500, "BANK000123").verdict == TAKEN
     with pytest.raises(RefusedError, match="already been used"):
         evidence.reserve(line.number, "BANK000123", [])
+
+
+@pytest.mark.parametrize(
+    ("reference", "of_payments"),
+    [("B000123", [""]), ("77", [""]), ("", ["P1"]), ("B1", ["P1", "P2"]), ("B1", ["P1", ""]), ("B1", ["P1", "p-1"]),
+     ("B1", ["P1", "B1"])],
+)  # fmt: skip
+def test_float_from_a_line_has_the_reference_under_which_a_connector_issues_it(bank, reference, of_payments):
+    details = [
+        detail(str(30 // len(of_payments)), "", f"<AcctSvcrRef>{own}</AcctSvcrRef><EndToEndId>INV447{at}</EndToEndId>")
+        for at, own in enumerate(of_payments)
+    ]
+    notified = entry(reference, "30", *details)
+    booked = notified.replace("</Sts>", "</Sts><BookgDt><Dt>2026-11-02</Dt></BookgDt>")
+    bank.take(
+        *camt.read_camt(
+            camt.document(camt.stmt(camt.balance("OPBD", 0, 2), camt.balance("CLBD", 30, 2), booked)).encode()
+        )
+    )
+    evidence = BankEvidence(bank.scope)
+    lines = [evidence.line(number) for number in sorted(int(one.id) for one in bank.matches.open_lines())]
+    deposits, _ = read_deposits(parse(notification(notified)), [TRUST_ACCOUNT])
+    for at, (line, (deposit, _)) in enumerate(zip(lines, deposits, strict=True)):
+        assert evidence.reference_of(line) == deposit.reference
+        assert evidence.reference_for(line.amount_minor, f"inv-447{at}") == deposit.reference
+        assert evidence.of_float(line.amount_minor, deposit.reference).lines == [line]
+
+
+def test_a_bank_reference_that_an_earlier_line_has_is_not_used_again(bank):
+    made = with_references(statement(0, (1, 500), (2, 500)), "INV4471", "INV4472")
+    bank.take(replace(made, lines=[one._replace(bank_reference="1") for one in made.lines]))
+    evidence = BankEvidence(bank.scope)
+    assert [evidence.reference_for(500, typed) for typed in ("INV4471", "INV4472", "X")] == ["1", "INV4472", "X"]
 
 
 def test_a_line_that_was_matched_after_its_request_was_rejected_cannot_be_used(bank):

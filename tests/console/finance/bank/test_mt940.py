@@ -13,7 +13,7 @@ FIRST = ":61:2611011102C1500,NTRFFT1//B1\n:86:Café and\nSons\n"
 LAST = ":61:261103D250,50NCHGNONREF\n"
 CLEAN = f"{HEAD}:60F:C261101KES1000,00\n{FIRST}{LAST}:62F:C261103KES2249,50\n:64:C261103KES7,\n:86:Thank you\n-\n"
 LINES = [
-    BankLine(date(2026, 11, 2), 150_000, "FT1", "B1 Café and Sons"),
+    BankLine(date(2026, 11, 2), 150_000, "FT1", "B1 Café and Sons", bank_reference="B1"),
     BankLine(date(2026, 11, 3), -25_050, "", ""),
 ]
 RIGHT = Statement("0123456", "KES", date(2026, 11, 1), date(2026, 11, 3), 100_000, 224_950, LINES)

@@ -18,6 +18,7 @@ from node.payments.plan import Leg, pack_chain
 from node.service.products.rails import incoming, suspense
 from node.service.products.rails.incoming_states import incoming_id
 from node.service.products.rails.metrics import RailsMetrics
+from node.service.products.treasury.public import BankReferences
 from tests.service.leader import Check
 from tests.service.one_node import OneNode
 from tests.service.products.rails.exchange import FUNDS_MINOR
@@ -89,6 +90,7 @@ async def test_reference_with_other_content_credits_nothing(hub: Hub, change):
         ({"partner": "silent"}, "partner"),
         ({"partner": "silent", "is_trust_deposit": True}, "partner"),
         ({"reference": "--", "is_trust_deposit": True}, "reference"),
+        ({"batch_reference": "--", "is_trust_deposit": True}, "batch_reference"),
     ],
 )
 async def test_invalid_payment_writes_nothing(hub: Hub, change, field):
@@ -292,15 +294,33 @@ async def test_deposit_that_finance_has_issued_is_not_issued_again(hub: Hub, amo
     assert hub.available("agent") == FLOAT_MINOR + amount_minor
 
 
+@pytest.mark.parametrize("is_by_hand_first", [True, False])
+async def test_batch_is_issued_as_a_whole_or_by_its_payments_but_never_both(hub: Hub, is_by_hand_first):
+    references = BankReferences(hub.node.store, hub.leader.admission, hub.leader.view.time_ns)
+
+    async def by_hand() -> None:
+        if await references.claim(404, "B1", 77) is None:
+            leg = Leg(hub.accounts["issuance"], hub.accounts["agent"], 3, TransferCode.ISSUE, 404, narrative=b"B1")
+            await hub.leader.admission.submit(transfers=pack_chain(77, [leg]))
+
+    async def notified() -> None:
+        deposit = {"payee": "20001", "is_trust_deposit": True, "batch_reference": "B1"}
+        await asyncio.gather(*(hub.receive(reference=f"P{minor}", amount_minor=minor, **deposit) for minor in (1, 2)))
+
+    for step in (by_hand, notified, notified) if is_by_hand_first else (notified, by_hand, notified):
+        await step()
+    assert hub.available("agent") == FLOAT_MINOR + 3
+
+
 # --- faults -----------------------------------------------------------------------------------------------------------
 
 
 async def _run_with_faults(hub: Hub, seed: int) -> None:
     """Reports each payment from two connectors while entries are lost, leaders change and payees are frozen."""
-    rng, node = random.Random(seed), hub.node
+    rng, node, deposit = random.Random(seed), hub.node, {"payee": "20001", "is_trust_deposit": True}
     payments = [
         {"reference": f"R{number}", "amount_minor": 1 << number, "may_refuse": rng.random() < 0.4} | rng.choice(
-            [{}, {"payee": "0712000009"}, {"payee": "20001", "is_trust_deposit": True}]
+            [{}, {"payee": "0712000009"}, deposit, deposit | {"batch_reference": "B1"}]
         )
         for number in range(12)
     ]  # fmt: skip
@@ -323,6 +343,7 @@ async def _run_with_faults(hub: Hub, seed: int) -> None:
                 node.lose_next(but_apply=rng.random() < 0.5) if rng.random() < 0.3 else node.apply_next()
         hub.new_leader()
     node.immediate = True
+    await hub.wait(60)  # An interrupted payment of a batch holds up the others for this long.
     for payment in payments:
         await report(payment)
     results = [(one, seen[one["reference"]] - {TRY_AGAIN}) for one in payments]

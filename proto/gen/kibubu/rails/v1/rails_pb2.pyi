@@ -1293,6 +1293,7 @@ class Incoming(_message.Message):
     IS_TRUST_DEPOSIT_FIELD_NUMBER: _builtins.int
     DIGEST_FIELD_NUMBER: _builtins.int
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
+    BATCH_REFERENCE_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     reference: _builtins.str
     """The sender's unique reference: 1 to 100 printable characters. For a trust deposit, it is the bank's reference of
@@ -1318,6 +1319,10 @@ class Incoming(_message.Message):
     """With may_refuse: a payment that has no result by this time is refused with the status request_expired. A repeat
     gets the first result at any time, and cannot change the deadline. 0 = no deadline.
     """
+    batch_reference: _builtins.str
+    """For a trust deposit that is one of several payments in an entry: the bank's reference of that entry. E-money is
+    issued for the entry as a whole or for its payments, whichever comes first.
+    """
     def __init__(
         self,
         *,
@@ -1332,10 +1337,11 @@ class Incoming(_message.Message):
         is_trust_deposit: _builtins.bool = ...,
         digest: _builtins.bytes = ...,
         expire_time_ns: _builtins.int = ...,
+        batch_reference: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "digest", b"digest", "expire_time_ns", b"expire_time_ns", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "batch_reference", b"batch_reference", "currency", b"currency", "digest", b"digest", "expire_time_ns", b"expire_time_ns", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1439,20 +1445,18 @@ class GetReceivedPaymentRequest(_message.Message):
 
     PARTNER_FIELD_NUMBER: _builtins.int
     REFERENCE_FIELD_NUMBER: _builtins.int
-    IS_TRUST_DEPOSIT_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     reference: _builtins.str
-    is_trust_deposit: _builtins.bool
+    """of a payment that is not a trust deposit"""
     def __init__(
         self,
         *,
         partner: _builtins.str = ...,
         reference: _builtins.str = ...,
-        is_trust_deposit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_trust_deposit", b"is_trust_deposit", "partner", b"partner", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partner", b"partner", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
