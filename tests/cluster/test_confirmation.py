@@ -120,7 +120,7 @@ WITHOUT_A_QUESTION = {
     "certificate": "renew",
     "certificates": "renew",
     "connector": "certificate open-account",
-    "console": "invite people",
+    "console": "backup import invite people verify-audit-log",
     "document": "list show",
     "fraud": "bands evaluate impact import-labels label labels queue show simulate train trial",
     "fraud thresholds": "show",
