@@ -22,7 +22,7 @@ from console.access.audit_anchors import keep_anchoring
 from console.approvals import proposals, reversals
 from console.audit import log_pages
 from console.business import batches as business_batches
-from console.business import callbacks, payouts, settlement, today
+from console.business import callbacks, payouts, poster, settlement, today
 from console.business import search as business_search
 from console.business import statements as business_statements
 from console.care import accounts, payment_pages, search, statements
@@ -49,7 +49,7 @@ _MODULES = (
     login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
     match_pages, report_pages,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
-    business_batches, business_search, business_statements, settlement,
+    business_batches, business_search, business_statements, settlement, poster,
     suspense, partners, bank_accounts,
     statements, findings, listing, overview, users, log_pages,
     statement_import, standing_orders,

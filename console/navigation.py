@@ -34,7 +34,8 @@ MENUS = {
     BUSINESS: (
         ("/business/today", N_("Today")), ("/business/statement", N_("Statement")),
         ("/business/search", N_("Search")), ("/business/pay", N_("Pay-outs")),
-        ("/business/settle", N_("Settlement")), ("/business/keys", N_("API keys")),
+        ("/business/settle", N_("Settlement")), ("/business/poster", N_("QR poster")),
+        ("/business/keys", N_("API keys")),
         ("/business/callbacks", N_("Callbacks")), ("/business/users", N_("Users")),
     ),
 }  # fmt: skip

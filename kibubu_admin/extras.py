@@ -17,7 +17,9 @@ _MODEL = (*_KERNELS, "catboost", "scipy", "jinja2")
 _SERVER = ("uvloop", "opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-http")
 _HTTP_SERVER = (*_SERVER, "uvicorn", "httptools")
 _NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3", "zlib-ng", "pyarrow")
-_EDGE = (*_HTTP_SERVER, "redis", "smpplib", "certifi", "falcon", "swagger-ui-bundle", "aiohttp", "aiohappyeyeballs")
+_EDGE = (
+    *_HTTP_SERVER, "redis", "smpplib", "certifi", "falcon", "swagger-ui-bundle", "aiohttp", "aiohappyeyeballs", "segno",
+)  # fmt: skip
 _CONSOLE = (
     *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
     "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg",

@@ -20,6 +20,7 @@ from kibubu_client.feed import Feed
 from kibubu_client.habits import HabitCalls
 from kibubu_client.pay_requests import PayRequestCalls
 from kibubu_client.payments import PaymentCalls
+from kibubu_client.qr_codes import QrCodeCalls
 from kibubu_client.savings import SavingsCalls
 from kibubu_client.screen_reads import ScreenReads
 from kibubu_client.standing_orders import StandingOrderCalls
@@ -33,6 +34,7 @@ class Client(
     PayRequestCalls,
     CustomerCalls,
     DestinationCalls,
+    QrCodeCalls,
     CredentialCalls,
     CallbackCalls,
     ConsentCalls,

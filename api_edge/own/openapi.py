@@ -12,7 +12,7 @@ from api_edge.dialect_interface import JSON, Route
 PREFIX = "/kibubu/v1"
 _ERROR = {"error": "invalid", "error_description": "limit: must be a whole number from 1 to 100", "field": "limit"}
 _ABOUT = (
-    "Tokens, approvals, bills, settlements, consents and callbacks. For other payments, choose an API dialect above."
+    "Tokens, approvals, bills, settlements, QR codes, consents and callbacks. For the rest, choose a dialect above."
 )
 _TYPES = {str: "string", int: "integer", bool: "boolean"}
 _SECURITY = {

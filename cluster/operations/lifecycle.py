@@ -8,7 +8,17 @@ from collections.abc import Callable, Collection, Mapping
 
 from cluster.operations import console_users, fraud_mode
 from cluster.packages import ensure_packages
-from cluster.setup import api_edge, demo, partners, sandbox, savings, simulator, standing_orders, system_accounts
+from cluster.setup import (
+    api_edge,
+    demo,
+    partners,
+    qr_codes,
+    sandbox,
+    savings,
+    simulator,
+    standing_orders,
+    system_accounts,
+)
 from cluster.setup.config_files import prepare
 from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
@@ -83,6 +93,7 @@ def up(
             _finish_api_edge(layout, caller, say, seed=seed)
         if seed and layout.has_simulator and demo.is_there(caller):
             partners.seed(layout, caller)
+            qr_codes.seed(caller)
             savings.seed(caller)
             standing_orders.seed(caller)
         for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):

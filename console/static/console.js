@@ -57,3 +57,5 @@ addEventListener("submit", (event) => {
   event.target.ariaBusy = "true";
 });
 addEventListener("pageshow", () => document.querySelectorAll("form").forEach((form) => (form.ariaBusy = null)));
+
+document.querySelector("[data-print]")?.addEventListener("click", () => window.print());

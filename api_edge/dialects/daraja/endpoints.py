@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api_edge.dialect_interface import Handler, Response, Route, json_response
-from api_edge.dialects.daraja import c2b, conversations, standing_orders, stk
+from api_edge.dialects.daraja import c2b, conversations, qr, standing_orders, stk
 from api_edge.own.openapi import Endpoint
 from api_edge.request import Request
 
@@ -105,6 +105,11 @@ ENDPOINTS = (
         "reversal/v1/request", conversations.reversal, "Payments", "Reverse a payment, or a part of it",
         needs={"TransactionID": "UAV0000000", "Amount": "150", "ReceiverParty": _SHOP, **_RESULT},
         takes=_KEYED, is_keyed=True,
+    ),
+    _post(
+        "qrcode/v1/generate", qr.generate, "QR codes", "Make a QR code for a till (BG), paybill (PB) or agent (WA)",
+        needs={"TrxCode": "PB", "CPI": _SHOP}, takes={"Amount": "150", "RefNo": "order-1", "Size": "300"},
+        answer=qr.GENERATED | {"RequestID": _ID, "QRCode": "iVBORw0KGgo..."},
     ),
     _post(
         "accountbalance/v1/query", conversations.balance, "Enquiries", "Request the account balance as a callback",

@@ -36,6 +36,7 @@ _MOVE_MONEY = (
     "standing_orders",
     "allowances",
     "interest",
+    "qr",
     "rails",
     "savings",
 )  # these follow the same rule as API keys

@@ -39,10 +39,10 @@ RIGHTS = {
     "PutDocument GetFraudLists ChangeFraudList",
     "auditor": "LookupAccounts GetCustomerStatement LookupPayment Follow ListAuditRecords",
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest",
-    "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys",
+    "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys GetQrCode",
     "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
     "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn GetBankAccount "
-    "GetEntry ListStatementLines GetPayoutBatch",
+    "GetEntry ListStatementLines GetPayoutBatch GetQrCode",
 }
 
 

@@ -24,6 +24,7 @@ from node.service.products.business_payments import checks, quotations
 from node.service.products.business_payments.outside import OutsidePayees
 from node.service.products.business_payments.paying import OperationPayer, valid_order
 from node.service.products.pay_requests.public import PayRequests, ask
+from node.service.products.qr.public import QR_CODE, fill_from_code
 
 
 class PayKind(OrderKind):
@@ -41,6 +42,8 @@ class PayKind(OrderKind):
 
     def _begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
         view, pay, transaction = self._view, operation.order.pay, operation.transaction
+        if pay.payee.kind == QR_CODE:
+            fill_from_code(view, draft, key, operation)
         is_abroad, has_consent = pay.purpose == pb.PURPOSE_INTERNATIONAL, bool(pay.consent_id or pay.code)
         checks.require_right(key, pay)
         pay = self._consents.with_parties(draft, key, pay)

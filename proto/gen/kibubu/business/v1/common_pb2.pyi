@@ -182,6 +182,7 @@ class Party(_message.Message):
     till, paybill or agent. Without kind and number, the party is the key's first account in the currency.
     A payee at another institution is a bank_account, a biller_account or a wallet_account, with `institution`.
     Responses give a wallet_account as an msisdn, and a sender at a partner as an outside_sender.
+    The payee of a Pay order may be a qr_code, whose number is the scanned text.
     """
     number: _builtins.str
     """a phone number may be in any format"""

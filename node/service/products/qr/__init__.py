@@ -1,0 +1,1 @@
+"""QR payments: EMVCo merchant-presented codes for tills, paybills and agents."""

@@ -1,0 +1,70 @@
+"""The dated `qr` document, which identifies the operator in its codes and says what a poster shows."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from kibubu.business.v1.common_pb2 import REASON_CURRENCY_NOT_SUPPORTED
+from kibubu.raft.v1 import raft_pb2
+from msgspec import Meta
+
+from node.payments.tariff_changes import Changes
+from node.service.operations.refusals import RefusedError
+from node.service.payments.view import LedgerView
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
+from node.service.settings.changes import DocumentChanges
+from node.service.settings.dated import Dated, DatedSetting
+
+EXPIRE_S_MAX = 30 * 86_400
+_Identifier = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9.-]{0,31}\Z")]
+_MenuKey = Annotated[int, Meta(ge=1, le=97)]
+
+
+class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    scheme: _Identifier
+    operator_id: _Identifier
+    country: Annotated[str, Meta(pattern=r"\A[A-Z]{2}\Z")]
+    city: Annotated[str, Meta(pattern=r"\A[!-~][ -~]{0,14}\Z")]
+    ussd_code: Annotated[str, Meta(pattern=r"\A\*[0-9][0-9*]{0,20}#\Z")]
+    merchant_category: Annotated[str, Meta(pattern=r"\A[0-9]{4}\Z")] = "0000"
+    expire_s: Annotated[int, Meta(ge=1, le=EXPIRE_S_MAX)] = 900
+    till_key: _MenuKey = 2
+    paybill_key: _MenuKey = 3
+    agent_key: _MenuKey = 7
+
+    def menu_key(self, kind: str) -> int:
+        return {"till": self.till_key, "paybill": self.paybill_key, "agent": self.agent_key}[kind]
+
+
+def _check(terms: Terms) -> None:
+    if terms.agent_key in (terms.till_key, terms.paybill_key) or terms.till_key == terms.paybill_key:
+        raise ValueError("till_key, paybill_key and agent_key: must all be different")
+
+
+QR = RecordType("qr", TEXT_KEY, BYTES)
+TERMS = DatedSetting(QR, Terms, _check)
+
+
+def terms_now(view: LedgerView, currency: str) -> Terms | None:
+    return view.cached(TERMS).in_force(currency, view.time_ns())
+
+
+def needed_terms(view: LedgerView, currency: str) -> Terms:
+    terms = terms_now(view, currency)
+    if terms is None:
+        sentence = "the operator does not offer QR codes in this currency"
+        raise RefusedError(REASON_CURRENCY_NOT_SUPPORTED, "currency", sentence)
+    return terms
+
+
+def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    """Compare the terms with those that they replace."""
+    terms, changes = TERMS.parse(put.body), Changes()
+    before = TERMS(present.store).in_force(terms.currency, terms.effective_ns)
+    for name in Terms.__struct_fields__:
+        if name not in Dated.__struct_fields__ and (old := getattr(before, name, "none")) != getattr(terms, name):
+            changes.add(f"{name}: {old} -> {getattr(terms, name)}")
+    if before is not None and (before.scheme, before.operator_id) != (terms.scheme, terms.operator_id):
+        changes.add("every code that has already been printed will be refused")
+    return changes

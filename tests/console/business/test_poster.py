@@ -1,0 +1,81 @@
+"""The QR poster and the registered bank account, which a business may get only for its own accounts."""
+
+import re
+
+import pytest
+
+from cluster.setup import qr_codes
+from cluster.setup.qr_codes import SAMPLE
+from console.business import accounts, poster, settlement
+from node.ledger.columns import AccountKind
+from node.service.products.qr import codes
+from node.service.products.qr.terms import TERMS
+from tests.console.office import _Caller
+from tests.service.api_keys.made import put_key
+from tests.service.products.qr.pictures import scanned
+from tests.service.street import AbortedError
+
+
+@pytest.fixture
+def outlets(office):
+    return office.bank.town.parties([AccountKind.TILL, AccountKind.AGENT])
+
+
+@pytest.fixture
+def credential(office, outlets, monkeypatch):
+    """The key of a business that has only the till."""
+    made = put_key(office.bank.town.node, "kiosk", [outlets[0].account])
+    for module in (accounts, poster, settlement):
+        monkeypatch.setattr(module, "credential_of", lambda _: made)
+    return made
+
+
+def code_on(client):
+    return codes.read(scanned(re.search(r'data:image/png;base64,([^"]+)', client.last.text)[1]), TERMS.parse(SAMPLE))
+
+
+def test_business_prints_its_own_poster_and_operations_print_any(office, outlets, credential):
+    (till, agent), owner, staff = outlets, office.user("amina", "business"), office.user("baraka", "operations")
+    assert "does not offer QR codes" in owner.get("/business/poster")
+    for _ in range(2):  # Every start of the demo does this.
+        qr_codes.seed(_Caller(office, "operator/operator"))
+    page = owner.get("/business/poster")
+    assert code_on(owner) == codes.Code("KES", "till", till.number)
+    assert office.bank.leader.view.parties.name_of(till.account) in page
+    assert f"dial *384*100# and choose 2. Enter the number {till.number}." in page
+    owner.get("/business/poster", account=agent.account)
+    assert owner.last.status_code == 404
+    office.index()
+    staff.get("/outlets")
+    assert f"/outlets/poster?kind=agent&amp;number={agent.number}&amp;currency=KES" in staff.last.text
+    assert "choose 7." in staff.get("/outlets/poster", kind="agent", number=agent.number, currency="KES")
+    assert code_on(staff) == codes.Code("KES", "agent", agent.number)
+    staff.get("/outlets/poster", kind="msisdn", number=agent.phone)
+    assert staff.last.status_code == 404
+
+
+def test_approver_is_warned_that_a_new_identifier_invalidates_posters(office):
+    qr_codes.seed(_Caller(office, "operator/operator"))
+    body = SAMPLE.replace(b"2024", b"2099").replace(b"demo.", b"new.")
+    preview = str(office.run(office.bank.call("PreviewDocument", "operator/amina", kind="qr", body=body)))
+    assert "demo.kibubu.example -> new.kibubu.example" in preview
+    assert "already been printed will be refused" in preview
+
+
+@pytest.mark.parametrize("who", ["business/amina", "api/edge"])
+def test_certificate_alone_gets_no_code(office, outlets, who):
+    account = {"kind": "till", "number": outlets[0].number}
+    answer = office.run(office.bank.call("GetQrCode", who, account=account, currency="KES"))
+    assert (answer.refusal.field, answer.payee.name) == ("credential", "")
+
+
+def test_business_reads_the_bank_account_of_its_own_accounts_only(office, outlets, credential):
+    till, agent = outlets
+    assert "No bank account is registered" in office.user("amina", "business").get("/business/settle")
+    for fields in (
+        {"account_number": till.account},
+        {"account_number": agent.account, "credential": credential},
+        {"msisdn": agent.phone, "currency": "KES", "credential": credential},
+    ):
+        with pytest.raises(AbortedError, match="API key that may read this account"):
+            office.run(office.bank.call("GetBankAccount", "business/amina", **fields))
