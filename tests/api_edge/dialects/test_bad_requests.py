@@ -14,6 +14,8 @@ import jsonschema_rs
 import pytest
 
 from api_edge.dialects import discover
+from cluster.setup.qr_codes import SAMPLE
+from node.service.products.qr.terms import TERMS
 from tests.api_edge.shop import Shop
 
 WRONG = (None, True, -1, 10**30, 1.005, [], {"a": 1}, "7", "\x00", "\ud800", "٣😀", "x" * 200, "9" * 3_000)
@@ -51,6 +53,7 @@ async def send(shop: Shop, method: str, path: str, body: object, changes: dict[s
 
 @pytest.mark.parametrize("dialect", ["daraja", "mtn"])
 async def test_no_fault_and_no_answer_outside_the_document(shop: Shop, dialect: str) -> None:
+    shop.town.document("qr", TERMS.check_document("", SAMPLE), SAMPLE)
     unnamed = set()
     for path, methods in discover()[dialect].openapi()["paths"].items():
         ((method, operation),) = methods.items()

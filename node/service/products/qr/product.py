@@ -12,6 +12,6 @@ from node.service.rpc.roles import ALL_METHODS, BUSINESS, OPERATIONS
 PRODUCT = Product(
     settings=[Setting(terms.QR.name, terms.TERMS.check_document, terms.describe_change)],
     services=[Service(qr_pb2_grpc.add_QrServiceServicer_to_server, QrServicer)],
-    permissions={"kibubu.qr.v1.QrService": {ALL_METHODS: {"operator"}, "GetQrCode": {"api", BUSINESS, OPERATIONS}}},
+    permissions={"kibubu.qr.v1.QrService": {ALL_METHODS: {"operator", "api"}, "GetQrCode": {BUSINESS, OPERATIONS}}},
     is_offered=lambda view, currency: terms.terms_now(view, currency) is not None,
 )
