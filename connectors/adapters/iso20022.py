@@ -184,8 +184,15 @@ class Iso20022(Adapter):
         return self._writer.holders(text_at(document.message, "Assgnmt/MsgId"), holders, _now())
 
     async def _take_statuses(self, document: Document) -> bytes:
-        named = ((reading.payment_id_of(one.original), self._result_of(one)) for one in reading.read_statuses(document))
-        await _all(self._leader.report(result.report(payment_id)) for payment_id, result in named if payment_id)
+        async def take(status: Status) -> None:
+            payment_id, reference = reading.payment_id_of(status.original), reading.reference_of(status.original)
+            if payment_id and await self._leader.report(self._result_of(status).report(payment_id)):
+                return
+            # A scheme also rejects a transfer to us, if our answer reaches it too late.
+            if status.code == "RJCT" and reference and (await self._leader.get_received(reference)).result in _BOOKED:
+                self._leader.note_discrepancy(f"the partner has rejected the transfer {reference!r}, which was booked")
+
+        await _all(map(take, reading.read_statuses(document)))
         return b""
 
     async def _credit_transfers(self, document: Document) -> bytes:

@@ -172,6 +172,13 @@ async def test_each_credit_that_is_not_booked_counts_as_a_discrepancy(rig: Rig) 
     assert (count(), rig.balance_minor("till")) == (3, 500)
 
 
+async def test_a_credited_transfer_that_the_scheme_rejects_counts_as_a_discrepancy(rig: Rig) -> None:
+    await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    statuses = [Status(original_of(raw(number)), code, "AB05") for number in (7, 8) for code in ("ACSC", "RJCT")]
+    await rig.post_as_bank(WRITER.status_report(statuses, NOW))
+    assert rig.registry.get_sample_value("kibubu_connector_discrepancies_total", {"partner": BANK}) == 1
+
+
 @pytest.mark.filterwarnings("ignore:Sending a large body")
 async def test_bad_messages_are_refused(rig: Rig) -> None:
     transfer = bank.transfer(raw(7), OTIENO, 500, "KES")
