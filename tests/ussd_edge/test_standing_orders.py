@@ -2,23 +2,15 @@
 
 from __future__ import annotations
 
-from itertools import product
-
 import pytest
 from kibubu.raft.v1 import raft_pb2
-from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from tests.service.one_node import PIN
 from tests.service.products.standing_orders.customer import KEY, SETTINGS
-from tests.ussd_edge.sms.events import STYLE, WORDS_OF
 from tests.ussd_edge.streets import Streets
 from tests.ussd_edge.test_rails import texts_of, typed
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Wire
 from ussd_edge.menu.texts import LANGUAGES
-from ussd_edge.septets import length
-from ussd_edge.sms.formatting import SmsFormatters
-from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
-from ussd_edge.sms.standing_orders import text_of
 
 MENU = ("21", "3")
 RENT = (*MENU, "1", "0712000002", "500", "3", "31")
@@ -59,15 +51,7 @@ async def test_the_pin_does_not_approve_a_first_day_that_was_not_shown(streets: 
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
-async def test_the_confirmation_fits_one_screen_and_each_notice_one_sms(streets: Streets, language: str) -> None:
+async def test_the_confirmation_fits_one_screen(streets: Streets, language: str) -> None:
     async with streets.edge(default_language=language) as edge:
         text = (await typed(streets, edge, AfricasTalking(), *MENU, "3", "888880", "flat-7", "5000", "2", "5")).text
     assert ("(flat-7)" in text, "\n98 " in text) == (True, False), text
-    writer = SmsFormatters(WORDS_OF, STYLE)[language, "KES"]
-    statuses = ("", "pin_not_set", "payee_not_found", "quote_has_expired", "request_expired", "payer_frozen")
-    for state, status in product(pb.OrderState.values(), statuses):
-        terms = pb.Terms(payee="888880", amount_minor=15_000_000)
-        order = pb.StandingOrder(number=101, terms=terms, state=state, payee_name="Adaeze Okonkwo-Obi", next_day=21_180)
-        occasion = pb.OCCASION_NOT_PAID if status else pb.OCCASION_DUE_TOMORROW
-        sms = text_of(pb.StandingOrderEvent(occasion=occasion, order=order, status_name=status), writer)
-        assert 0 < length(sms) <= ONE_SMS_SEPTETS_MAX, sms

@@ -7,13 +7,13 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from kibubu_client.country_clock import date_of_day
 from ussd_edge.menu.journeys import path_to
 from ussd_edge.menu.standing_order_journeys import CANCEL, RESUME
-from ussd_edge.menu.standing_orders import CANCELLED, MY_SAVINGS, PAUSED
 from ussd_edge.menu.texts import N_
 from ussd_edge.sms.formatting import SmsFormatter, joined, readable
 from ussd_edge.sms.parties import NOTIFIED_REFUSALS
 
 _DUE = N_("Standing order {number}: {amount} to {name} is due on {date}.")
 _NOT_PAID = N_("Standing order {number}: {amount} to {name} was NOT paid for {date}.")
+_PAUSED, _CANCELLED = N_("Standing order {number} is paused."), N_("Standing order {number} is cancelled.")
 _NEEDS_PIN = N_("Resume it with your PIN.")
 _REASONS = {
     "pin_not_set": _NEEDS_PIN,
@@ -27,7 +27,7 @@ _ASKED = N_("{name} asks for a standing order of {amount}. Approve it only if yo
 
 def text_of(event: pb.StandingOrderEvent, writer: SmsFormatter) -> str:
     order, terms, date = event.order, event.order.terms, date_of_day(event.order.next_day)
-    name = (readable(order.payee_name) or terms.payee) if terms.payee else writer.say(MY_SAVINGS)
+    name = (readable(order.payee_name) or terms.payee) if terms.payee else writer.say(N_("my savings"))
     number, amount = str(order.number), writer.money(terms.amount_minor)
     fields = {"number": number, "amount": amount, "name": name, "date": f"{date.day}/{date.month}/{date:%y}"}
     to_resume = writer.dial(N_("Dial {code}."), (*path_to(RESUME), number))
@@ -45,4 +45,4 @@ def text_of(event: pb.StandingOrderEvent, writer: SmsFormatter) -> str:
         )
     if order.state == pb.ORDER_STATE_REQUESTED:
         return joined(writer.say(_ASKED, **fields), to_resume)
-    return writer.say(PAUSED if order.state == pb.ORDER_STATE_PAUSED else CANCELLED, **fields)
+    return writer.say(_PAUSED if order.state == pb.ORDER_STATE_PAUSED else _CANCELLED, **fields)

@@ -10,6 +10,7 @@ import pytest
 from kibubu.consents.v1 import consents_pb2
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_OUT, PAYMENT_KIND_SEND_MONEY
+from kibubu.standing_orders.v1 import standing_orders_pb2
 
 from tests.ussd_edge.catalogue_sources import stored
 from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF, both, change, disputed, event
@@ -50,6 +51,17 @@ def payment(kind: int, state: str = "DONE", status: str = "ok", **changes: objec
     return made
 
 
+def of_standing_orders() -> Iterator[feed_pb2.Event]:
+    statuses = ("", "pin_not_set", "payee_not_found", "quote_has_expired", "request_expired", "payer_frozen")
+    for state, status, payee in itertools.product(standing_orders_pb2.OrderState.values(), statuses, ("888880", "")):
+        terms = {"payee": payee, "amount_minor": 2_500_00, "currency": "KES"}
+        yield feed_pb2.Event(standing_order={
+            "order": {"number": 417, "terms": terms, "state": state, "payee_name": NAME, "next_day": 21_180},
+            "occasion": "OCCASION_NOT_PAID" if status else "OCCASION_DUE_TOMORROW", "status_name": status,
+            "msisdn": "254712000001",
+        })  # fmt: skip
+
+
 def every_event() -> Iterator[feed_pb2.Event]:
     for kind, end in itertools.product(SENTENCES, ENDS):
         yield payment(kind, *end)
@@ -71,6 +83,7 @@ def every_event() -> Iterator[feed_pb2.Event]:
             "account": "54401234567", "currency": "KES", "payer_msisdn": "254712000001",
         })  # fmt: skip
     yield from map(change, feed_pb2.AccountChange.keys())
+    yield from of_standing_orders()
     asked = feed_pb2.Event()
     request = asked.pay_request.request
     request.merchant_name, request.payer_msisdn, request.currency = NAME, "254712000001", "KES"

@@ -27,7 +27,7 @@ from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 POLL_S, RETRY_S = 1.0, 0.05
-PAGE_ORDERS_MAX, SLICE_ORDERS_MAX, SLICES_IN_FLIGHT_MAX = 256, 32, 8
+PAGE_ORDERS_MAX, SLICE_ORDERS_MAX, SLICES_IN_FLIGHT_MAX = 256, 16, 6
 _PAID = (PaymentStatus.OK, PaymentStatus.HELD_FOR_REVIEW, PaymentStatus.MAY_STILL_BE_STOPPED)
 
 

@@ -80,6 +80,6 @@ def interval_days_max(terms: Terms) -> int:
 
 
 def next_day(terms: Terms, from_day: int) -> int:
-    """Return the first due day that is not before `from_day`, or 0 if there is none."""
+    """Return the first due day that is not before `from_day`, or 0 after the last one."""
     start = max(from_day, terms.first_day)
     return next((day for day in range(start, start + interval_days_max(terms)) if is_due(terms, day)), 0)

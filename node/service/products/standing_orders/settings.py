@@ -20,7 +20,8 @@ class Settings(Dated, frozen=True, kw_only=True):
     orders_max: Annotated[int, Meta(ge=0, le=ORDERS_MAX)] = 10  # for each customer; 0 stops new orders
 
 
-SETTINGS = DatedSetting(RecordType("standing_orders", TEXT_KEY, BYTES), Settings, lambda settings: None)
+DOCUMENT = RecordType("standing_orders", TEXT_KEY, BYTES)
+SETTINGS = DatedSetting(DOCUMENT, Settings, lambda settings: None)
 
 
 def settings_now(view: LedgerView, currency: str) -> Settings | None:

@@ -26,6 +26,7 @@ from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
 from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
+from tests.service.products.standing_orders import customer as standing
 from tests.service.products.treasury.test_interest import KEY, body_of, packed
 
 READ_PREFIXES = ("Get", "List", "Lookup", "Quote")
@@ -97,6 +98,15 @@ async def payments(bank: Watched) -> None:
     await bank.write("DecideHeldPayment", "analyst/imani", payment_id=held, verdict=VERDICT_RELEASE)
     await bank.write("ChangePin", request_id=bank.new_id(), pin=PIN, new_pin=OWN_PIN, **me)
     await bank.write("BlockAccount", request_id=bank.new_id(), pin=OWN_PIN, **me)
+
+
+async def standing_orders(bank: Watched) -> None:
+    bank.town.document("standing_orders", standing.KEY, standing.SETTINGS)
+    terms = {"kind": 2, "payee": bank.shop.number, "amount_minor": 5_000, "currency": "KES", "day_of_month": 5}
+    order = {"msisdn": bank.me.phone, "terms": terms}
+    digest = (await bank.call("QuoteStandingOrder", AMINA, **order)).order.quote_digest
+    await bank.write("CreateStandingOrder", request_id=bank.new_id(), pin=PIN, quote_digest=digest, **order)
+    await bank.write("ChangeStandingOrder", msisdn=bank.me.phone, currency="KES", number=101, state=standing.PAUSED)
 
 
 async def stops(bank: Watched) -> None:
@@ -205,7 +215,17 @@ async def outgoing_payments(bank: Watched) -> None:
 
 async def test_every_writing_method_records_person_method_and_reason(tmp_path: Path) -> None:
     covered: set[str] = set()
-    for scenario in (ledger_and_staff, payments, stops, customers, batches, businesses, callbacks, outgoing_payments):
+    for scenario in (
+        ledger_and_staff,
+        payments,
+        stops,
+        standing_orders,
+        customers,
+        batches,
+        businesses,
+        callbacks,
+        outgoing_payments,
+    ):
         (folder := tmp_path / scenario.__name__).mkdir()
         bank = Watched(folder)
         bank.covered = covered
