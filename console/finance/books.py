@@ -54,6 +54,8 @@ _TYPES: dict[int, str] = {
     TransferCode.VOUCHER: N_("Vouchers"), TransferCode.VOUCHER_END: N_("Voucher redeemed"),
     TransferCode.REVERSAL_END: N_("Approved reversals"), TransferCode.PROVIDER_END: N_("Outgoing payments"),
     TransferCode.CONVERTED: N_("Remittances"), TransferCode.PARTNER_DISCOUNT: N_("Partner discounts"),
+    TransferCode.INTEREST: N_("Interest"), TransferCode.WITHHOLDING_TAX: N_("Withholding tax"),
+    TransferCode.SAVINGS_RELEASED: N_("Savings"),
     TransferCode.STOP_END: N_("Delayed payments"), CODE_OPERATOR: N_("Transfer by the operator"),
     CODE_INTEREST: N_("Interest"),
 }  # fmt: skip

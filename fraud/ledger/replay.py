@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_WITHDRAW_SAVINGS
 from kibubu.raft.v1 import raft_pb2
 
 from fraud.compiled import njit
@@ -31,12 +32,15 @@ SCORED_AS: dict[int, int] = {
     _K.SEND_MONEY: _K.SEND_MONEY, _K.PAY_TILL: _K.PAY_TILL, _K.PAY_BILL: _K.PAY_BILL, _K.BUY_AIRTIME: _K.BUY_AIRTIME,
     _K.CASH_IN: _K.SEND_MONEY, _K.CASH_OUT: _K.SEND_MONEY, _K.MERCHANT_PAYOUT: _K.SEND_MONEY,
     _K.SEND_TO_UNREGISTERED: _K.SEND_MONEY, _K.REMITTANCE: _K.SEND_MONEY, _K.PAY_REQUEST: _K.PAY_TILL,
-    **{kind: kind for kind in f.OUTSIDE_KINDS},
+    PAYMENT_KIND_WITHDRAW_SAVINGS: _K.SEND_MONEY, **{kind: kind for kind in f.OUTSIDE_KINDS},
 }  # fmt: skip
 _NOT_HELD = (
     FraudDecision.NOT_SCORED, FraudDecision.ALLOW, FraudDecision.ALLOW_UNSCORED, FraudDecision.ALLOW_ANSWERED,
 )  # fmt: skip
-CODES: dict[int, int] = {_K.BUY_AIRTIME: TransferCode.AIRTIME, _K.SEND_TO_UNREGISTERED: TransferCode.VOUCHER}
+CODES: dict[int, int] = {
+    _K.BUY_AIRTIME: TransferCode.AIRTIME, _K.SEND_TO_UNREGISTERED: TransferCode.VOUCHER,
+    PAYMENT_KIND_WITHDRAW_SAVINGS: TransferCode.SAVINGS_RELEASED,
+}  # fmt: skip
 _STOPPED = (PaymentStatus.PAYMENT_CHALLENGED, PaymentStatus.REFUSED_BY_FRAUD_CHECK)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
@@ -241,11 +245,13 @@ def _fields(records: Records, *names: str) -> Ints:
 def _scored(payments: Records, applied: npt.NDArray[np.bool_]) -> tuple[Records, npt.NDArray[np.bool_]]:
     """Return the payments that the leader scored, and a mask of those to train on.
 
-    The mask excludes payments that the ledger refused after scoring.
+    The mask excludes payments that the ledger refused after scoring. It also excludes withdrawals from savings, which
+    would teach the model that large sends are ordinary.
     """
     moved = (payments["legs"] > 0) & np.append(applied, False)[np.minimum(payments["first_transfer"], len(applied))]
     is_wanted = moved | np.isin(payments["status"], _STOPPED)
     is_scored = np.isin(payments["kind"], list(SCORED_AS)) & (is_wanted | (payments["decision"] != 0))
+    is_wanted &= payments["kind"] != PAYMENT_KIND_WITHDRAW_SAVINGS
     return payments[is_scored], is_wanted[is_scored]
 
 

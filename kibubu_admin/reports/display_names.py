@@ -22,6 +22,7 @@ _KINDS: dict[int, str] = {
     TransferCode.REVERSAL_END: "end of reversal",
     TransferCode.PROVIDER_END: "end of purchase",
     TransferCode.CONVERTED: "remittance",
+    TransferCode.SAVINGS_RELEASED: "savings",
     TransferCode.STOP_END: "end of wait",
     CODE_OPERATOR: "manual transfer",
     CODE_BENCH: "benchmark",

@@ -71,6 +71,7 @@ class KindTerms:
     only_in_batch: bool = False  # allowed only as a row of a bulk batch with maker-checker approval
     reference_is_payment: bool = False  # the record's reference identifies a related payment
     has_outside_party: bool = False  # a partner's account stands for the payer or the payee
+    checks_lists: bool = False  # it is not scored, and a rule of its product reads `Context.blocked_accounts`
     moves_to_payer: bool = False  # the payee is the payer's own sub-account, and the money comes from it
 
     @property

@@ -13,8 +13,16 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import OWNER_COLUMN, AccountFlag, AccountKind, Column
 from node.ledger.history import Int64s
+from node.ledger.statuses import TransferCode
 from node.payments.plan import derived_id
 from node.storage.books.ledger_store import LedgerStore
+
+OWN_MOVE = TransferCode.SAVINGS_RELEASED
+"""The code of every transfer between a wallet and its savings accounts.
+
+It must be a code that changes no fraud feature. Otherwise, a thief could move money back and forth until a large
+payment looked usual for the wallet.
+"""
 
 
 def opening(store: LedgerStore, owner: int, kind: AccountKind, name: str) -> raft_pb2.Command:

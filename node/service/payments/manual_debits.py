@@ -18,11 +18,12 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
-from node.ledger.columns import AccountKind, Column
+from node.ledger.columns import OWNER_COLUMN, AccountKind, Column
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.receipts import POSITIONS, ParsedReceipt
+from node.service.accounts.sub_accounts import owner_of
 from node.service.payments.view import LedgerView
 from node.service.rpc.audit_records import MANUAL_CODE, MANUAL_METHODS
 from node.storage.batch_codec import OpenBatch, open_batch
@@ -30,6 +31,7 @@ from node.storage.books.ledger_store import LedgerStore, StoredTransfer
 from node.storage.books.replies import stored_transfer
 
 _HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
+_OF_SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
 _NUMBERS = ("till", "paybill", "agent", "msisdn")
 _RESERVES_OR_ENDS = int(TransferFlag.PENDING | TransferFlag.POST | TransferFlag.VOID)
 _STATUS_AND_FLAGS = 0xFFFF_FFFF  # These bits of an outcome are zero unless the transfer was refused, held or a retry.
@@ -52,7 +54,9 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
         return []
     is_manual &= (batch.outcomes[:, 0] & _STATUS_AND_FLAGS == 0) & (entry.transfers["flags"] & _RESERVES_OR_ENDS == 0)
     offsets = np.flatnonzero(is_manual)
-    kinds = store.columns[entry.transfers["debit_account"][offsets].astype(np.int64), Column.KIND]
+    debited = entry.transfers["debit_account"][offsets].astype(np.int64)
+    kinds = store.columns[debited, Column.KIND]
+    kinds[np.isin(kinds, _OF_SAVINGS) & (store.columns[debited, OWNER_COLUMN] > 0)] = AccountKind.CUSTOMER
     previous_ns = store.timestamp_at(store.stored_up_to(batch.position - 1))
     end = min(batch.timestamp_ns // PAYMENT_TICK_NS - previous_ns // PAYMENT_TICK_NS, BATCH_PAYMENTS_MAX)
     is_float = (codes[offsets] == TransferCode.ISSUE) & (kinds != AccountKind.CUSTOMER)  # Redeemed by MoveFloat.
@@ -114,9 +118,10 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
         int(record["credit_account"]),
         BY_NUMBER.get(int(record["ledger"])),
     )
+    from_owner, to_owner = (owner_of(view.store, account) or account for account in (payer, payee))
     payment = payments_pb2.Payment(
         payment_id=(int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(16, "big"),
-        payer_msisdn=parties.handle_of(payer, "msisdn"), payer=parties.handle_of(payer, *_NUMBERS),
+        payer_msisdn=parties.handle_of(from_owner, "msisdn"), payer=parties.handle_of(payer, *_NUMBERS),
         payee=parties.handle_of(payee, *_NUMBERS), amount_minor=amount_minor,
         currency=currency.letters if currency is not None else "",
     )  # fmt: skip
@@ -126,8 +131,8 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
     )  # fmt: skip
     return feed_pb2.PaymentEvent(
         state=feed_pb2.PAYMENT_STATE_DONE, payment=payment, outcome=outcome, payer_account=payer, payee_account=payee,
-        payer_name=parties.name_of(payer), payer_language=parties.language_of(payer),
-        payee_msisdn=parties.handle_of(payee, "msisdn"), payee_language=parties.language_of(payee),
+        payer_name=parties.name_of(payer), payer_language=parties.language_of(from_owner),
+        payee_msisdn=parties.handle_of(to_owner, "msisdn"), payee_language=parties.language_of(to_owner),
         payer_available_minor=int(stored.outcome["debit_available_minor"]),
         payee_balance_minor=int(stored.outcome["credit_balance_minor"]),
         payee_available_minor=int(stored.outcome["credit_available_minor"]),

@@ -77,7 +77,7 @@ class PaymentProcessor:
             return await self._post([], fast.unscored(), term, outcomes)
         view, now_ns = self._view, self._view.time_ns()
         context = Context(now_ns, payee_check)
-        if any(one.order.terms.kind in CHECKED_BY_LISTS for one in staged):
+        if any(one.order.terms.kind in CHECKED_BY_LISTS or one.order.terms.checks_lists for one in staged):
             context.blocked_accounts = self.risk.blocked_accounts(now_ns)
         price_all(view, staged, now_ns)
         validate_all(view, staged, context)

@@ -17,8 +17,9 @@ from numpy.typing import NDArray
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import PAYMENT, PAYMENT_WORDS, Records, TransferFlag, reference_of
-from node.ledger.statuses import PaymentKind, TransferCode
+from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
+from node.service.accounts.sub_accounts import OWN_MOVE
 from node.service.limits import FEED_EVENTS_IN_PAGE_MAX
 from node.service.payments.long_references import CUT_BYTES_MIN
 from node.storage.batch_codec import OpenBatch
@@ -29,7 +30,7 @@ _STATUS_AND_FLAGS = 0xFFFF_FFFF  # in an outcome's first word
 _PLAIN_KINDS = [
     kind
     for kind, terms in KINDS.items()
-    if terms.code is not TransferCode.SAVINGS
+    if terms.code is not OWN_MOVE
     and not (
         terms.reference_is_payment or terms.ends_abroad or terms.has_outside_party or kind == PaymentKind.PAY_REQUEST
     )

@@ -50,7 +50,9 @@ class DayEnd:
             if len(batch.outcomes):
                 self._add(*postings_of(batch, self._store.first_seen)[:, :3].T)
                 transfers = open_batch(batch).entry.transfers
-                own = np.isin(transfers["code"], _OF_THE_RUN) & (batch.outcomes[:, 0] & _NOT_APPLIED == 0)
+                # A customer's own move has the same code as a release, but no day as its reference.
+                own = np.isin(transfers["code"], _OF_THE_RUN) & (transfers["reference"] != 0)
+                own &= batch.outcomes[:, 0] & _NOT_APPLIED == 0
                 self._add(*(transfers[name][own] for name in ("credit_account", "debit_account", "amount_minor")))
 
     def _add(self, debited: Int64s, credited: Int64s, amounts_minor: Int64s) -> None:

@@ -1,31 +1,32 @@
 """The payments between a wallet and its savings.
 
-The wallet is the payer of all three kinds, even of a withdrawal. So its PIN, its lock, a freeze, the fraud lists and
-the cool-downs after a PIN change or a SIM swap apply as to any other payment.
+The wallet is the payer of all three kinds, even of a withdrawal, so its PIN, its lock, a freeze and the fraud lists
+apply. The ledger checks no KYC limit for these transfers, so the rules here check dormancy and the balance cap.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from node.ledger.columns import AccountKind
+from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.ledger.usage import TIER_MASK
 from node.payments.kinds import KindTerms, new_kind
 from node.payments.limits import limit_broken
 from node.payments.plan import Leg, content_hash
-from node.service.accounts.sub_accounts import SubAccounts
+from node.service.accounts.sub_accounts import OWN_MOVE, SubAccounts
 from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.rules import Context, PaymentRule, Phase, StagedPayment
 from node.service.payments.view import LedgerView
 from node.service.products.savings.choices import CHOICES, balance_minor, today
 from node.service.products.savings.terms import terms_now
 
-SAVE = KindTerms(new_kind("SAVE", 22), "", code=TransferCode.SAVINGS, is_priced=False)
+SAVE = KindTerms(new_kind("SAVE", 22), "", code=OWN_MOVE, is_priced=False, checks_lists=True)
 # The model's score is only recorded: the model would take a withdrawal for a send that exceeds the wallet's balance,
 # and it decides on the payment that takes the money out of the wallet. The operator's rules do stop a withdrawal.
 WITHDRAW = replace(
     SAVE, kind=new_kind("WITHDRAW_SAVINGS", 23), moves_to_payer=True, scored_as=int(PaymentKind.SEND_MONEY),
-    is_only_watched=True, hands_over_at_once=True,
+    is_only_watched=True, hands_over_at_once=True, checks_lists=False,
 )  # fmt: skip
 LOCK = replace(SAVE, kind=new_kind("LOCK_SAVINGS", 24))
 
@@ -46,8 +47,8 @@ def make_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
         refusal = PaymentStatus.REFERENCE_MALFORMED
     elif not account or payment.payee:
         refusal = PaymentStatus.PAYEE_NOT_FOUND
-    elif terms.moves_to_payer:  # With this code, the ledger enforces the wallet's balance cap.
-        posting = Posting([Leg(account, wallet, amount_minor, TransferCode.PRINCIPAL, ledger)], is_covered=True)
+    elif terms.moves_to_payer:
+        posting = Posting([Leg(account, wallet, amount_minor, OWN_MOVE, ledger)], is_covered=True)
     content = content_hash(terms.kind, payer, payment.payee, amount_minor, payment.currency, payment.reference)
     return Order(
         request.payment_id, terms, ledger, content, wallet, wallet, account, view.parties.name_of(account),
@@ -61,7 +62,6 @@ def _account_states(view: LedgerView, payment: StagedPayment, context: Context) 
         lock = CHOICES.read_or_empty(view.store, order.payer_account).lock
         if lock is None or lock.is_early or lock.last_day < today(view, order.payer_account):
             return PaymentStatus.PAYEE_NOT_FOUND
-    # A deposit counts as activity, so without this check it would reactivate a dormant wallet without a new PIN.
     broken = _limit_broken(view, context, context.at, context.at + 1, order.amount_minor)
     return broken if broken is PaymentStatus.PAYER_DORMANT else OK
 
@@ -72,10 +72,13 @@ def _balances(view: LedgerView, payment: StagedPayment, context: Context) -> Pay
         if view.past.available_minor(order.payee_account) < order.amount_minor:
             return PaymentStatus.INSUFFICIENT_FUNDS
         return _limit_broken(view, context, context.at + 1, context.at, order.amount_minor)
+    if order.payer_account in context.blocked_accounts:  # A deposit would put the money beyond a reversal.
+        return PaymentStatus.REFUSED_BY_FRAUD_CHECK
     terms = terms_now(view, view.tariffs.currency_of(order.ledger))
     if terms is None:
         return PaymentStatus.TARIFF_MISSING
-    is_over = balance_minor(view, order.payee_account) + order.amount_minor > terms.balance_max_minor
+    largest_minor = terms.balance_max_of(context.payer[Column.TIER] & TIER_MASK)
+    is_over = balance_minor(view, order.payee_account) + order.amount_minor > largest_minor
     return PaymentStatus.PAYEE_BALANCE_LIMIT_EXCEEDED if is_over else OK
 
 

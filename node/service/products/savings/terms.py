@@ -11,6 +11,7 @@ from msgspec import Meta, Struct
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import SAFEGUARDS
+from node.ledger.usage import TIERS_MAX
 from node.payments.tariff_changes import Changes
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES, TEXT_KEY
@@ -36,6 +37,11 @@ class LockTerm(Struct, frozen=True, forbid_unknown_fields=True):
     rate_bps: _Rate
 
 
+class TierMaximum(Struct, frozen=True, forbid_unknown_fields=True):
+    tier: Annotated[int, Meta(ge=1, lt=TIERS_MAX)]
+    balance_max_minor: Annotated[int, Meta(ge=0, le=BALANCE_MINOR_MAX)]
+
+
 class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
     bank: Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9 &.'-]{0,19}\Z")]
     bands: Annotated[tuple[Band, ...], Meta(min_length=1, max_length=10)]
@@ -43,6 +49,11 @@ class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
     balance_max_minor: Annotated[int, Meta(ge=1, le=BALANCE_MINOR_MAX)] = BALANCE_MINOR_MAX
     locks: Annotated[tuple[LockTerm, ...], Meta(max_length=5)] = ()
     unlock_wait_days: Annotated[int, Meta(ge=0, le=90)] = 2
+    tiers: tuple[TierMaximum, ...] = ()
+
+    def balance_max_of(self, tier: int) -> int:
+        """Return the largest balance that deposits from a wallet of this KYC tier may reach."""
+        return next((one.balance_max_minor for one in self.tiers if one.tier == tier), self.balance_max_minor)
 
 
 def _check(terms: Terms) -> None:
@@ -50,6 +61,10 @@ def _check(terms: Terms) -> None:
         raise ValueError("bands: from_minor must rise from each band to the next")
     if any(short.days >= long.days for short, long in pairwise(terms.locks)):
         raise ValueError("locks: days must rise from each term to the next")
+    if len({one.tier for one in terms.tiers}) < len(terms.tiers):
+        raise ValueError("tiers: each tier may be listed only once")
+    if any(one.balance_max_minor > terms.balance_max_minor for one in terms.tiers):
+        raise ValueError("tiers: balance_max_minor must not be above the document's own balance_max_minor")
 
 
 SAVINGS = RecordType("savings", TEXT_KEY, BYTES)
@@ -84,11 +99,13 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
 
 def _described(terms: Terms) -> dict[str, str]:
     plain = CURRENCIES[terms.currency].plain
+    by_tier = ", ".join(f"{plain(one.balance_max_minor)} for tier {one.tier}" for one in terms.tiers)
     return {
         "bank": terms.bank,
         "bands": ", ".join(f"{_percent(one.rate_bps)} above {plain(one.from_minor)}" for one in terms.bands),
         "withholding tax": _percent(terms.withholding_tax_bps),
         "largest balance": plain(terms.balance_max_minor),
+        "largest balance by KYC tier": by_tier or "none",
         "locks": ", ".join(f"{_percent(one.rate_bps)} for {one.days} days" for one in terms.locks) or "none",
         "days to wait for an early unlock": str(terms.unlock_wait_days),
     }

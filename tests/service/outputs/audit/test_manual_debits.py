@@ -10,10 +10,12 @@ from kibubu.raft.v1 import raft_pb2
 
 from cluster.host.bootstrap import SECOND_APPROVER
 from kibubu_admin.vocabulary import CODE_OPERATOR
+from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments import keyed_receipts
+from node.service.accounts.sub_accounts import opening
 from node.service.rpc.audit_records import MANUAL_CODE
 from node.service.rpc.codec import pack_transfers
 from tests.service.one_node import PIN
@@ -67,6 +69,17 @@ async def test_both_parties_get_the_receipt_by_sms_and_on_their_statements(bank:
         ].receipt == receipt
     retry = await bank.call("CreateTransfers", AMINA, transfers=[transfer])
     assert (retry.receipts, texts(bank, position + 1)) == ([receipt], {})
+
+
+@pytest.mark.parametrize("kind", [AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS])
+async def test_debit_of_savings_is_reported_to_their_owner(bank: Bank, kind: AccountKind) -> None:
+    bank.town.commands([opening(bank.store, bank.me.account, kind, "Savings")])
+    savings = bank.store.accounts_total
+    bank.town.fund([(savings, 500)])
+    transfer = bank.transfer(200, code=CODE_OPERATOR, debit_account=savings)
+    answer = await bank.call("CreateTransfers", AMINA, transfers=[transfer])
+    text = texts(bank, answer.results[0].position)[bank.me.phone]
+    assert text.startswith(f"{answer.receipts[0]} Kibubu staff took Ksh2.00")
 
 
 async def test_debits_and_payments_in_the_same_instant_have_different_receipts(bank: Bank) -> None:

@@ -1,16 +1,20 @@
 """The rules of savings: limits, freezes, the fraud check, locks and the terms."""
 
+import numpy as np
 import pytest
 from kibubu.raft.v1 import raft_pb2
 from prometheus_client import CollectorRegistry
 
+from fraud.ledger.replay import Replay
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.service.fraud.rules import FraudRules
+from node.ledger.features import FEATURE_COLUMN_COUNT
+from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.products.savings import terms
 from node.service.products.savings.orders import LOCK, SAVE, WITHDRAW
 from node.service.rpc.metrics import NodeMetrics
 from node.service.settings.changes import DocumentChanges
+from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.one_node import raw
 from tests.service.payments.test_destinations import ShippedModel
 from tests.service.products.savings.bank import Bank, document, put_terms
@@ -50,13 +54,86 @@ async def test_withdrawal_respects_the_wallets_cap_and_the_savings_balance(bank,
     assert (await bank.move(saver, WITHDRAW, SAVED_MINOR - 1)).payer_balance_minor == 1_000_000
 
 
-@pytest.mark.parametrize("event", ["pin", "sim"])
-async def test_withdrawal_is_refused_in_the_cool_down(bank, saver, event):
-    rules, leader = FraudRules(**{f"{event}_cool_down_h": 24, f"{event}_cool_down_from_minor": 1_000}), bank.leader
+def use_rules(bank, rules):
+    leader = bank.leader
     leader.pipeline = PaymentPipeline(
         leader.view, leader.admission, bank.town.check, NodeMetrics(CollectorRegistry()), unscored_allow_max_minor=0,
         rules=lambda: rules,
     )  # fmt: skip
+
+
+@pytest.mark.parametrize("rule", [Rule.REFUSE_LIST, Rule.HOLD_LIST])
+@pytest.mark.parametrize("kind", [SAVE, WITHDRAW, LOCK], ids=lambda kind: kind.kind.name)
+async def test_wallet_on_a_fraud_list_moves_nothing(bank, saver, rule, kind):
+    await bank.manage(saver, "START_LOCK", lock_days=10, target_minor=500_000)
+    use_rules(bank, FraudRules(lists=(Listed(saver.phone, rule, bank.town.now_ns + 10**12),)))
+    assert (await bank.move(saver, kind, 1_000)).status_name == "refused_by_fraud_check"
+
+
+@pytest.mark.parametrize("kind", [SAVE, LOCK], ids=lambda kind: kind.kind.name)
+async def test_deposits_stop_at_the_maximum_of_the_wallets_tier(bank, saver, kind):
+    put_terms(bank.town.node, document() + b"tiers = [{ tier = 1, balance_max_minor = 400_000 }]")
+    await bank.manage(saver, "START_LOCK", lock_days=10, target_minor=500_000)
+    await bank.move(saver, LOCK, SAVED_MINOR)
+    assert (await bank.move(saver, kind, 35_001)).status_name == "payee_balance_limit_exceeded"
+    assert (await bank.move(saver, kind, 35_000)).status_name == "ok"
+
+
+@pytest.mark.parametrize("kind", [SAVE, WITHDRAW, LOCK], ids=lambda kind: kind.kind.name)
+async def test_move_changes_no_fraud_feature(bank, saver, kind):
+    await bank.manage(saver, "START_LOCK", lock_days=10, target_minor=500_000)
+    before = bank.store.columns[saver.account].copy()
+    assert (await bank.move(saver, kind, 100_000)).status_name == "ok"
+    changed = set(np.flatnonzero(bank.store.columns[saver.account] != before).tolist())
+    assert not changed & set(range(Column.FEATURES, Column.FEATURES + FEATURE_COLUMN_COUNT))
+
+
+@pytest.mark.parametrize("round_trips", [0, 3])
+async def test_shipped_model_holds_a_theft_whether_or_not_the_money_was_in_savings(town, round_trips):
+    bank = Bank(town)
+    bank.change_leader(fraud=ShippedModel())
+    saver, keeper, *others = town.parties([AccountKind.CUSTOMER] * 6, shillings=100)
+    await bank.manage(saver, "OPEN")
+
+    async def both_send(payees, amount_minor):
+        return [
+            await bank.leader.pay(next(town.ids), payer_msisdn=who.phone, payee=to.phone, amount_minor=amount_minor)
+            for who, to in zip((saver, keeper), payees, strict=True)
+        ]
+
+    for _ in range(10):
+        town.pass_time(bank.leader, 7 * 86_400)
+        town.fund([(saver.account, 460_000), (keeper.account, 460_000)])
+        await both_send(others[:2], 50_000)
+        town.pass_time(bank.leader, 3_600)
+        assert (await bank.move(saver, SAVE, 400_000)).status_name == "ok"
+    town.pass_time(bank.leader, 3 * 86_400)
+    for kind in (WITHDRAW, *(SAVE, WITHDRAW) * round_trips):
+        assert (await bank.move(saver, kind, 4_000_000)).status_name == "ok"
+    town.pass_time(bank.leader, 60)
+    saved, kept = await both_send(others[2:], 3_950_000)
+    assert (saved.status_name, kept.status_name) == ("held_for_review", "held_for_review")
+    assert saved.score_ppm == kept.score_ppm
+
+
+async def test_training_leaves_out_withdrawals(bank, saver):
+    assert (await bank.move(saver, WITHDRAW, 100_000)).status_name == "ok"
+    paid, _ = Replay(facts_of(bank.town.node)).take(entries(bank.town.node))
+    assert WITHDRAW.kind not in paid["kind"]
+
+
+async def test_late_run_ignores_moves_after_midnight(bank, saver):
+    await bank.pass_days(0)
+    bank.go_to(bank.today + 1, 1)
+    await bank.move(saver, SAVE, SAVED_MINOR)
+    await bank.move(saver, WITHDRAW, 100_000)
+    await bank.pass_days(0)
+    assert bank.system_minor(terms.BANK) == -DAY_MINOR
+
+
+@pytest.mark.parametrize("event", ["pin", "sim"])
+async def test_withdrawal_is_refused_in_the_cool_down(bank, saver, event):
+    use_rules(bank, FraudRules(**{f"{event}_cool_down_h": 24, f"{event}_cool_down_from_minor": 1_000}))
     bank.town.pass_time(bank.leader, 30 * 86_400)
     if event == "pin":
         bank.town.node.set_pin(saver.account, "2468")
@@ -134,6 +211,8 @@ async def test_only_customers_can_save(bank):
         (document(bands=[(0, 1)]), "effective: must not be before today"),
         (document("2100-01-01T00:00:00", [(5, 1), (5, 2)]), "bands: from_minor must rise"),
         (document("2100-01-01T00:00:00", [(0, 10_001)]), "rate_bps"),
+        (document() + b"tiers = [{ tier = 1, balance_max_minor = 900_000_001 }]", "tiers: balance_max_minor"),
+        (document() + b"tiers = [" + b"{ tier = 1, balance_max_minor = 0 }," * 2 + b"]", "tiers: each tier"),
         (document(currency="UGX"), "first create an account of the kind savings"),
     ],
 )
