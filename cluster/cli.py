@@ -35,6 +35,7 @@ COMMANDS = {
     "fraud": ".fraud:fraud",
     "host": ".host:host",
     "kill": ".local:kill",
+    "overdraft": ".overdraft:overdraft",
     "pause": ".local:pause",
     "pay": ".pay:pay",
     "proposal": ".proposal:proposal",
@@ -60,7 +61,8 @@ COMMANDS = {
 SECTIONS = {
     "Run a local cluster": ("up", "down", "start", "kill", "pause", "resume"),
     "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
-    "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails", "savings"),
+    "Wallet services": ("savings", "overdraft"),
+    "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate"),
     "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive", "connector"),
     "Testing and measuring": ("bench", "chaos", "simulate"),

@@ -36,6 +36,7 @@ from console.limits import LOGIN_S
 from console.login import login_pages, profile_pages, sso
 from console.navigation import BY_TOKEN, EVERYBODY, MENUS
 from console.operations import batches, keys, nodes, outlets, overview, uploads, users
+from console.overdrafts import overdraft_pages
 from console.payments import listing, standing_orders
 from console.rails import bank_accounts, outgoing, partners, suspense
 from console.state import AppState
@@ -50,7 +51,7 @@ _MODULES = (
     match_pages, report_pages,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
     business_batches, business_search, business_statements, settlement, poster,
-    suspense, partners, bank_accounts,
+    suspense, partners, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
     statement_import, standing_orders,
     care_savings, finance_savings,

@@ -6,6 +6,7 @@ A tone selects a colour: "good", "wait", "bad" or "".
 from __future__ import annotations
 
 from kibubu.feed.v1 import feed_pb2
+from kibubu.ledger.v1.ledger_pb2 import StatementLine
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 
@@ -19,6 +20,7 @@ ROLES = {
     "operations": N_("Operations"), "business": N_("Business"), "auditor": N_("Auditor"),
     "operator": N_("Operator"),
 }  # fmt: skip
+_BY_OPERATOR = ("", "Transfer in", "Transfer out", "Money paid in", "Money taken out")
 _KINDS: dict[int, str] = {
     PaymentKind.SEND_MONEY: N_("Send money"),
     PaymentKind.PAY_TILL: N_("Buy goods"),
@@ -43,6 +45,7 @@ _KINDS: dict[int, str] = {
     payments_pb2.PAYMENT_KIND_SEND_TO_BANK: N_("Sent to a bank"),
     payments_pb2.PAYMENT_KIND_SETTLE_TO_BANK: N_("Settled to the bank"),
     payments_pb2.PAYMENT_KIND_RECEIVE_FROM_PARTNER: N_("Received through a partner"),
+    payments_pb2.PAYMENT_KIND_OVERDRAFT_REPAYMENT: N_("Overdraft repayment"),
 }
 _ACCOUNTS: dict[int, str] = {
     AccountKind.CUSTOMER: N_("Customer"),
@@ -163,6 +166,11 @@ def subject(path: str) -> Sentence:
 
 def kind(number: int) -> str:
     return _KINDS.get(number, N_("Transfer by the operator"))
+
+
+def is_automatic(line: StatementLine) -> bool:
+    """Return whether a product made this transfer, such as an overdraft's draw, so that only the node can name it."""
+    return not line.kind and line.description not in _BY_OPERATOR
 
 
 def kinds() -> dict[int, str]:

@@ -25,6 +25,7 @@ MENUS = {
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),
         ("/commission", N_("Commission")), ("/savings", N_("Savings")),
         ("/float", N_("Float")), ("/interest", N_("Interest")), ("/prices", N_("Prices and limits")), _BULK, _APPROVALS,
+        ("/overdrafts", N_("Overdrafts")),
         ("/standing-orders", N_("Standing orders")), _OUTGOING, _PAYMENTS, _OUTLETS, _USERS, _SEARCH,
     ),
     OPERATIONS: (

@@ -18,6 +18,7 @@ from kibubu_client.customers import CustomerCalls
 from kibubu_client.destinations import DestinationCalls
 from kibubu_client.feed import Feed
 from kibubu_client.habits import HabitCalls
+from kibubu_client.overdrafts import OverdraftCalls
 from kibubu_client.pay_requests import PayRequestCalls
 from kibubu_client.payments import PaymentCalls
 from kibubu_client.qr_codes import QrCodeCalls
@@ -40,6 +41,7 @@ class Client(
     ConsentCalls,
     SavingsCalls,
     StandingOrderCalls,
+    OverdraftCalls,
     BusinessAccountCalls,
     BusinessCalls,
     LedgerCalls,

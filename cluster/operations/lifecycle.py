@@ -11,6 +11,7 @@ from cluster.packages import ensure_packages
 from cluster.setup import (
     api_edge,
     demo,
+    overdraft,
     partners,
     qr_codes,
     sandbox,
@@ -96,6 +97,7 @@ def up(
             qr_codes.seed(caller)
             savings.seed(caller)
             standing_orders.seed(caller)
+            overdraft.seed(caller)
         for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
             say(str(ailment))
     _demand_roles_once_proved(layout, say)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from node.ledger.records import TransferFlag, leg_id, split_id
@@ -98,15 +98,15 @@ def pack_legs(
     return packed
 
 
-def pack_chain(payment_id: int, legs: Sequence[Leg]) -> bytes:
-    """Pack arbitrary legs as one linked chain."""
+def pack_chain(payment_id: int, legs: Sequence[Leg], *, continues: bool = False) -> bytes:
+    """Pack arbitrary legs as one linked chain. If it `continues`, the transfer that follows belongs to it too."""
     group_lo, group_hi = split_id(payment_id)
     packed = []
     for number, leg in enumerate(legs):
         id_lo, id_hi = split_id(leg.transfer_id or leg_id(payment_id, number))
         pending_lo, pending_hi = split_id(leg.ends)
         flags = int(leg.end) if leg.ends else _PENDING if leg.timeout_s else 0
-        flags |= _LINKED if number + 1 < len(legs) else 0
+        flags |= _LINKED if continues or number + 1 < len(legs) else 0
         record = _TRANSFER.pack(
             id_lo, id_hi, leg.debit, leg.credit, leg.amount_minor, pending_lo, pending_hi, group_lo, group_hi,
             leg.reference, leg.timeout_s, leg.ledger, leg.code, flags, 0, leg.narrative,
@@ -122,6 +122,17 @@ def derived_id(payment_id: int, purpose: str, number: int = 0) -> int:
     """
     content = f"{purpose}\x1f{payment_id:032x}\x1f{number}"
     return int.from_bytes(hashlib.blake2b(content.encode(), digest_size=16).digest(), "big")
+
+
+def funding_id(payment_id: int, leg: int) -> int:
+    """Return the transfer ID of a leg that covers a payment's shortfall."""
+    return derived_id(payment_id, "funding", leg)
+
+
+def pack_funding(payment_id: int, legs: Sequence[Leg]) -> bytes:
+    """Pack the legs that cover a payment's shortfall, as the beginning of the payment's chain."""
+    numbered = [replace(leg, transfer_id=funding_id(payment_id, number)) for number, leg in enumerate(legs)]
+    return pack_chain(payment_id, numbered, continues=True)
 
 
 def pack_verdict(payment_id: int, legs: int, analyst: bytes, *, release: bool, first_id: int = 0) -> bytes:

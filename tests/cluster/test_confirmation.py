@@ -127,6 +127,7 @@ WITHOUT_A_QUESTION = {
     "host": "accept begin check install keys make use",
     "host authority": "begin hosts staff",
     "host ca": "begin hosts staff",
+    "overdraft": "report",
     "proposal": "list show",
     "rails": "allocate bank-account pending report resolve show suspense",
     "savings": "open-accounts",

@@ -23,6 +23,7 @@ from node.service.payments.stop_window_job import StopWindowJob
 from node.service.product import NodeParts
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.mandates.servicer import ConsentsServicer
+from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.products.savings.servicer import SavingsServicer
 from node.service.products.standing_orders.servicer import StandingOrdersServicer
@@ -44,6 +45,7 @@ _AS_THEY_ARE = {
     "quote_standing_order": "QuoteStandingOrder", "create_standing_order": "CreateStandingOrder",
     "change_standing_order": "ChangeStandingOrder", "standing_orders": "ListStandingOrders",
     "cancel_registration_or_reset": "Cancel", "approve_consent": "ApproveConsent",
+    "manage_overdraft": "ManageOverdraft",
 }  # fmt: skip
 
 
@@ -103,6 +105,7 @@ class DirectClient:
         self.screen_reads = DirectReads(lambda method, request: self._call(method, request))
         self.calls: list[str] = []
         self.parts = NodeParts(leader.view, leader.pipeline, leader.admission, barrier, guard, keys, operations, {})
+        self._servicers += (OverdraftServicer(self.parts),)
         self.partner: Any = None
         self._servicers += (StandingOrdersServicer(self.parts),)
 

@@ -6,7 +6,7 @@ from typing import Any, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from ussd_edge.deadlines import Deadlines
-from ussd_edge.ledger import account, consents, customers, savings, standing_orders
+from ussd_edge.ledger import account, consents, customers, overdraft, savings, standing_orders
 from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.ledger.phone_reader import PhoneReader
@@ -28,6 +28,7 @@ from ussd_edge.menu.asks import (
     AskOfPayment,
     AskOfSavings,
     AskOfStandingOrder,
+    AskOverdraft,
     AskPastPayees,
     AskProfile,
     AskQuote,
@@ -112,7 +113,14 @@ class LedgerAnswers:
 
     async def _dispatch(
         self,
-        ask: AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfConsent | AskOfStandingOrder | AskOfSavings,
+        ask: AskProfile
+        | AskRails
+        | AskOverdraft
+        | AskOfAccount
+        | AskOfCustomer
+        | AskOfConsent
+        | AskOfStandingOrder
+        | AskOfSavings,
     ) -> Answer:
         if isinstance(ask, AskRails):
             await self._institutions.was_asked.wait()
@@ -120,7 +128,9 @@ class LedgerAnswers:
         holder, ids = self._holder, self._ids()
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await holder.read_profile())
-        if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent | AskManageSavings):
+        if isinstance(
+            ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent | AskManageSavings | AskOverdraft
+        ):
             ids.is_number_reused = await self._shown.is_number_reused()
         if isinstance(ask, AskOfSavings):
             return await savings.answer(holder, ids, ask)
@@ -129,6 +139,8 @@ class LedgerAnswers:
         if isinstance(ask, AskOfStandingOrder):
             ids.is_number_reused = await self._shown.is_number_reused()
             return await standing_orders.answer(holder, ids, ask)
+        if isinstance(ask, AskOverdraft):
+            return await overdraft.answer(holder, ids, ask)
         if isinstance(ask, AskOfConsent):
             return await consents.answer(holder, ids, ask)
         return await customers.answer(holder, ids, ask)

@@ -63,7 +63,8 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
         payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
         earlier_ns=quote.earlier.pay_time_ns, request_kind=quote.request_kind, requester_name=quote.requester_name,
         requester_number=quote.requester_number, request_reference=quote.request_reference,
-        payee_account=quote.payee_account, hides_name=quote.is_name_withheld,
+        payee_account=quote.payee_account, hides_name=quote.is_name_withheld, borrow_minor=quote.borrow_minor,
+        borrow_fee_minor=quote.borrow_fee_minor, borrow_daily_fee_minor=quote.borrow_daily_fee_minor,
     )  # fmt: skip
 
 
@@ -97,6 +98,7 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
         request_kind=outcome.request_kind,
         request_reference=outcome.request_reference,
         institution_name=outcome.institution_name,
+        borrow_minor=outcome.borrowed_minor,
     )
 
 
@@ -167,6 +169,8 @@ class PaymentAnswers:
             payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
                 payment.quoted_fee_minor, payment.quoted_payee_account = offer.fee_minor, offer.payee_account
+            if offer.borrow_minor:
+                payment.borrow_max_minor, payment.borrow_fee_max_minor = offer.borrow_minor, offer.borrow_fee_minor
         if order.kind in OUTGOING and shown_quote is not None:
             payment.quoted_fee_minor = shown_quote.fee_minor
             payment.payee = order.payee or shown_quote.number  # a settlement goes only to the account that was shown

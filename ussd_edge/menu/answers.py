@@ -93,6 +93,15 @@ class Savings(Struct, frozen=True, gc=False):
     release_time_ns: int
 
 
+class Overdraft(Struct, frozen=True, gc=False):
+    has_opted_in: bool
+    limit_minor: int
+    available_minor: int
+    owed_minor: int
+    due_ns: int  # the midnight from which the debt is overdue
+    is_overdue: bool
+
+
 class PastPayment(Struct, frozen=True, gc=False):
     """An earlier payment that the menu offers as a shortcut."""
 
@@ -203,6 +212,8 @@ class Offer(Struct, frozen=True, gc=False):
     payee_account: int = 0  # the PIN pays only this account, even if the number has changed hands
     hides_name: bool = False  # the payee's name was withheld, so a refusal must not show it either
     quote_digest: int = 0  # identifies the terms of the standing order that the PIN approves
+    borrow_minor: int = 0  # the PIN borrows at most this much, for at most this fee
+    borrow_fee_minor: int = 0
 
     @property
     def asks_again(self) -> bool:
@@ -264,6 +275,10 @@ class Answer(Struct, gc=False):
     offer: Offer | None = None
     turn: InputResult | None = None
     digest: str = ""
+    overdraft: Overdraft | None = None
+    borrow_minor: int = 0  # what the overdraft would pay, or has paid
+    borrow_fee_minor: int = 0
+    borrow_daily_fee_minor: int = 0
     hides_balance: bool = False  # a retry came without the right PIN
     institution_name: str = ""
     rails: Rails = Rails()

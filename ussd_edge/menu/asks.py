@@ -296,6 +296,15 @@ class AskEndConsent:
     number: int
 
 
+@dataclass(frozen=True, slots=True)
+class AskOverdraft:
+    """Read the overdraft, after opting in or out unless `opts_in` is None."""
+
+    pin: str
+    step: int
+    opts_in: bool | None
+
+
 class AskOffer(Struct, frozen=True, gc=False):
     """Read a screen's stored offer. If the screen has none yet, `keep` is stored as its offer."""
 
@@ -339,6 +348,7 @@ AskOfMemory = AskOffer | AskInputResult | AskDigest  # the edge answers these wi
 Ask = (
     AskOfStandingOrder
     | AskOfPayment
+    | AskOverdraft
     | AskOfAccount
     | AskOfCustomer
     | AskOfConsent

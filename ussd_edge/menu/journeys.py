@@ -15,6 +15,7 @@ from kibubu_client.currencies import Currency
 from ussd_edge.menu import abroad, fields, savings_menu, standing_order_journeys, texts
 from ussd_edge.menu.fields import AMOUNT, NUMBER, Field, payee_of
 from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.overdraft_items import OVERDRAFT
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.tree import Caller, Journey, MakeOrder, Menu
 
@@ -129,8 +130,6 @@ AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VO
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT, SETTLE))
 
 SAVINGS = savings_menu.MENU
-
-OVERDRAFT = Menu(N_("Overdraft"), N_("Overdraft"), ())
 
 STANDING_ORDERS = standing_order_journeys.MENU
 

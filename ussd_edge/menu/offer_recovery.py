@@ -63,7 +63,8 @@ def _rebuilt_offer(at: MenuState, order: Order, first: Answer) -> Asking[Offer |
         return None
     quote = first if first.status == "ok" else (yield AskQuote(order))
     offer = (yield from quoting.to_pay(at, order, quote)) if quote.status == "ok" else None
-    return offer if offer is not None and _defers_pin(offer) else None
+    # The screen may have shown another draw or none, so a rebuilt offer borrows nothing.
+    return replace(offer, borrow_minor=0) if offer is not None and _defers_pin(offer) else None
 
 
 def _defers_pin(offer: Offer) -> bool:

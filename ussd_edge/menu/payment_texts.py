@@ -104,6 +104,8 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     if quote.asked_name:
         return about(words, _ASK_BACK, order, quote, name=name)
     fee = words.say(_FEE, fee=words.currency.text(quote.fee_minor)) if quote.fee_minor else words(_NO_FEE)
+    if quote.borrow_minor:
+        fee = f"{fee} {_borrowing(words, quote)}"
     if is_outgoing:
         fee = f"{outgoing_texts.arrival(words, order, quote)} {fee}".lstrip()
     if quote.hides_name:
@@ -116,6 +118,14 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
         requester = words.name_and_number(quote.requester_name, quote.requester_number, NAME_SEPTETS_MAX)
         question = f"{words.say(_REQUESTED_BY, name=requester)}\n{question}"
     return f"{words.say(_SAME_AGAIN, time=words.time(quote.earlier_ns))}\n{question}" if asks_again else question
+
+
+def _borrowing(words: Words, quote: Answer) -> str:
+    plain = words.currency.plain
+    amount, fee, daily = map(plain, (quote.borrow_minor, quote.borrow_fee_minor, quote.borrow_daily_fee_minor))
+    with_daily_fee = N_("You borrow {amount} for {fee} plus {daily} a day.")
+    sentence = with_daily_fee if quote.borrow_daily_fee_minor else N_("You borrow {amount} for {fee}.")
+    return words.say(sentence, amount=amount, fee=fee, daily=daily)
 
 
 def is_done(order: Order, answer: Answer) -> bool:
@@ -131,7 +141,9 @@ def done(words: Words, order: Order, answer: Answer) -> str:
     # only these are made on the agent's phone
     if answer.commission_minor and order.kind in (Kind.CASH_IN, Kind.REDEEM_VOUCHER):
         parts.append(words.say(N_("You earned {amount}."), amount=plain(answer.commission_minor)))
-    if not answer.hides_balance:
+    if answer.borrow_minor:  # the balance is zero then
+        parts.append(words.say(N_("Borrowed {amount}."), amount=plain(answer.borrow_minor)))
+    elif not answer.hides_balance:
         parts.append(words.say(texts.BALANCE_AFTER, balance=plain(answer.balance_minor)))
     return " ".join([*parts, answer.receipt]).rstrip()
 

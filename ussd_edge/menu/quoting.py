@@ -130,7 +130,7 @@ def to_pay(at: MenuState, order: Order, quote: Answer, question: View | None = N
     words, pin_page = at.words, len(at.pages(question or _question(at, order, quote))) - 1
     offer = Offer(
         fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page, payee_account=quote.payee_account,
-        hides_name=quote.hides_name,
+        hides_name=quote.hides_name, borrow_minor=quote.borrow_minor, borrow_fee_minor=quote.borrow_fee_minor,
     )  # fmt: skip
     if quote.earlier_ns and not at.place.is_agreed:
         text = f"{payment_texts.confirm(words, order, quote)}\n{words(fields.YES.prompt)}"

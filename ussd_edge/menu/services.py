@@ -10,6 +10,7 @@ from ussd_edge.menu import (
     consents,
     listings,
     outgoing_texts,
+    overdraft,
     paying,
     pins,
     registering,
@@ -48,6 +49,7 @@ _QUESTIONS: Mapping[Journey | Menu, str] = {
     j.LOCK: N_("Block {number}? Only customer care can unblock it."),
     j.ASK_FOR_PAYMENT: N_("Request {amount} from {number}?"),
     j.FORGET_BILLER: N_("Remove {bill}?"),
+    **overdraft.QUESTIONS,
 }
 _HELP = N_("Sent to a wrong number or forgot your PIN? See My account. We never call for your PIN. {only_care}")
 _HELP_TO_JOIN = N_("Look for a shop with the Kibubu sign, and take your ID.")
@@ -159,6 +161,7 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     j.ALLOW_A_BUSINESS: consents.approve,
     j.END_A_CONSENT: consents.end,
     **dict.fromkeys(standing_orders.JOURNEYS, standing_orders.do),
+    **dict.fromkeys(overdraft.JOURNEYS, overdraft.manage),
     j.LOCK: _lock,
     j.CHANGE_PIN: pins.change,
     j.PIN_FORGOTTEN: pins.by_id,

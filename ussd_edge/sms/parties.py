@@ -10,7 +10,7 @@ from msgspec import Struct
 from ussd_edge.menu.orders import OF_SAVINGS
 from ussd_edge.sms import savings, sentences
 
-_BULK_KIND, INCOMING_KIND = 16, 21
+_BULK_KIND, INCOMING_KIND, _REPAYMENT_KIND = 16, 21, 26
 # The payer's and the payee's sentence, by kibubu.payments.v1.PaymentKind number. "" means no SMS.
 SENTENCES: Mapping[int, tuple[str, str]] = {
     1: (sentences.SENT, sentences.RECEIVED),  # send money
@@ -36,6 +36,7 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
     23: (savings.WITHDRAWN, ""),
     24: (savings.LOCKED, ""),
     INCOMING_KIND: ("", sentences.RECEIVED),
+    _REPAYMENT_KIND: ("", ""),  # overdrafts.py writes the receipt, which says what is still owed
 }
 _OTHERWISE = (sentences.SENT, sentences.RECEIVED)
 _VOUCHER_KIND, _REQUEST_KIND = 6, 15
@@ -121,7 +122,7 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
         return _when_freed(details)
     if details.state == feed_pb2.PAYMENT_STATE_DECIDED:
         return "", "", None
-    if details.payment.kind in (_BULK_KIND, INCOMING_KIND):
+    if details.payment.kind in (_BULK_KIND, INCOMING_KIND, _REPAYMENT_KIND):
         return "", "", None
     if details.payment.kind in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
         return "", "", None  # the money stays with the customer either way

@@ -58,6 +58,15 @@ class SubAccounts:
         numbers = self._by_owner.get(kind)
         return numbers.item(owner) if numbers is not None and owner < len(numbers) else 0
 
+    def of_each(self, owners: Int64s, kind: AccountKind) -> Int64s:
+        """Return each wallet's sub-account of this kind, or 0."""
+        if self._read_to != self._store.accounts_total:
+            self._catch_up()
+        numbers = self._by_owner.get(kind)
+        if numbers is None:
+            return np.zeros(len(owners), np.int64)
+        return numbers.take(owners * (owners < len(numbers)))
+
     def all_of(self, kind: AccountKind, ledger: int) -> Int64s:
         """Return all sub-accounts of a kind and currency, in the order of their owners."""
         self._catch_up()

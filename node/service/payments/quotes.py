@@ -63,6 +63,9 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
     if (outside := order.promise.outside) is not None:
         outside.add_to(response)
         response.payee_number = outside.number
+    if (funding := price.funding) is not None and status is OK:
+        response.borrow_minor, response.borrow_fee_minor = funding.amount_minor, funding.cost_minor
+        response.borrow_daily_fee_minor = funding.daily_cost_minor
     if status is not OK:
         add_limit(response, view.store.columns[order.payer_account], view.store.tiers, now_ns)
         if possible_minor := _possible_minor(view, order, status, now_ns):

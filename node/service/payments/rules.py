@@ -6,16 +6,19 @@ declares how the fast path handles it, and the default sends the payments that i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Set
+from collections.abc import Callable, Container, Sequence, Set
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
 from typing import Protocol
 
 import numpy as np
+import numpy.typing as npt
+from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 
 from node.ledger.history import Int64s
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict, Question
+from node.payments.plan import Leg
 from node.payments.tariffs import Fee
 from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
@@ -37,6 +40,20 @@ class Risk(Struct, frozen=True, gc=False):
     status: PaymentStatus = OK  # Otherwise the payment is held, challenged or refused.
 
 
+class Funding(Struct, frozen=True, gc=False):
+    """Borrowed money that covers a payment's shortfall.
+
+    Its legs precede the payment's own in one linked chain, and are posted at once even if the payment only reserves.
+    The first leg credits the payer.
+    """
+
+    amount_minor: int
+    cost_minor: int
+    daily_cost_minor: int
+    legs: Sequence[Leg]
+    command: raft_pb2.Command  # It is logged with the legs.
+
+
 NOT_SCORED, _NO_FEE, _NO_LEGS = Risk(), Fee(0, 0), slice(0, 0)
 
 
@@ -56,6 +73,7 @@ class StagedPayment(Struct, gc=False):
     refusal: PaymentStatus = OK
     pin_verdict: PinVerdict = PinVerdict.NOT_CHECKED
     waits_for_payee: bool = False
+    funding: Funding | None = None
     # Risk
     risk: Risk = NOT_SCORED
     model_asks: bool = False  # The model prefers a step-up challenge to its own decision.
@@ -116,6 +134,7 @@ class Context(Struct):
 
 
 Check = Callable[[LedgerView, StagedPayment, Context], PaymentStatus]
+PayerMask = Callable[[LedgerView, Int64s, bool], npt.NDArray[np.bool_]]
 
 
 class Phase(IntEnum):
@@ -129,6 +148,7 @@ class Phase(IntEnum):
     ACCOUNTS = auto()
     PIN = auto()
     DUPLICATE = auto()  # It comes before FUNDS, because the first payment may have used up the funds.
+    FUNDING = auto()  # A rule may cover a shortfall by setting `StagedPayment.funding`.
     FUNDS = auto()
     PAYEE = auto()
     RISK = auto()  # After scoring, and only for kinds that are scored.
@@ -149,6 +169,9 @@ class PaymentRule:
     `kinds` defaults to all kinds that move money. A STAGED rule takes these kinds off the fast path altogether, unless
     it has `may_concern`, a cheap test of the payer's and the payee's account numbers. Quotes run the rules of the
     phases ORDER and ACCOUNTS. `in_quotes` gives a rule another phase and check there.
+
+    `concerned_payers` replaces `may_concern` for a rule that every payment would pay for. It masks an array of payers
+    at once, and its last argument says whether they only ask for quotes.
     """
 
     name: str
@@ -158,6 +181,7 @@ class PaymentRule:
     kinds: Container[int] | None = None
     may_concern: Callable[[LedgerView, int, int], bool] | None = None
     in_quotes: tuple[Phase, Check] | None = None
+    concerned_payers: PayerMask | None = None
 
     def applies_to(self, kind: int) -> bool:
         return kind != PaymentKind.CHECK_BALANCE if self.kinds is None else kind in self.kinds

@@ -23,6 +23,7 @@ from typing import Any
 import grpc
 from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2 as c
+from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.rails.v1 import rails_pb2
 from kibubu.savings.v1 import savings_pb2
@@ -332,6 +333,7 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     standing.ChangeStandingOrderRequest: lambda request, response: (
         _own(request, response) if request.state == standing.ORDER_STATE_ACTIVE else ()
     ),
+    overdraft_pb2.ManageOverdraftRequest: _own,
     c.RegisterRequest: _of_agent,
     c.CheckIdNumberRequest: _of_id_number,
     p.BlockAccountRequest: _own,

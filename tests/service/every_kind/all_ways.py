@@ -15,6 +15,7 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.payments import PaymentsServicer
 from tests.service.every_kind.by_key import ByKey
+from tests.service.every_kind.by_overdraft import Repayment
 from tests.service.every_kind.by_partner import FromPartner, ToInstitution
 from tests.service.every_kind.of_savings import OfSavings
 from tests.service.every_kind.ways import (
@@ -148,6 +149,7 @@ WAYS: dict[str, Way] = {
     "pay a bank account": ToInstitution(PaymentKind.SEND_TO_BANK, institution="one", payee="123"),
     "settle to the bank": ToInstitution(PaymentKind.SETTLE_TO_BANK, TILL, payee=""),
     "receive from a partner": FromPartner(),
+    "repay an overdraft": Repayment(),
     "take cash": Way(PaymentKind.CASH_OUT),
     "deposit cash": Way(PaymentKind.CASH_IN, AGENT),
     "send float": Way(PaymentKind.AGENT_FLOAT, AGENT),

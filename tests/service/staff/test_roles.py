@@ -19,7 +19,7 @@ PROTOS = Path(__file__).parents[3] / "proto"
 OF_ALL_STAFF = (
     "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries "
     "GetSavings GetSavingsTerms "
-    "ListApprovals GetApproval GetOutgoingPayment GetAccountOrders"
+    "ListApprovals GetApproval GetOverdraft GetOutgoingPayment GetAccountOrders"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
 OF_OUTGOING = "ListOutgoingPayments ListIncomingPayments GetBankAccount"
@@ -37,12 +37,12 @@ RIGHTS = {
     + OF_OUTGOING,
     "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
     "PutDocument GetFraudLists ChangeFraudList",
-    "auditor": "LookupAccounts GetCustomerStatement LookupPayment Follow ListAuditRecords",
-    "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest",
+    "auditor": "LookupAccounts GetCustomerStatement LookupPayment Follow GetOverdraft ListAuditRecords",
+    "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest ListOverdrafts",
     "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys GetQrCode",
     "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
     "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn GetBankAccount "
-    "GetEntry ListStatementLines GetPayoutBatch GetQrCode",
+    "GetEntry ListOverdrafts SetOverdraftLimits ListStatementLines GetPayoutBatch GetQrCode",
 }
 
 
@@ -92,7 +92,7 @@ async def test_no_other_process_calls_what_is_for_staff(role: str, methods: list
 def test_the_command_uses_the_same_words() -> None:
     assert set(vocabulary.CONSOLE_ROLES) == roles.STAFF | {roles.BUSINESS, roles.AUDITOR}
     assert (
-        set().union(*roles.ROLES_BY_METHOD.values()) - {"edge"}
+        set().union(*roles.ROLES_BY_METHOD.values()) - {"edge", "api"}
         == {*vocabulary.CONSOLE_ROLES, roles.CONSOLE}
         == set(RIGHTS)
     )

@@ -60,6 +60,7 @@ KINDS_OF_TYPE = {
         payments.PAYMENT_KIND_SEND_TO_BANK,
         payments.PAYMENT_KIND_SETTLE_TO_BANK,
         payments.PAYMENT_KIND_RECEIVE_FROM_PARTNER,
+        payments.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
         payments.PAYMENT_KIND_UNSPECIFIED,
     ),
 }

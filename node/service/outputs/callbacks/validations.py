@@ -17,7 +17,7 @@ from itertools import islice
 from kibubu.business.v1 import callbacks_pb2 as pb
 
 from node.ledger.columns import Column
-from node.ledger.statuses import PaymentKind
+from node.ledger.statuses import PaymentKind, TransferCode
 from node.service.operations import stored as operations
 from node.service.operations.payment_orders import content_hash_of
 from node.service.outputs.callbacks import limits, records
@@ -67,7 +67,9 @@ class Validations:
 
         One that answers a step-up challenge was validated earlier.
         """
-        return self.may_ask(_payee(order)) and order.terms.kind not in _NOT_VALIDATED and not order.signing.answer
+        if not self.may_ask(_payee(order)) or order.terms.code is TransferCode.OVERDRAFT_REPAYMENT:
+            return False  # A lender must not keep a debt, and its fees, running by refusing the repayment.
+        return order.terms.kind not in _NOT_VALIDATED and not order.signing.answer
 
     async def accepts(self, order: Order) -> bool:
         """Ask the payee and return whether it accepts, using its default if it gives no verdict.

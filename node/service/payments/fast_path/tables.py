@@ -22,6 +22,7 @@ from node.service.limits import REPEAT_WINDOW_S
 from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.order import Posting
 from node.service.payments.plain_orders import RESERVED_AIRTIME, buy_airtime
+from node.service.payments.rules import PayerMask
 from node.service.payments.stages.validation import rules_of
 from node.service.payments.view import LedgerView
 
@@ -60,6 +61,7 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         self.in_order: list[KindTable] = []
         self._words: list[tuple[int, ...]] = []
         self._bands: list[Int64s] = []
+        self._payer_masks: set[PayerMask] = set()
         self._concerns: list[tuple[int, Callable[[LedgerView, int, int], bool]]] = []  # With the table's number.
 
     def __missing__(self, key: tuple[int, str, str]) -> KindTable | None:
@@ -98,6 +100,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
     def _admit_rules(self, kind: PaymentKind) -> bool:
         """Return whether each staged-only rule of this kind can name the payments that it may concern."""
         rules = [rule for rule in rules_of(kind).staged_only if not self._for_quotes or rule.quote_check is not None]
+        self._payer_masks.update(rule.concerned_payers for rule in rules if rule.concerned_payers is not None)
+        rules = [rule for rule in rules if rule.concerned_payers is None]
         concerns = [(len(self.in_order), rule.may_concern) for rule in rules if rule.may_concern is not None]
         if len(concerns) == len(rules):
             self._concerns += concerns
@@ -117,6 +121,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         for row in np.flatnonzero(passes == c.CLEARED_UNLESS_REPEATED).tolist():
             payer, payee, amount_minor = rows[row, c.PAYER : c.AMOUNT + 1].tolist()
             passes[row] = view.repeats.is_surely_first(payer, payee, amount_minor, since_ns)
+        for concerned in self._payer_masks:
+            passes[concerned(view, rows[:, c.PAYER], self._for_quotes)] = 0
         for number, may_concern in self._concerns:
             for row in np.flatnonzero(passes & (rows[:, c.TABLE] == number)).tolist():
                 passes[row] = not may_concern(view, rows.item(row, c.PAYER), rows.item(row, c.PAYEE))

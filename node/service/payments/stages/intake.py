@@ -44,6 +44,9 @@ def order_of(
         return order
     if payment.HasField("quoted_fee_minor"):
         order = replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
+    if payment.borrow_max_minor:
+        borrowing = payment.borrow_max_minor, payment.borrow_fee_max_minor
+        order = replace(order, promise=replace(order.promise, borrowing=borrowing))
     if payment.quoted_payee_account not in (0, order.payee_account):  # The number has changed hands since the quote.
         order = order.refused(PaymentStatus.QUOTE_HAS_EXPIRED)
     if payment.question_max > order.question_max:

@@ -90,6 +90,8 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
         outcome.commission_minor, outcome.payee_fee_minor = fee.commission_minor, fee.payee_fee_minor
     judge_by_legs(outcome, payment.status, legs, payment.legs, order.terms, order.payer_account, order.signer_account)
     add_details(outcome, order)
+    if payment.funding is not None and payment.transfers and not outcome.gsma_code:
+        outcome.borrowed_minor = payment.funding.amount_minor
     if order.promise.outside is not None:
         order.promise.outside.add_to(outcome)
     add_question(outcome, risk.question)

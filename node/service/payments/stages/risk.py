@@ -187,15 +187,16 @@ class RiskCheck:
                 self.metrics.fraud_decisions.labels(decision.name.lower()).inc(count)
         for one in payments:
             if one.risk.decision is not _ALLOW:
-                one.risk = self._with_status(one.order, one.risk)
+                one.risk = self._with_status(one.order, one.risk, borrows=one.funding is not None)
 
-    def _with_status(self, order: Order, risk: Risk) -> Risk:
+    def _with_status(self, order: Order, risk: Risk, *, borrows: bool) -> Risk:
         if risk.decision is _CHALLENGE and order.signing.is_authorised:  # Nobody is at a phone to answer.
             risk = replace(risk, decision=FraudDecision.HOLD)
         if risk.decision is _CHALLENGE:
             question = risk.question or challenges.choose(self.view, order, risk.reasons)
             return replace(risk, status=PaymentStatus.PAYMENT_CHALLENGED, question=question)
-        if risk.decision in _HOLDS and order.terms.may_be_held:
+        # A payment that borrows is refused instead, or the customer would pay fees while an analyst decides.
+        if risk.decision in _HOLDS and order.terms.may_be_held and not borrows:
             return replace(risk, status=PaymentStatus.HELD_FOR_REVIEW)
         if risk.decision in _HOLDS or risk.decision in _REFUSALS:
             return replace(risk, status=PaymentStatus.REFUSED_BY_FRAUD_CHECK)

@@ -126,7 +126,7 @@ def _funds(view: LedgerView, payment: StagedPayment, context: Context) -> Paymen
     order = payment.order
     if order.posting.is_covered or available_minor(context.payer) >= order.amount_minor + payment.fee.fee_minor:
         return OK
-    return order.terms.too_little
+    return order.terms.too_little if payment.funding is None else OK
 
 
 def _public_funds(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:

@@ -25,6 +25,7 @@ from tests.service.operations.instruments import asking
 from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
+from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
 from tests.service.products.standing_orders import customer as standing
 from tests.service.products.treasury.test_interest import KEY, body_of, packed
@@ -213,6 +214,12 @@ async def outgoing_payments(bank: Watched) -> None:
     await bank.write("ProposeBankAccount", "finance/juma", account_number=bank.shop.account)
 
 
+async def overdrafts(bank: Watched) -> None:
+    Lending(bank)
+    await bank.write("SetOverdraftLimits", currency="KES", limits=[{"msisdn": bank.me.phone, "limit_minor": 1}])
+    await bank.write("ManageOverdraft", request_id=bank.new_id(), msisdn=bank.me.phone, currency="KES", pin=PIN)
+
+
 async def test_every_writing_method_records_person_method_and_reason(tmp_path: Path) -> None:
     covered: set[str] = set()
     for scenario in (
@@ -225,6 +232,7 @@ async def test_every_writing_method_records_person_method_and_reason(tmp_path: P
         businesses,
         callbacks,
         outgoing_payments,
+        overdrafts,
     ):
         (folder := tmp_path / scenario.__name__).mkdir()
         bank = Watched(folder)

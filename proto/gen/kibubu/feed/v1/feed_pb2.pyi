@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.consents.v1 import consents_pb2 as _consents_pb2
 from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
+from kibubu.overdraft.v1 import overdraft_pb2 as _overdraft_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
 from kibubu.rails.v1 import rails_pb2 as _rails_pb2
 from kibubu.savings.v1 import savings_pb2 as _savings_pb2
@@ -539,6 +540,7 @@ class Event(_message.Message):
     MANUAL_DEBIT_FIELD_NUMBER: _builtins.int
     TOKEN_FIELD_NUMBER: _builtins.int
     SAVINGS_FIELD_NUMBER: _builtins.int
+    OVERDRAFT_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
@@ -591,6 +593,10 @@ class Event(_message.Message):
     def savings(self) -> _savings_pb2.SavingsEvent:
         """a notice: savings were opened, changed or released"""
 
+    @_builtins.property
+    def overdraft(self) -> _overdraft_pb2.OverdraftEvent:
+        """a notice: a customer opted in or out, borrowed or repaid"""
+
     def __init__(
         self,
         *,
@@ -610,12 +616,13 @@ class Event(_message.Message):
         manual_debit: Global___PaymentEvent | None = ...,
         token: _rails_pb2.Token | None = ...,
         savings: _savings_pb2.SavingsEvent | None = ...,
+        overdraft: _overdraft_pb2.OverdraftEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "standing_order", b"standing_order", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "standing_order", b"standing_order", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "standing_order", b"standing_order", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "standing_order", b"standing_order", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "standing_order", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "standing_order", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings", "overdraft"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 

@@ -78,6 +78,8 @@ class _PaymentKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PaymentKi
     """from the payer's savings to its wallet"""
     PAYMENT_KIND_LOCK_SAVINGS: _PaymentKind.ValueType  # 24
     """from the payer's wallet to its locked savings"""
+    PAYMENT_KIND_OVERDRAFT_REPAYMENT: _PaymentKind.ValueType  # 26
+    """from a debtor's wallet to the lender; only the node itself makes it"""
 
 class PaymentKind(_PaymentKind, metaclass=_PaymentKindEnumTypeWrapper):
     """The kinds of payment. The kind determines what Payment's payer and payee fields identify."""
@@ -134,6 +136,8 @@ PAYMENT_KIND_WITHDRAW_SAVINGS: PaymentKind.ValueType  # 23
 """from the payer's savings to its wallet"""
 PAYMENT_KIND_LOCK_SAVINGS: PaymentKind.ValueType  # 24
 """from the payer's wallet to its locked savings"""
+PAYMENT_KIND_OVERDRAFT_REPAYMENT: PaymentKind.ValueType  # 26
+"""from a debtor's wallet to the lender; only the node itself makes it"""
 Global___PaymentKind: _TypeAlias = PaymentKind  # noqa: Y015
 
 class _Question:
@@ -274,6 +278,8 @@ class Payment(_message.Message):
     SAVE_BILLER_FIELD_NUMBER: _builtins.int
     QUOTED_PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     INSTITUTION_FIELD_NUMBER: _builtins.int
+    BORROW_MAX_MINOR_FIELD_NUMBER: _builtins.int
+    BORROW_FEE_MAX_MINOR_FIELD_NUMBER: _builtins.int
     question_max: Global___Question.ValueType
     """the highest Question that the caller can display; every caller must support those up to 4"""
     payment_id: _builtins.bytes
@@ -327,6 +333,11 @@ class Payment(_message.Message):
     """
     institution: _builtins.str
     """the ID of a biller, bank or other provider, from ListInstitutions (kibubu.rails.v1)"""
+    borrow_max_minor: _builtins.int
+    """The quote's `borrow_minor` and `borrow_fee_minor`, which the payer saw and confirms. If either is now higher, nothing
+    is paid and the status is price_has_changed. 0 = borrow nothing.
+    """
+    borrow_fee_max_minor: _builtins.int
     def __init__(
         self,
         *,
@@ -352,10 +363,12 @@ class Payment(_message.Message):
         save_biller: _builtins.bool = ...,
         quoted_payee_account: _builtins.int = ...,
         institution: _builtins.str = ...,
+        borrow_max_minor: _builtins.int = ...,
+        borrow_fee_max_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "quoted_fee_minor", b"quoted_fee_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "institution", b"institution", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "quoted_payee_account", b"quoted_payee_account", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "borrow_fee_max_minor", b"borrow_fee_max_minor", "borrow_max_minor", b"borrow_max_minor", "currency", b"currency", "institution", b"institution", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "quoted_payee_account", b"quoted_payee_account", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__quoted_fee_minor: _TypeAlias = _typing.Literal["quoted_fee_minor"]  # noqa: Y015
     _WhichOneofArgType__quoted_fee_minor: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor"]  # noqa: Y015
@@ -406,6 +419,7 @@ class Outcome(_message.Message):
     REQUEST_KIND_FIELD_NUMBER: _builtins.int
     BALANCE_IS_WITHHELD_FIELD_NUMBER: _builtins.int
     INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
+    BORROWED_MINOR_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -469,6 +483,8 @@ class Outcome(_message.Message):
     """a retry without the right PIN gets neither the balance nor a voucher's secret"""
     institution_name: _builtins.str
     """the biller, bank or other provider of a payment through a partner"""
+    borrowed_minor: _builtins.int
+    """what the payer's overdraft paid; set only in the answer to MakePayment"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment:
         """set with status same_payment_was_just_made"""
@@ -513,10 +529,11 @@ class Outcome(_message.Message):
         request_kind: Global___PaymentKind.ValueType = ...,
         balance_is_withheld: _builtins.bool = ...,
         institution_name: _builtins.str = ...,
+        borrowed_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -616,6 +633,9 @@ class QuotePaymentResponse(_message.Message):
     PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     IS_NAME_WITHHELD_FIELD_NUMBER: _builtins.int
     INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
+    BORROW_MINOR_FIELD_NUMBER: _builtins.int
+    BORROW_FEE_MINOR_FIELD_NUMBER: _builtins.int
+    BORROW_DAILY_FEE_MINOR_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     status_name: _builtins.str
     payee_name: _builtins.str
@@ -664,6 +684,12 @@ class QuotePaymentResponse(_message.Message):
     """
     institution_name: _builtins.str
     """as in Outcome"""
+    borrow_minor: _builtins.int
+    """the shortfall that the payer's overdraft would pay; see Payment.borrow_max_minor"""
+    borrow_fee_minor: _builtins.int
+    """its access fee"""
+    borrow_daily_fee_minor: _builtins.int
+    """the daily fee for the whole debt afterwards, once any free days are over"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment: ...
     def __init__(
@@ -700,10 +726,13 @@ class QuotePaymentResponse(_message.Message):
         payee_account: _builtins.int = ...,
         is_name_withheld: _builtins.bool = ...,
         institution_name: _builtins.str = ...,
+        borrow_minor: _builtins.int = ...,
+        borrow_fee_minor: _builtins.int = ...,
+        borrow_daily_fee_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "borrow_daily_fee_minor", b"borrow_daily_fee_minor", "borrow_fee_minor", b"borrow_fee_minor", "borrow_minor", b"borrow_minor", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015

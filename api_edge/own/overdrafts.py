@@ -1,0 +1,86 @@
+"""Lets a lender set its customers' overdraft limits, and list their debts."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from kibubu.overdraft.v1 import overdraft_pb2 as pb
+
+from api_edge.amounts import amount_text
+from api_edge.dialect_interface import Response, Route, json_response
+from api_edge.fields import Fields, objects_in, time_text
+from api_edge.own.openapi import Endpoint
+from api_edge.request import Request, raise_refusal
+
+LIMITS_IN_REQUEST_MAX = 1_000
+
+
+async def set_limits(request: Request) -> Response:
+    fields = request.fields()
+    currency, rows = fields.currency("currency"), objects_in(fields.value("limits"), "limits", LIMITS_IN_REQUEST_MAX)
+    limits = [pb.Limit(msisdn=row.phone("phone", currency), limit_minor=_limit_minor(row, currency)) for row in rows]
+    response = await request.client.set_overdraft_limits(
+        pb.SetOverdraftLimitsRequest(credential=request.credential, currency=currency, limits=limits)
+    )
+    raise_refusal(response)
+    if response.problems:
+        problem = response.problems[0]
+        raise rows[problem.index].invalid("limit" if problem.field == "limit" else "phone", problem.rule)
+    return json_response(200, {"changed": response.changed})
+
+
+def _limit_minor(row: Fields, currency: str) -> int:
+    """Return a row's limit. Unlike the amount of a payment, it may be zero."""
+    is_zero = re.fullmatch(r"0(\.0+)?", str(row.value("limit")))
+    return 0 if is_zero else row.amount_minor("limit", currency)
+
+
+async def list_overdrafts(request: Request) -> Response:
+    query = request.query()
+    page = await request.client.overdrafts(
+        pb.ListOverdraftsRequest(
+            credential=request.credential,
+            currency=query.currency("currency"),
+            after_account_number=query.integer("page_token", 0, 1 << 62, 0),
+        )
+    )
+    raise_refusal(page)
+    more = {"next_page_token": str(page.next_after_account_number)} if page.next_after_account_number else {}
+    return json_response(200, {"overdrafts": [_described(one) for one in page.overdrafts], **more})
+
+
+def _described(one: pb.Overdraft) -> dict[str, Any]:
+    amounts = {"limit": one.limit_minor, "owed": one.owed_minor, "borrowed": one.borrowed_minor, "fees": one.fees_minor}
+    return {
+        "phone": one.msisdn,
+        "name": one.name,
+        "opted_in": one.has_opted_in,
+        **{name: amount_text(minor, one.currency) for name, minor in amounts.items()},
+        "overdue": one.is_overdue,
+        **({"overdue_from": time_text(one.due_time_ns)} if one.due_time_ns else {}),
+    }
+
+
+_EXAMPLE = {
+    "phone": "254712000001", "name": "Wanjiku", "opted_in": True, "limit": "5000.00", "owed": "404.00",
+    "borrowed": "400.00", "fees": "4.00", "overdue": False, "overdue_from": "2027-01-30T21:00:00.000Z",
+}  # fmt: skip
+ENDPOINTS = (
+    Endpoint(
+        Route("POST", "/overdrafts/limits", "setOverdraftLimits", set_limits),
+        "Overdrafts",
+        "Set up to 1,000 customers' limits; if one is refused, none changes",
+        answer={"changed": 1},
+        body={"currency": "KES", "limits": [{"phone": "254712000001", "limit": "5000.00"}]},
+        required=("currency", "limits"),
+    ),
+    Endpoint(
+        Route("GET", "/overdrafts", "listOverdrafts", list_overdrafts),
+        "Overdrafts",
+        "List the customers who have opted in or owe money",
+        answer={"overdrafts": [_EXAMPLE], "next_page_token": "512"},
+        query={"currency": "The currency, such as KES.", "page_token": "The previous page's next_page_token."},
+        required=("currency",),
+    ),
+)

@@ -1,0 +1,1 @@
+"""The pages about overdrafts, for customer care, finance and the lender."""

@@ -1,0 +1,151 @@
+"""The leader's job that charges daily fees, and repays debts from the money in debtors' wallets.
+
+The job compares balances instead of following payments, so it finds money however it arrived: by a payment, a cancelled
+reservation or a raw transfer. One task does both kinds of work in turn, so no fee is charged on a debt that a
+concurrent repayment ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+
+import numpy as np
+from kibubu.overdraft.v1 import overdraft_pb2 as pb
+
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import OWNER_COLUMN, AccountKind, Column
+from node.ledger.history import Int64s
+from node.ledger.records import BATCH_TRANSFERS_MAX
+from node.ledger.statuses import TransferCode
+from node.payments.kinds import KindTerms, Signer, new_kind
+from node.payments.plan import Leg, content_hash, derived_id, pack_chain
+from node.service.accounts.sub_accounts import SubAccounts, owner_of
+from node.service.background import repeat
+from node.service.daily_run import DailyRun
+from node.service.payments.order import Order, Posting
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.validation import dry_run
+from node.service.payments.view import LedgerView
+from node.service.products.overdraft.debts import read_debt
+from node.service.products.overdraft.drawing import SHUT
+from node.service.products.overdraft.notices import Notice, notice_command
+from node.service.products.overdraft.terms import CONTROL, TERMS, Terms
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError
+
+_log = logging.getLogger("kibubu.service")
+POLL_S = 0.5
+ACCOUNTS_IN_LOOK_MAX = 50_000  # of each currency
+DEBTS_IN_STEP_MAX = 64  # Reading their histories keeps the event loop from payments.
+
+# `only_in_batch` keeps it out of MakePayment. Only this job builds its orders.
+REPAYMENT = KindTerms(
+    new_kind("OVERDRAFT_REPAYMENT", 26), "", signer=Signer.NOBODY, code=TransferCode.OVERDRAFT_REPAYMENT,
+    is_priced=False, only_in_batch=True,
+)  # fmt: skip
+
+
+class Collector:
+    def __init__(self, view: LedgerView, admission: Admission, pipeline: PaymentPipeline) -> None:
+        self._view, self._store, self._admission, self._pipeline = view, view.store, admission, pipeline
+        self._timeline, self._index = view.cached(TERMS), view.cached(SubAccounts)
+        self._daily = DailyRun("overdraft", view, admission, lambda: self._timeline.currencies, self._charge_day)
+        self._unseen: dict[str, Int64s] = {}  # by currency: the debt accounts that this round has still to look at
+
+    async def run(self) -> None:
+        await repeat(self.look, POLL_S)
+
+    async def look(self) -> None:
+        await self._daily.look()
+        for currency in self._timeline.currencies if self._admission.ready_term else ():
+            try:
+                await self._collect(currency)
+            except ServiceError as error:
+                _log.warning("overdraft repayments will be tried again: %s", type(error).__name__)
+
+    def _accounts(self, currency: str) -> Int64s:
+        return self._index.all_of(AccountKind.DEBT, CURRENCIES[currency].number)
+
+    def _owing(self, accounts: Int64s) -> Int64s:
+        columns = self._store.columns
+        owing: Int64s = accounts[columns[accounts, Column.CREDITS_POSTED] > columns[accounts, Column.DEBITS_POSTED]]
+        return owing
+
+    async def _charge_day(self, currency: str, day: int) -> None:
+        term = self._admission.ready_term
+        for accounts in _steps(self._owing(self._accounts(currency))):
+            await self._charge(currency, accounts, day - 1, day, term)
+
+    async def _charge(self, currency: str, accounts: list[int], after_day: int, last_day: int, term: int) -> None:
+        """Post each fee as a chain of its own, so that a refused one stops no other."""
+        ledger, clock = CURRENCIES[currency].number, clock_of(currency)
+        control = self._view.parties.system(ledger, CONTROL)
+
+        def terms_of(day: int) -> Terms | None:
+            return self._timeline.in_force(currency, clock.day_start_ns(day + 1) - 1)
+
+        chains = [
+            pack_chain(
+                derived_id(account, "overdraft fee", fee.reference),
+                [Leg(control, account, fee.amount_minor, TransferCode.DEBT_FEE, ledger, reference=fee.reference)],
+            )
+            for account in accounts
+            for fee in read_debt(self._store, account, clock).fees_due(after_day, last_day, terms_of)
+        ]
+        for first in range(0, len(chains), BATCH_TRANSFERS_MAX):
+            packed = b"".join(chains[first : first + BATCH_TRANSFERS_MAX])
+            applied = await self._admission.submit(transfers=packed, wait_s=None, term=term)
+            if refused := np.count_nonzero(applied.replies["status"]):
+                _log.warning("the ledger refused %d daily overdraft fees, which are not charged", refused)
+        await asyncio.sleep(0)
+
+    async def _collect(self, currency: str) -> None:
+        unseen = self._unseen.pop(currency) if currency in self._unseen else self._accounts(currency)
+        if len(unseen) > ACCOUNTS_IN_LOOK_MAX:
+            self._unseen[currency] = unseen[ACCOUNTS_IN_LOOK_MAX:]
+        owing, columns = self._owing(unseen[:ACCOUNTS_IN_LOOK_MAX]), self._store.columns
+        wallets, term = columns[owing, OWNER_COLUMN], self._admission.ready_term
+        spent_minor = columns[wallets, Column.DEBITS_POSTED] + columns[wallets, Column.DEBITS_PENDING]
+        has_money = columns[wallets, Column.CREDITS_POSTED] > spent_minor
+        for accounts in _steps(owing[has_money & (columns[wallets, Column.FLAGS] & SHUT == 0)]):
+            # A repayment can end a debt, so the fees of the days that the daily run has not reached come first.
+            done_day, yesterday = (
+                self._daily.last_day(currency),
+                clock_of(currency).day_number(self._view.time_ns()) - 1,
+            )
+            if done_day is not None and done_day < yesterday:
+                await self._admission.submit(term=term)  # All entries of those days are applied before this one.
+                await self._charge(currency, accounts, done_day, yesterday, term)
+            orders = [order for account in accounts if (order := self._repayment(currency, account)) is not None]
+            # Refusals would be logged in every round, for example while the lender's account is frozen.
+            valid = [one.order for one in dry_run(self._view, orders, self._view.time_ns()) if not one.refusal]
+            await (self._pipeline.decide_all([(order, "") for order in valid]) if valid else asyncio.sleep(0))
+
+    def _repayment(self, currency: str, account: int) -> Order | None:
+        """Return the order that repays as much as the wallet holds. The ledger refuses to repay more than is owed."""
+        store, ledger, wallet = self._store, CURRENCIES[currency].number, owner_of(self._store, account)
+        debt = read_debt(store, account, clock_of(currency))
+        amount_minor, lender = min(debt.owed_minor, self._view.past.available_minor(wallet)), debt.lender
+        if amount_minor <= 0 or not 0 < lender <= store.accounts_total:
+            return None
+        control = self._view.parties.system(ledger, CONTROL)
+        if (store.columns.item(account, Column.FLAGS) | store.columns.item(control, Column.FLAGS)) & SHUT:
+            return None
+        payment_id = derived_id(account, "overdraft repayment", store.applied_position)
+        legs = [
+            Leg(wallet, lender, amount_minor, REPAYMENT.code, ledger),
+            Leg(account, control, amount_minor, TransferCode.DEBT, ledger),
+        ]
+        notice = notice_command(payment_id, Notice(change=pb.CHANGE_REPAID, lender=lender))
+        return Order(
+            payment_id=payment_id, terms=REPAYMENT, ledger=ledger, signer_account=wallet, payer_account=wallet,
+            content_hash=content_hash(REPAYMENT.kind, str(wallet), str(lender), amount_minor, currency, ""),
+            payee_account=lender, amount_minor=amount_minor, posting=Posting(legs=legs, command=notice),
+        )  # fmt: skip
+
+
+def _steps(accounts: Int64s) -> Iterator[list[int]]:
+    return (accounts[at : at + DEBTS_IN_STEP_MAX].tolist() for at in range(0, len(accounts), DEBTS_IN_STEP_MAX))

@@ -1,0 +1,67 @@
+"""Builds the feed events of overdrafts, from which customers get their SMS."""
+
+from __future__ import annotations
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.overdraft.v1 import overdraft_pb2 as pb
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import Column
+from node.payments.plan import derived_id, funding_id
+from node.service.payments.history import receipt_text
+from node.service.payments.view import LedgerView
+from node.service.products.overdraft.customers import CONSENT
+from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
+
+
+class Notice(JsonRecord, frozen=True, kw_only=True):
+    """Marks a payment as overdrawn or as a repayment. The ledger may still have refused the payment."""
+
+    change: int
+    lender: int
+    fee_minor: int = 0
+    due_ns: int = 0
+
+
+NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(Notice))  # by payment
+
+
+def notice_command(payment_id: int, notice: Notice) -> raft_pb2.Command:
+    return NOTICE.put(payment_id, notice, request_id=derived_id(payment_id, "overdraft notice"))
+
+
+def payment_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
+    payment_id, notice = int(put.key, 16), NOTICE.decode(put.body)
+    stored = view.store.lookup_payment(payment_id)
+    if stored is None or not len(stored.legs) or stored.legs["status"].any():
+        return None
+    event = _event(view, notice.change, int(stored.record["payer_account"]), notice.lender)
+    event.receipt, event.fee_minor, event.due_time_ns = (
+        receipt_text(view.store, stored),
+        notice.fee_minor,
+        notice.due_ns,
+    )
+    if notice.change == pb.CHANGE_REPAID:
+        event.amount_minor = int(stored.record["amount_minor"])
+        event.owed_minor = int(stored.legs["debit_balance_minor"][1])
+        event.wallet_available_minor = int(stored.legs["debit_available_minor"][0])
+    elif (recorded := view.store.lookup_transfer(funding_id(payment_id, 1))) is not None:
+        event.amount_minor = int(recorded.record["amount_minor"])
+        event.owed_minor = int(recorded.outcome["credit_balance_minor"]) + notice.fee_minor
+    return feed_pb2.Event(overdraft=event)
+
+
+def consent_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
+    consent = CONSENT.decode(put.body)
+    change = pb.CHANGE_OPTED_IN if consent.has_opted_in else pb.CHANGE_OPTED_OUT
+    return feed_pb2.Event(overdraft=_event(view, change, int(put.key), consent.lender))
+
+
+def _event(view: LedgerView, change: int, wallet: int, lender: int) -> pb.OverdraftEvent:
+    parties = view.parties
+    return pb.OverdraftEvent(
+        change=pb.Change.ValueType(change), account_number=wallet, msisdn=parties.handle_of(wallet, "msisdn"),
+        language=parties.language_of(wallet), lender_name=parties.name_of(lender),
+        currency=view.tariffs.currency_of(view.store.columns.item(wallet, Column.LEDGER)),
+    )  # fmt: skip

@@ -1,0 +1,40 @@
+"""Declares the overdraft product."""
+
+from __future__ import annotations
+
+from kibubu.overdraft.v1 import overdraft_pb2_grpc
+
+from node.ledger.statuses import TransferCode
+from node.service.product import Notification, PaymentType, Product, Service, Setting
+from node.service.products.overdraft import drawing, notices, terms
+from node.service.products.overdraft.collecting import REPAYMENT, Collector
+from node.service.products.overdraft.customers import CONSENT
+from node.service.products.overdraft.servicer import OverdraftServicer
+from node.service.rpc.roles import ALL_METHODS, AUDITOR, BUSINESS, FINANCE, STAFF
+
+PRODUCT = Product(
+    payment_types=[PaymentType(REPAYMENT, ("Overdraft repaid", "Overdraft repayment"))],
+    payment_rules=[drawing.RULE],
+    settings=[Setting(terms.TERMS.record.name, terms.TERMS.check_document, terms.describe_change)],
+    notifications=[
+        Notification(notices.NOTICE.name, notices.payment_event),
+        Notification(CONSENT.name, notices.consent_event),
+    ],
+    services=[Service(overdraft_pb2_grpc.add_OverdraftServiceServicer_to_server, OverdraftServicer)],
+    permissions={
+        "kibubu.overdraft.v1.OverdraftService": {
+            ALL_METHODS: {"operator"},
+            "ManageOverdraft": {"edge"},
+            "GetOverdraft": STAFF | {AUDITOR},
+            "SetOverdraftLimits": {"api", BUSINESS},
+            "ListOverdrafts": {"api", BUSINESS, FINANCE},
+        }
+    },
+    jobs=lambda parts, consensus, config: [Collector(parts.view, parts.admission, parts.pipeline).run()],
+    transfer_texts={
+        TransferCode.OVERDRAFT_DRAW: ("Overdraft lent", "Overdraft used"),
+        TransferCode.DEBT: ("Overdraft lent", "Overdraft used"),
+        TransferCode.DEBT_FEE: ("Overdraft fee", "Overdraft fee"),
+    },
+    is_offered=lambda view, currency: terms.terms_now(view, currency) is not None,
+)
