@@ -10,6 +10,7 @@ import pytest
 from kibubu.consents.v1 import consents_pb2
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_OUT, PAYMENT_KIND_SEND_MONEY
+from kibubu.savings.v1 import savings_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2
 
 from tests.ussd_edge.catalogue_sources import stored
@@ -84,6 +85,11 @@ def every_event() -> Iterator[feed_pb2.Event]:
         })  # fmt: skip
     yield from map(change, feed_pb2.AccountChange.keys())
     yield from of_standing_orders()
+    for action in savings_pb2.SavingsAction.values():
+        yield feed_pb2.Event(savings={
+            "action": action, "msisdn": "254712000001", "currency": "KES", "amount_minor": 250_000_00,
+            "release_time_ns": WIDEST_NS,
+        })  # fmt: skip
     asked = feed_pb2.Event()
     request = asked.pay_request.request
     request.merchant_name, request.payer_msisdn, request.currency = NAME, "254712000001", "KES"

@@ -27,6 +27,7 @@ from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, method
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
 from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
+from tests.service.products.savings.bank import offer
 from tests.service.products.standing_orders import customer as standing
 from tests.service.products.treasury.test_interest import KEY, body_of, packed
 
@@ -108,6 +109,12 @@ async def standing_orders(bank: Watched) -> None:
     digest = (await bank.call("QuoteStandingOrder", AMINA, **order)).order.quote_digest
     await bank.write("CreateStandingOrder", request_id=bank.new_id(), pin=PIN, quote_digest=digest, **order)
     await bank.write("ChangeStandingOrder", msisdn=bank.me.phone, currency="KES", number=101, state=standing.PAUSED)
+
+
+async def savings(bank: Watched) -> None:
+    offer(bank.node)
+    own = {"request_id": bank.new_id(), "msisdn": bank.me.phone, "currency": "KES", "pin": PIN}
+    assert (await bank.write("ManageSavings", action="SAVINGS_ACTION_OPEN", **own)).status_name == "ok"
 
 
 async def stops(bank: Watched) -> None:
@@ -227,6 +234,7 @@ async def test_every_writing_method_records_person_method_and_reason(tmp_path: P
         payments,
         stops,
         standing_orders,
+        savings,
         customers,
         batches,
         businesses,
