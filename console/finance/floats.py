@@ -131,7 +131,7 @@ def _move(ctx: RequestContext) -> Response:
     )  # fmt: skip
     if evidence.verdict == FOUND and not is_repeat:
         scope.require_index(scope.today)  # It must show any float for this line under another reference.
-        bank.reserve(evidence.lines[0].number, reference, _recent_float(ctx))
+        bank.reserve(evidence.lines[0].number, reference, _recent_float(ctx, scope, with_pending=True))
     request = staff_pb2.MoveFloatRequest(
         transfer_id=ctx.request_id, account_number=account.account_number, amount_minor=amount_minor,
         reference=reference,
@@ -157,13 +157,14 @@ def _remark(bank: BankEvidence, evidence: Evidence) -> str:
     return N_("If this exceeds your daily allowance, it needs approval by another user.")
 
 
-def _recent_float(ctx: RequestContext) -> list[tuple[int, str]]:
-    """Return the amount and the reference of the float that is pending, or that may not be in the search index yet."""
-    proposals = all_proposals(ctx.caller, decided=True)
+def _recent_float(ctx: RequestContext, scope: Scope, *, with_pending: bool) -> list[tuple[int, str]]:
+    """Return the amount and the reference of the float that may not be in the search index yet."""
     movements = (
-        one.float_movement for one in proposals if one.state == config_pb2.PROPOSAL_STATE_WAITS or one.outcome == "ok"
+        one.float_movement
+        for one in all_proposals(ctx.caller, decided=True)
+        if one.outcome == "ok" or (with_pending and one.state == config_pb2.PROPOSAL_STATE_WAITS)
     )
-    return [(one.amount_minor, one.bank_reference) for one in movements if one.ledger == ctx.currency.number]
+    return [(one.amount_minor, one.bank_reference) for one in movements if one.ledger == scope.currency.number]
 
 
 def evidence_for(ctx: RequestContext, proposal: config_pb2.Proposal) -> Shown | None:
@@ -179,7 +180,10 @@ def evidence_for(ctx: RequestContext, proposal: config_pb2.Proposal) -> Shown | 
 
 
 def require_unused(ctx: RequestContext, proposal: config_pb2.Proposal) -> None:
-    """Raise RefusedError if the proposal's bank line has become float under another reference."""
-    shown = evidence_for(ctx, proposal)
-    if shown is not None and shown.evidence.verdict == TAKEN:
-        raise RefusedError(N_("This bank line has already been used. Nothing was changed."))
+    """Reserve the proposal's bank line. Raise RefusedError if it has become float under another reference."""
+    movement = proposal.float_movement
+    if movement.ledger in BY_NUMBER:
+        scope = Scope.of(ctx, BY_NUMBER[movement.ledger])
+        BankEvidence(scope).reserve_for_approval(
+            movement.amount_minor, movement.bank_reference, lambda: _recent_float(ctx, scope, with_pending=False)
+        )

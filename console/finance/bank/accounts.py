@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import date, timedelta
 from typing import Any
 
 import sqlalchemy as sa
 
-from console.database.columns import insert_new, total, upsert
+from console.database.columns import among, insert_new, total, upsert
 from console.database.tables.bank import bank_accounts, bank_files, bank_lines, bank_statements
 from console.errors import not_found
+from console.finance.bank.matching import Item, distinctive_references
 from console.finance.bank.merging import BankAccount, joined
 from console.finance.bank.scope import Scope
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement
@@ -138,11 +139,12 @@ class BankAccounts:
         name, digest = statement.bank_account, statement.digest()
         days = {
             "first_day": statement.first_day,
-            "last_complete_day": min(statement.last_day, self._scope.today - _DAY),
+            "last_complete_day": min(statement.last_complete_day, self._scope.today - _DAY),
         }
         seen = {"digest": digest, "currency": self._letters, "bank_account": name}
         new: list[BankLine] = []
         if insert_new(db, bank_statements, seen | days | self._signature()):
+            self._check_is_another(db, statement, None if is_new_file else file)
             new = self._merge(db, statement)
         elif is_new_file:  # A later download shows that no more lines were booked.
             db.execute(bank_statements.update().filter_by(digest=digest).values(days))
@@ -162,7 +164,8 @@ class BankAccounts:
             if account.closing_minor != accounts[name].closing_minor and account.closing_minor:
                 closed_day = None  # The account has money again, or another amount than was approved.
         else:
-            self._check_is_another(db, list(accounts.values()), statement)
+            if len(accounts) >= BANK_ACCOUNTS_MAX:
+                raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} bank accounts")
             ends = statement.first_day, statement.last_day, statement.opening_minor, statement.closing_minor
             account, new, closed_day = BankAccount(name, *ends), statement.lines, None
         upsert(db, bank_accounts, {
@@ -205,22 +208,33 @@ class BankAccounts:
         moved_minor = self.balance_minor(account, statement.first_day) - account.opening_minor
         return joined(account, known, moved_minor, statement)
 
-    def _check_is_another(self, db: sa.Connection, accounts: list[BankAccount], statement: Statement) -> None:
-        """Raise TableError if a new bank account duplicates a known one.
+    def _check_is_another(self, db: sa.Connection, statement: Statement, earlier_file: int | None) -> None:
+        """Raise TableError if the statement repeats another bank account's lines and balances.
 
-        One account under two names, such as its number and its IBAN, would be counted twice.
+        One account under two names, such as its number and its IBAN, would be counted twice. `earlier_file` is the
+        statement's file, if that was imported before.
         """
-        if len(accounts) >= BANK_ACCOUNTS_MAX:
-            raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} bank accounts")
-        for account in accounts:
+        c, others = bank_lines.c, {one.name: one for one in self.listed()}
+        is_new_account = others.pop(statement.bank_account, None) is None
+        alike = bank_lines.select().where(
+            c.currency == self._letters, c.bank_account.in_(others), c.entry.is_(None),
+            c.day.between(statement.first_day, statement.last_day),
+            among(db, c.amount_minor, {line.amount_minor for line in statement.lines}),
+        )  # fmt: skip
+        rows = db.execute(alike).all()
+        for name in sorted({row.bank_account for row in rows}):
             try:
-                _, new = self._joined(db, account, statement)
+                _, new = self._joined(db, others[name], statement)
             except TableError:
                 continue
-            if len(statement.lines) - len(new) >= _SAME_LINES_MIN:
+            same_count, own = len(statement.lines) - len(new), [row for row in rows if row.bank_account == name]
+            is_same_file = earlier_file is not None and any(row.file == earlier_file for row in own)
+            if (is_new_account and same_count >= _SAME_LINES_MIN) or (
+                same_count and (is_same_file or _identities(own) & _identities(statement.lines))
+            ):
                 raise TableError(
                     f"the statement is for {statement.bank_account}, but has the lines and balances of "
-                    f"{account.name}: one account must keep one name"
+                    f"{name}: one account must keep one name"
                 )
 
     # --- closing and removing -----------------------------------------------------------------------------------------
@@ -245,6 +259,12 @@ class BankAccounts:
                 db.execute(bank_statements.update().filter_by(digest=digest).values(moved))
             account = bank_accounts.update().filter_by(currency=self._letters, name=name)
             db.execute(account.values(name=kept_as, is_removed=True))
+
+
+def _identities(lines: Iterable[BankLine | sa.Row[Any]]) -> set[tuple[date, int, str]]:
+    """Return each distinctive reference of these lines, with its line's day and amount."""
+    items = (Item("", one.day, one.amount_minor, one.reference, one.text) for one in lines)
+    return {(one.day, one.amount_minor, key) for one in items for key in distinctive_references(one)}
 
 
 def removed_name(name: str, adjustment: int) -> str:

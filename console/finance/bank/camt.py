@@ -122,7 +122,9 @@ def _page(element: Element) -> Page:
     ends = _signed(opening, currency), _signed(closing, currency)
     goes_on = openings is interim or _text(opening, "Tp/SubTp/Cd") == "INTM"
     # A file that ends at an interim balance is accepted, because some banks send each page as a file of its own.
-    return Page(Statement(account, currency, min(days), max(days), *ends, lines), goes_on, is_continued=False)
+    is_partial = closings is interim or _text(closing, "Tp/SubTp/Cd") == "INTM"
+    statement = Statement(account, currency, min(days), max(days), *ends, lines, is_partial)
+    return Page(statement, goes_on, is_continued=False)
 
 
 def _lines(statement: Element, currency: str) -> list[BankLine]:

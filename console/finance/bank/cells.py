@@ -58,6 +58,12 @@ def split_sign(text: str) -> tuple[int, str]:
     return 0, text
 
 
+def has_side(text: str) -> bool:
+    """Return whether an amount states its direction in letters, such as CR, and not with a sign or brackets."""
+    sign, unsigned = split_sign(text)
+    return bool(sign) and sum(map(str.isalpha, text)) > sum(map(str.isalpha, unsigned))
+
+
 def signed_minor(text: str, currency: str, decimal_mark: str) -> int:
     sign, unsigned = split_sign(text)
     try:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import date, timedelta
 from typing import Any
@@ -65,7 +65,7 @@ class BankEvidence:
             return Evidence(MISSING, [])
         c = bank_lines.c
         is_named = (c.used_for == key) | (c.reference_key == key)
-        same_way = c.amount_minor > 0 if amount_minor > 0 else c.amount_minor < 0
+        same_way = _same_way(amount_minor)
         lines = self._lines(same_way, is_named | (c.amount_minor == amount_minor))
         lines = [one for one in lines if one.used_for == key] or [one for one in lines if self._has(one, key)]
         equal = [one for one in lines if one.amount_minor == amount_minor]
@@ -108,8 +108,8 @@ class BankEvidence:
         key = normalise(reference)
         if line.used_for:
             return reference if line.used_for == key else str(line.used_for)
-        same_way = c.amount_minor > 0 if line.amount_minor > 0 else c.amount_minor < 0
-        has_it = c.reference_key == key if line.reference else c.text.contains(reference, autoescape=True)
+        same_way = _same_way(line.amount_minor)
+        has_it = c.reference_key == key if line.reference else c.text.icontains(reference, autoescape=True)
         rivals = (has_it & (c.number < line.number)) | (c.used_for == key)
         if matching.is_distinctive(key, line.day, line.amount_minor) and not self._lines(same_way, rivals):
             return reference
@@ -124,7 +124,7 @@ class BankEvidence:
         c, key = bank_lines.c, normalise(line.bank_reference)
         if not key or line.used_for:
             return bool(key) and line.used_for == key
-        same_way = c.amount_minor > 0 if line.amount_minor > 0 else c.amount_minor < 0
+        same_way = _same_way(line.amount_minor)
         is_earlier = (c.bank_reference == line.bank_reference) & (c.number < line.number)
         return not self._lines(same_way, is_earlier | (c.used_for == key))
 
@@ -144,18 +144,44 @@ class BankEvidence:
             if line.used_for not in ("", key):
                 raise RefusedError(_IS_USED)
             entries = ((one.amount_minor, one.reference) for one in Matches(self._scope).open_entries())
+            others = matching.mentioned(line_of(line)) - {key}
             for amount_minor, other in (*recent, *entries):
-                if amount_minor == line.amount_minor and normalise(other) != key and _may_mean(line, normalise(other)):
+                if amount_minor == line.amount_minor and normalise(other) in others and self._may_mean(line, other):
                     raise RefusedError(
                         N_("Float for this bank line was already requested with the reference {reference}."),
                         reference=other,
                     )
             db.execute(bank_lines.update().filter_by(number=number).values(used_for=key, was_reopened=False))
 
+    def _may_mean(self, line: Line, reference: str) -> bool:
+        """Return whether float with a reference that the line mentions may be for this line, and not for another."""
+        key = normalise(reference)
+        is_of_another = self._lines(_same_way(line.amount_minor), bank_lines.c.used_for == key)
+        return matching.is_distinctive(key, line.day, line.amount_minor) and not is_of_another
+
+    def reserve_for_approval(
+        self, amount_minor: int, reference: str, approved: Callable[[], Iterable[tuple[int, str]]]
+    ) -> None:
+        """Tie a line to float that was requested before its statement came. Raises RefusedError if the line is used.
+
+        `approved` returns the amount and the reference of each recently approved proposal.
+        """
+        evidence = self.of_float(amount_minor, reference)
+        if evidence.verdict == TAKEN:
+            raise RefusedError(_IS_USED)
+        if evidence.verdict == FOUND and not evidence.lines[0].used_for:
+            self._scope.require_index(self._scope.today)
+            self.reserve(evidence.lines[0].number, reference, approved())
+
     def similar_entries(self, lines: Iterable[Line]) -> list[Item]:
-        """Return unmatched ledger entries that may already be the float for these lines."""
-        pairs = matching.suggestions([line_of(one) for one in lines], Matches(self._scope).open_entries())
-        return [entry for _, entry in pairs]
+        """Return unmatched ledger entries that may already be the float for these lines, or a part of it."""
+        matches, items = Matches(self._scope), [line_of(one) for one in lines]
+        entries = matches.open_entries()
+        found = [entry for _, entry in matching.suggestions(items, entries)]
+        for item in items:
+            undone = matches.once_matched_with(item)
+            found += [*matching.related(item, entries), *(one for one in entries if one.id in undone)]
+        return list(dict.fromkeys(found))
 
     def of_interest(self, key: str, first_day: date, last_day: date, earned_minor: int) -> Evidence:
         """Return the unused credits that the banks describe as interest, in the period or soon after it."""
@@ -179,5 +205,5 @@ class BankEvidence:
             db.execute(unused.values(used_for=FOR_INTEREST + key))
 
 
-def _may_mean(line: Line, key: str) -> bool:
-    return matching.is_distinctive(key, line.day, line.amount_minor) and matching.mentions(line_of(line), key)
+def _same_way(amount_minor: int) -> sa.ColumnElement[bool]:
+    return bank_lines.c.amount_minor > 0 if amount_minor > 0 else bank_lines.c.amount_minor < 0

@@ -159,8 +159,8 @@ class Matches:
 
     def auto_match(self) -> int:
         """Match the certain pairs, except lines whose match a user has undone. Return the number of pairs."""
+        count = self.match_requested_float()  # Its audit entry would lock the log during the search for pairs.
         with self._scope.transaction() as db:
-            count = self.match_requested_float()
             undone = set(db.scalars(sa.select(bank_lines.c.number).where(self._is_open, bank_lines.c.was_reopened)))
             pairs = matching.matches(self.open_lines(), self.open_entries())
             return count + self._write_pairs([one for one in pairs if int(one[0].id) not in undone], "reference")
@@ -237,6 +237,17 @@ class Matches:
             self._scope.record(
                 "reopened", f"/trust/matches/{number}", self._described(match.lines, match.entries, reason)
             )
+
+    def once_matched_with(self, line: Item) -> set[str]:
+        """Return the IDs of the entries in undone matches with this line, or with a copy from an earlier import."""
+        c = bank_lines.c
+        query = sa.select(settled_issues.c.id).where(
+            settlements.c.currency == self._scope.letters, ~_IS_ACTIVE,
+            settled_issues.c.settlement == settlements.c.number, settled_lines.c.settlement == settlements.c.number,
+            settled_lines.c.line == c.number, c.day == line.day, c.amount_minor == line.amount_minor,
+        )  # fmt: skip
+        with self._scope.records.reading() as db:
+            return set(db.scalars(query))
 
     def undo_all_of(self, bank_account: str) -> None:
         own = sa.select(bank_lines.c.settlement).filter_by(currency=self._scope.letters, bank_account=bank_account)

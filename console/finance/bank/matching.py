@@ -62,6 +62,10 @@ def whole_references(line: Item) -> set[str]:
     return {normalise(one) for one in (line.reference, line.text, *words)} - {""}
 
 
+def distinctive_references(item: Item) -> set[str]:
+    return {key for key in whole_references(item) if is_distinctive(key, item.day, item.amount_minor)}
+
+
 def reference_in_text(line: Item) -> str:
     """Return the only distinctive word of the line's text that has both letters and digits, or else ""."""
     words = {one for one in _WORD.findall(line.text) if any(map(str.isalpha, one))}
@@ -69,13 +73,25 @@ def reference_in_text(line: Item) -> str:
     return found[0] if len(found) == 1 else ""
 
 
-def mentions(line: Item, key: str) -> bool:
-    """Return whether a normalised reference occurs in the line, even as a part of a longer one."""
-    if not key or key == line.used_for or key in whole_references(line):
-        return bool(key)
-    parts = _PART.findall(f"{line.reference} {line.text}")
+def mentioned(item: Item) -> set[str]:
+    """Return every normalised reference that occurs in the item, even as a part of a longer one."""
+    parts = _PART.findall(f"{item.reference} {item.text}")
     runs = (parts[first : first + count] for first in range(len(parts)) for count in range(1, _PARTS_MAX + 1))
-    return any(normalise("".join(run)) == key for run in runs)
+    return {item.used_for, *whole_references(item), *(normalise("".join(run)) for run in runs)} - {""}
+
+
+def related(line: Item, entries: Iterable[Item]) -> list[Item]:
+    """Return the entries of any amount that share a distinctive reference with the line."""
+    in_line, whole, found = mentioned(line), distinctive_references(line), []
+    for entry in entries:
+        key, parts = normalise(entry.reference), _PART.findall(entry.reference)
+        is_in_line = key in in_line and _identifies(key, entry)
+        extends_line = any(own in key for own in whole) and any(
+            normalise("".join(parts[:count])) in whole for count in range(1, len(parts))
+        )
+        if (entry.amount_minor > 0) == (line.amount_minor > 0) and (is_in_line or extends_line):
+            found.append(entry)
+    return found
 
 
 def linked(lines: Iterable[Item], entries: Iterable[Item]) -> list[Pair]:
@@ -111,11 +127,11 @@ def suggestions(lines: Sequence[Item], entries: Sequence[Item]) -> list[Pair]:
     """Return the likeliest entry of the same amount for each line: by a similar reference, or else by a near day."""
     by_amount = defaultdict(list)
     for entry in entries:
-        by_amount[entry.amount_minor].append(entry)
+        by_amount[entry.amount_minor].append((entry, normalise(entry.reference)))
     ranked = sorted(
-        (not mentions(line, normalise(entry.reference)), _days_apart(line, entry), line, entry)
-        for line in lines
-        for entry in by_amount.get(line.amount_minor, ())
+        (key not in keys, _days_apart(line, entry), line, entry)
+        for line, keys in ((one, mentioned(one)) for one in lines if one.amount_minor in by_amount)
+        for entry, key in by_amount[line.amount_minor]
         if _days_apart(line, entry) <= SUGGESTION_DAYS_MAX
     )
     pairs, taken = list[Pair](), set[tuple[str, str]]()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from datetime import date
+from datetime import date, timedelta
 from typing import NamedTuple
 
 from console.limits import BANK_LINES_MAX
@@ -36,6 +36,14 @@ class Statement:
     opening_minor: int
     closing_minor: int
     lines: list[BankLine]
+    is_partial: bool = False  # it ends at an interim balance, so another page follows
+
+    @property
+    def last_complete_day(self) -> date:
+        """The last day whose lines are all here. The next page may continue the day of the newest line."""
+        if not self.is_partial:
+            return self.last_day
+        return max((line.day for line in self.lines), default=self.first_day) - timedelta(days=1)
 
     def check(self) -> None:
         """Raise TableError unless the size and dates are valid and the lines add up to the closing balance."""
@@ -75,7 +83,7 @@ def joined_pages(pages: Iterable[Page]) -> list[Statement]:
             one, more = joined[-1].statement, page.statement
             one.lines.extend(more.lines)
             days = min(one.first_day, more.first_day), max(one.last_day, more.last_day)
-            whole = replace(one, first_day=days[0], last_day=days[1], closing_minor=more.closing_minor)
+            whole = replace(more, first_day=days[0], last_day=days[1], opening_minor=one.opening_minor, lines=one.lines)
             joined[-1] = Page(whole, joined[-1].continues_earlier, page.is_continued)
         else:
             joined.append(page)

@@ -180,7 +180,8 @@ class TableReader:
             return self._minor(line, CREDIT) + self._debit_sign * self._minor(line, DEBIT)
         minor, word = self._minor(line, AMOUNT), self._text(line, SIDE)
         if SIDE not in self._places or not minor:
-            return -minor if self._layout.positive_means == DEBIT else minor
+            is_inverted = self._layout.positive_means == DEBIT and not cells.has_side(self._text(line, AMOUNT))
+            return -minor if is_inverted else minor
         side = self._layout.side_of(word)
         if not side:
             self._refuse(line, SIDE, f"choose whether {quoted(word)} means money in or money out")
@@ -325,8 +326,9 @@ class TableReader:
         """Refuse unsigned amounts unless a balance proves the oldest line's sign, or the user has explained them."""
         if AMOUNT not in self._places or SIDE in self._places or self._layout.positive_means or is_opening_known:
             return
-        is_signed = any(cells.split_sign(self._text(line, AMOUNT))[0] for line in self._grid.dated)
-        if rows and rows[0].line.amount_minor and not is_signed:
+        signs = {line.number: cells.split_sign(self._text(line, AMOUNT))[0] for line in self._grid.dated}
+        # If only credits have a mark, an unmarked amount is probably a debit.
+        if rows and rows[0].line.amount_minor and not signs.get(rows[0].number) and -1 not in signs.values():
             raise TableError(
                 f"line {rows[0].number}: nothing shows whether this amount is money in or money out: choose the "
                 "column that says so, or what a positive amount means"

@@ -124,3 +124,20 @@ def test_an_import_that_stops_before_its_audit_entry_leaves_nothing(bank):
     assert bank.everything() == before
     assert bank.take(WEEK, content=b"week") == 5
     assert [one.content for one in bank.everything()["bank_files"]] == [b"week"]
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+@pytest.mark.parametrize(("text", "content"), [("Deposit FT26359", b"another file"), ("Cash", b"the file")])
+def test_a_short_statement_is_not_counted_under_two_names(bank, text, content, is_known):
+    if is_known:
+        bank.take(statement(0, (1, 1_000), name="B"))
+    bank.take(statement(1_000, (2, 500, text)), content=b"the file")
+    with pytest.raises(TableError, match="has the lines and balances of A"):
+        bank.take(statement(1_000, (2, 500, text), name="B"), content=content)
+
+
+def test_two_accounts_may_have_equal_balances_and_lines(bank):
+    for number in (1, 2):
+        for name in "AB":
+            bank.take(statement(500 * number, (number, 500, f"Deposit FT2635{number}{name}"), name=name))
+    assert [one.closing_minor for one in bank.accounts.listed()] == [1_500, 1_500]

@@ -18,8 +18,10 @@ from kibubu_admin.ids import new_id
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_tables.problems import TableError
 from tests.console.finance.bank.desk import TODAY, Desk, day, statement
+from tests.console.finance.bank.test_camt import balance, document, entry, read_camt, stmt
 
 DAYS = 12
+INTERIM = "<SubTp><Cd>INTM</Cd></SubTp>"
 
 
 def summary(position):
@@ -168,3 +170,14 @@ def test_a_signed_report_stays_and_shows_that_a_later_import_changed_its_day(ban
     assert reports.has_changed(signed)
     reports.sign(day(9), owed, reports.current(day(9), owed).digest, "The bank backdated a debit")
     assert [one.report.surplus_minor for one in reports.signed(day(9))] == [-40, 10]
+
+
+@pytest.mark.parametrize(("end", "beginning", "more"), [("ITBD", "ITBD", ""), ("CLBD", "OPBD", INTERIM)])
+def test_a_day_is_incomplete_until_its_statements_last_page_is_imported(bank, end, beginning, more):
+    first = stmt(balance("OPBD", 0, 28), balance(end, 9, 29, more), entry(4, 28), entry(5, 29))
+    bank.take(*read_camt(document(first).encode()))
+    assert summary(position_on(bank.scope, day(28))) == (400, [])
+    assert summary(latest_position(bank.scope)) == (900, [("missing", "0123456")])
+    last = stmt(balance(beginning, 9, 29, more), balance("CLBD", 1, 29), entry(8, 29, side="DBIT"))
+    bank.take(*read_camt(document(last).encode()))
+    assert summary(latest_position(bank.scope)) == (100, [])

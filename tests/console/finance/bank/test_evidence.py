@@ -9,9 +9,10 @@ from connectors.iso20022.notifications import read_deposits
 from connectors.simulator.bank import TRUST_ACCOUNT
 from console.errors import RefusedError
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, TAKEN, BankEvidence
+from kibubu_admin.ids import new_id
 from tests.connectors.test_iso20022 import detail, entry, notification
 from tests.console.finance.bank import test_camt as camt
-from tests.console.finance.bank.desk import day, statement
+from tests.console.finance.bank.desk import day, ids, statement
 
 
 def with_references(made, *references):
@@ -112,3 +113,49 @@ def test_an_interest_line_justifies_one_period_and_no_float(bank):
     assert [evidence.of_interest(key, day(1), day(9), 900).verdict for key in ("KES/1", "KES/2")] == [FOUND, MISSING]
     with pytest.raises(RefusedError, match="already been used"):
         evidence.unmatched_line(found.lines[0].number)
+
+
+def test_a_depositor_who_repeats_a_reference_gets_float_for_each_deposit(bank):
+    bank.take(with_references(statement(0, (10, 500), (11, 500)), "AGENT20001", "AGENT20001"))
+    evidence = BankEvidence(bank.scope)
+    evidence.reserve(1, evidence.reference_of(evidence.line(1)), [])
+    evidence.reserve(2, reference := evidence.reference_of(evidence.line(2)), [(500, "AGENT20001")])
+    assert evidence.line(2).used_for == reference
+
+
+def test_of_two_requests_that_came_before_their_statement_only_one_is_approved(bank):
+    bank.take(with_references(statement(0, (10, 500, "Deposit FT26359")), "BANK000123"))
+    evidence = BankEvidence(bank.scope)
+    for _ in range(2):
+        evidence.reserve_for_approval(500, "FT26359", list)
+    with pytest.raises(RefusedError, match="already been used"):
+        evidence.reserve_for_approval(500, "BANK000123", list)
+
+
+@pytest.mark.parametrize(
+    ("text", "reference", "amount_minor", "is_similar"),
+    [
+        ("Deposit FT26359", "FT26359-A", 200, True),  # a share of the deposit
+        ("BANK000123/part 2", "BANK000123", 900, True),  # the whole batch
+        ("Deposit FT26359", "FT26359", -200, False),
+        ("Deposit FT26359", "FT263590", 200, False),
+        ("Cash deposit", "Cash deposit", 200, False),
+    ],
+)
+def test_float_of_another_amount_for_the_same_deposit_is_shown(bank, text, reference, amount_minor, is_similar):
+    bank.take(statement(0, (10, 500, text)))
+    bank.issue("i", 20, amount_minor, reference)
+    evidence = BankEvidence(bank.scope)
+    assert bool(evidence.similar_entries([evidence.line(1)])) == is_similar
+
+
+def test_undoing_a_match_or_importing_again_does_not_hide_the_lines_float(bank):
+    bank.take(statement(0, (10, 500, "Cash")))
+    bank.issue("i", 20, 500, "typed by hand")
+    bank.match(bank.matches.open_lines(), ["i"])
+    bank.matches.undo(bank.matches.newest()[0].row.number)
+    evidence = BankEvidence(bank.scope)
+    assert ids(evidence.similar_entries([evidence.line(1)])) == {"i"}
+    bank.checker.decide(bank.adjustments.remove(new_id(), "A", "Wrong name"), approve=True)
+    bank.take(statement(0, (10, 500, "Cash"), name="B"))
+    assert ids(evidence.similar_entries([evidence.line(2)])) == {"i"}

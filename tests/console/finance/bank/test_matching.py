@@ -2,6 +2,7 @@
 
 import pytest
 
+from console.finance.bank import matching
 from console.finance.bank.matching import Item, matches, suggestions
 from console.limits import MATCH_DAYS_MAX, SUGGESTION_DAYS_MAX
 from tests.console.finance.bank.desk import day
@@ -53,3 +54,12 @@ def test_a_pair_with_a_rival_does_not_match():
 def test_a_reference_outranks_a_nearer_day_and_no_item_is_suggested_twice():
     lines, entries = [line(key="2"), line("No 123", 20)], [entry("123"), entry(number=12, key="j")]
     assert [(one.id, other.id) for one, other in suggestions(lines, entries)] == [("1", "i"), ("2", "j")]
+
+
+def test_suggestions_read_each_text_once_however_many_entries_have_the_amount(monkeypatch):
+    calls = []
+    monkeypatch.setattr(matching, "normalise", lambda text: calls.append(text) or text)
+    lines = [line("Cash deposit by Njeri at Voi", key=str(number)) for number in range(20)]
+    entries = [entry(f"FT26{number}", key=str(number)) for number in range(200)]
+    assert len(suggestions(lines, entries)) == 20
+    assert len(calls) < len(lines) * len(entries)

@@ -245,7 +245,7 @@ def resaved(chance, missing=None):
         return minus.format(text) if minor < 0 else text
 
     rows, balance = [], 10**8
-    for at, (day, minor, reference, text, _) in enumerate(lines):
+    for at, (day, minor, reference, text, *_) in enumerate(lines):
         balance += minor
         sides = (figure(-minor), "") if minor < 0 else ("", figure(minor))
         shown = "" if is_daily and day in days[at + 1 :] else figure(balance)
@@ -278,3 +278,16 @@ def test_any_resaved_form_gives_the_same_figures_and_keeps_the_text(read, seed):
 def test_a_missing_row_is_noticed_in_any_form(read, seed):
     with pytest.raises(TableError, match="is a line missing"):
         read(resaved(random.Random(seed), missing=1 + seed % 10)[1])
+
+
+def test_a_mark_on_the_credits_does_not_prove_that_an_unmarked_amount_is_one(read):
+    table = HEAD + "2026-11-02,FT1,Cash,300.00,700.00\n2026-11-13,FT2,Cash,50.00 CR,750.00\n"
+    with pytest.raises(TableError, match="line 2: nothing shows whether"):
+        read(table)
+    assert [one.amount_minor for one in read(table, positive_means="debit").lines] == [-30_000, 5_000]
+
+
+def test_cr_and_dr_keep_their_meaning_if_positive_amounts_are_debits(read):
+    for amount, amount_minor in (("5.00 DR", -500), ("5.00 CR", 500), ("-5.00", 500), ("(5.00)", 500)):
+        table = f"{HEAD}2026-11-02,FT1,Cash,{amount},700.00\n"
+        assert read(table, positive_means="debit").lines[0].amount_minor == amount_minor
