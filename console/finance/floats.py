@@ -153,7 +153,7 @@ def _remark(bank: BankEvidence, evidence: Evidence) -> str:
     if evidence.verdict != FOUND:
         return FLOAT_VERDICTS[evidence.verdict][0]
     if bank.similar_entries(evidence.lines):
-        return N_("Warning: an unmatched ledger entry has the same amount. It may already be the float for this line.")
+        return N_("Warning: an unmatched ledger entry may already be the float for this line, or a part of it.")
     return N_("If this exceeds your daily allowance, it needs approval by another user.")
 
 
