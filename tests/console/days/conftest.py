@@ -2,6 +2,7 @@
 
 import itertools
 import shutil
+import time
 from contextlib import ExitStack
 
 import httpx
@@ -22,6 +23,7 @@ from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import answers_http
 from kibubu_admin.nodes.services import start_service
 from kibubu_admin.vocabulary import AccountKind
+from kibubu_client.country_clock import HOME
 from tests.cluster.command import kibubu
 from tests.cluster.phone import wait_for
 from tests.console.client import Client
@@ -36,6 +38,12 @@ class Town:
 
     def __init__(self, layout, caller):
         self.layout, self.caller = layout, caller
+
+    def skip_after_its_first_day(self):
+        """For tests that expect everything in the books to have happened today."""
+        opened_ns = self.account("system:KES/issuance").create_time_ns
+        if HOME.date_of(time.time_ns() + 120 * 10**9) != HOME.date_of(opened_ns):
+            pytest.skip("midnight has passed since this cluster was started, or is about to")
 
     def customer(self, name, opening_minor=1_000_000, **more):
         phone = f"254733{next(_numbers):06}"

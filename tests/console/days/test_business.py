@@ -107,18 +107,18 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator, tmp_pa
     assert re.search(
         r"juma Business requested approval .{0,80}KES 5,000.00 to Kimani", at_desk("operations").get("/trail")
     )
-    worker = town.customer("Achieng", 0)
+    worker = town.customer("Naliaka", 0)
     (salaries := tmp_path / "salaries.csv").write_text(f"phone,amount\n{worker},1200\n{worker},x\n")
     desk.send("#batch", file=salaries)
     assert "line 3, amount: 'x' is not a valid amount" in desk.text()
     assert " --" not in desk.text("#problem")
     salaries.write_text(f"phone,amount,reference\n{worker},1200,December\n0733999999,300,December\n")
     desk.send("#batch", file=salaries)
-    assert re.search("Pending approval.*KES 1,200.00.*Achieng.*payee not found", desk.see("business-batch"))
+    assert re.search("Pending approval.*KES 1,200.00.*Naliaka.*payee not found", desk.see("business-batch"))
     assert desk.all('[value="approve"]') == []
     desk.follow("API keys")
     desk.send("#key", holder="Till program", **{"right-3": True})
-    secret = desk.text(".secret")
+    secret, key_id = desk.text(".secret"), re.search(r"The secret of key (\S+) is shown", desk.text())[1]
     desk.see("business-keys")
 
     desk.press("header button")
@@ -151,9 +151,7 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator, tmp_pa
 
     operations = at_desk("operations")
     operations.get("/approvals")
-    proposal, key_id = re.search(
-        r'href="(/proposals/[^"]+)">API key ([^<]+)</a></td><td[^>]*>juma', operations.last.text
-    ).groups()
+    proposal = re.search(r'href="(/proposals/[^"]+)">API key: Till program,', operations.last.text)[1]
     assert status_at_the_api() != 200
     operations.approve(proposal)
     desk.until(lambda: status_at_the_api() == 200)

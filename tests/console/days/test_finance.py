@@ -33,6 +33,7 @@ def rows_of(client, path, **query):
 
 
 def test_revenue_is_what_the_books_have_gained(desk, town, at_desk):
+    town.skip_after_its_first_day()
     payer, payee = town.customer("Wambui"), town.customer("Mutua")
     town.pay(payer, payee, 250_000), town.pay(payer, "20001", 100_000, "CASH_OUT")
     gained = [town.account(f"system:KES/{name}").balance_minor for name in ("fees", "excise", "commissions")]
@@ -206,7 +207,8 @@ def test_a_deposit_becomes_float_once_and_the_trust_account_is_reconciled(desk, 
     assert hashlib.sha256(file).hexdigest() in desk.see("finance-files")
 
 
-def test_a_day_is_signed_off_and_a_late_account_is_named(desk, at_desk, no_statements):
+def test_a_day_is_signed_off_and_a_late_account_is_named(desk, town, at_desk, no_statements):
+    town.skip_after_its_first_day()
     finance, today = at_desk("finance"), HOME.date_of(time.time_ns())
     days = [today - timedelta(days=ago) for ago in range(7)]
     upload(finance, camt("OLD", days[6], days[5], 0, (days[6], 900, "", "In"), (days[5], -900, "", "Out")))
