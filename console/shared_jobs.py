@@ -41,7 +41,7 @@ class Progress(msgspec.Struct):
         """Return the result if it is a protobuf message, and otherwise True, or None if there is no result."""
         if not self.result_type:
             return self.has_result or None
-        descriptor = descriptor_pool.Default().FindMessageTypeByName(self.result_type)  # type: ignore[no-untyped-call]
+        descriptor = descriptor_pool.Default().FindMessageTypeByName(self.result_type)
         return message_factory.GetMessageClass(descriptor).FromString(self.result)
 
 

@@ -17,6 +17,7 @@ from functools import partial
 
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2 as feed
+from kibubu.payments.v1 import payments_pb2
 
 from console.database.engine import is_postgres
 from console.index import name_search, partitions, queries, tables, writer
@@ -147,7 +148,8 @@ def _pages(position: int, accounts: int, payments: int) -> Iterator[bytes]:
             made.state, made.payer_account, made.payee_account = feed.PAYMENT_STATE_DONE, payer, payee
             made.outcome.position, made.outcome.receipt = at, f"U{draw.getrandbits(36):09X}"
             made.payment.MergeFrom(type(made.payment)(
-                payment_id=draw.randbytes(16), kind=kind, amount_minor=amount_minor, currency="KES",
+                payment_id=draw.randbytes(16), kind=payments_pb2.PaymentKind.ValueType(kind), currency="KES",
+                amount_minor=amount_minor,
                 reference=f"M{draw.randrange(1_000_000)}" if is_bill else "",
             ))  # fmt: skip
             for code, (credit, minor) in enumerate(((payee, amount_minor), (_FEES, 1_000), (_DUTY, 150)), 2):
@@ -198,7 +200,7 @@ def _queries(accounts: int, now_ns: int) -> dict[str, Callable[[sa.Connection], 
         start_ns = HOME.day_start_ns(today - draw.randrange(1, _DAYS - 1))
         return Span(start_ns, start_ns + _DAY_NS)
 
-    def amount() -> dict[str, int]:
+    def amount() -> dict[str, object]:
         return dict.fromkeys(("amount_min_minor", "amount_max_minor"), draw.randint(1, 5_000) * 100)
 
     def namesakes(db: sa.Connection) -> Sequence[object]:

@@ -21,6 +21,7 @@ TIMES_UNUSUAL = 10  # the effect of a misplaced decimal point
 _AGENT = int(AccountKind.AGENT)
 RING_ACCOUNTS = 10
 RING_SENDS_MAX = 10  # the most sends into which one account splits its deposit
+_SPENT = (PaymentKind.PAY_UTILITY,)  # Money at a bank or another provider can come back, but a paid bill cannot.
 _VOUCHER = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REDEEM_VOUCHER)
 
 
@@ -249,7 +250,7 @@ def _circles(tariff: Tariff) -> list[tuple[PaymentKind, ...]]:
     of_customers = [
         terms for terms in KINDS.values() if _AGENT not in terms.payer_kinds and terms.kind in tariff.tables
     ]
-    back = [(terms.kind,) for terms in of_customers if reaches_floats(terms)]
+    back = [(terms.kind,) for terms in of_customers if reaches_floats(terms) and terms.kind not in _SPENT]
     return [(PaymentKind.CASH_IN, *kinds) for kinds in (*back, _VOUCHER)]
 
 

@@ -124,7 +124,7 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
         return "", "", None
     if details.payment.kind in (_BULK_KIND, INCOMING_KIND, _REPAYMENT_KIND):
         return "", "", None
-    if details.payment.kind in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
+    if int(details.payment.kind) in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
         return "", "", None  # the money stays with the customer either way
     return NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
 

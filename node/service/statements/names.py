@@ -55,7 +55,7 @@ class Names:
         if party.is_payer:
             name = _with_initials(name) if self._style.shorten_names else name
             number = _masked(number) if number and self._style.shorten_numbers else number
-        return Party(", ".join(filter(None, (name, party.institution_name))), number)
+        return Party(", ".join(dict.fromkeys(filter(None, (name, party.institution_name)))), number)
 
     def phone(self, msisdn: str, *, shorten: bool = False) -> str:
         """Format a phone number in national form, such as 0712000002, or masked, such as 07*****002."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -59,8 +60,30 @@ async def test_a_salary_has_its_whole_reference(town: Town, monkeypatch: pytest.
     assert Reader(town).newest(scene.case.payee).reference == "November salary Otieno, with overtime"
 
 
+ONE_SIDED = {  # The other side has no statement here.
+    "pay a utility": "Utility bill paid, One, 123, out 1200, fee 23",
+    "pay another wallet": "Sent to another provider, One, 254733000007, out 1200, fee 23",
+    "pay a bank account": "Sent to a bank, One, 123, out 1200, fee 23",
+    "settle to the bank": "Settled to the bank, Shop, One, 123, out 1200, fee 23",
+    "receive from a partner": r"Money received, hub, \d+, in 1200",
+    "save": "Moved to savings, out 1200",
+    "lock savings": "Moved to locked savings, out 1200",
+    "withdraw savings": "Withdrawn from savings, in 1200",
+}
+
+
+@pytest.mark.parametrize("way", ONE_SIDED)
+async def test_payment_with_an_outside_party_or_savings_is_one_line(town: Town, way: str) -> None:
+    scene = await scene_of(town, way)
+    await paid(scene)
+    party = scene.case.payer or scene.case.payee
+    (line,), totals = Reader(town, page_size=1).read(party, town.now_ns)
+    assert re.fullmatch(ONE_SIDED[way], said(line))
+    assert totals.closing_minor == town.balance(party.account)
+
+
 def test_no_kind_is_left_out() -> None:
-    assert {row[0] for row in ROWS} == set(WAYS)
+    assert {row[0] for row in ROWS} | set(ONE_SIDED) == set(WAYS)
     assert set(WORDS) == set(KINDS)
 
 

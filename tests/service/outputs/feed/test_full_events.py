@@ -11,6 +11,7 @@ import pytest
 from kibubu.feed.v1 import feed_pb2
 
 from node.ledger.statuses import PaymentKind
+from node.payments.kinds import KINDS
 from node.service.limits import OUTBOX_SHARDS_MAX
 from node.service.outputs.feed import full_events
 from node.service.outputs.feed.events import FeedReader, Page
@@ -72,9 +73,9 @@ async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, m
     monkeypatch.setattr(full_events, "payments", lambda view, opened, offsets: repeat(None, len(offsets)))
     for one, slow in zip(quick, events_of(town), strict=True):
         assert one == slow
-    assert {PaymentKind(one.payment.payment.kind).name for one in made if one is not None} == {
+    assert {KINDS[one.payment.payment.kind].kind.name for one in made if one is not None} == {
         "SEND_MONEY", "PAY_TILL", "PAY_BILL", "BUY_AIRTIME", "CASH_IN", "CASH_OUT", "AGENT_FLOAT", "MERCHANT_PAYOUT",
-        "BULK_PAYOUT",
+        "BULK_PAYOUT", "OVERDRAFT_REPAYMENT",
     }  # fmt: skip
 
 
