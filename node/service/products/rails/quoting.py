@@ -9,7 +9,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.ledger.statuses import PaymentStatus
 from node.payments.gsma import gsma_error
 from node.payments.kinds import KINDS
 from node.service.payments.order import Request
@@ -34,12 +34,12 @@ class OutgoingQuotes:
     async def quote(self, payment: payments_pb2.Payment, *, limits_names: bool) -> payments_pb2.QuotePaymentResponse:
         """Return the quote. With `limits_names`, the look-up counts against the payer's daily number of names."""
         view = self._view
-        if payment.kind not in kinds.TO_INSTITUTIONS:
+        if int(payment.kind) not in kinds.TO_INSTITUTIONS:
             raise InvalidRequestError("payment.kind: must be a utility bill, another wallet, a bank or a settlement")
         payment.ClearField("quote")
         quote = quote_of(view, payment)
         routed = orders.route(view, Request(1, KINDS[payment.kind], payment, is_quote=True))
-        if quote.status or isinstance(routed, PaymentStatus) or payment.kind == PaymentKind.SETTLE_TO_BANK:
+        if quote.status or isinstance(routed, PaymentStatus) or routed.order.terms is kinds.SETTLE_TO_BANK:
             return quote
         order, destination = routed.order, routed.destination
         number = f"{destination.institution}:{destination.account}"
