@@ -16,7 +16,7 @@ _PAYMENT = click.argument("payment")
 
 @click.group()
 def rails() -> None:
-    """Review payments through outside partners: airtime, bills, banks and other wallets.
+    """Review payments through banks and other outside partners.
 
     The document `rails` names the partners and their routes. PAYMENT is a receipt or a payment ID."""
 

@@ -14,7 +14,7 @@ from connectors.simulator import __main__ as simulator
 from kibubu_admin.layout import CONNECTORS, SIMULATOR, Layout
 from kibubu_admin.nodes import services
 from kibubu_process.config import ConfigError
-from node.service.products.rails.plan import parse_plan
+from node.service.products.rails.plan import PLANS
 from tests.cluster.command import kibubu
 
 
@@ -30,7 +30,7 @@ def layout(tmp_path: Path) -> Layout:
 def test_the_demo_calls_only_its_simulator(layout: Layout) -> None:
     partners = load_config(layout.config_file(CONNECTORS)).partners
     assert all(one.table.url.startswith("http://127.0.0.1:23047/") for one in partners.values())
-    assert partners.keys() == parse_plan(ROUTES_FILE.read_bytes()).partners.keys()
+    assert partners.keys() == PLANS.parse(ROUTES_FILE.read_bytes()).partners.keys()
     assert simulator.load_config(layout.config_file(SIMULATOR)).file.listen.http == "127.0.0.1:23047"
     every = [address for name in layout.services for address in services.addresses(layout, name)]
     assert len(set(every)) == len(every) == len(layout.ports)

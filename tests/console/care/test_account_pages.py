@@ -98,4 +98,4 @@ def test_every_pending_proposal_can_be_reached(office):
         office.run(office.bank.move(100 + number))
     finance = office.user("juma", "finance")
     seen = finance.get("/approvals") + finance.follow("after")
-    assert (len(set(re.findall(r"Issue KES [\d.]+", seen))), menu_of(finance)) == (52, {"/approvals": "52"})
+    assert (len(set(re.findall(r"Issue float: KES [\d.]+", seen))), menu_of(finance)) == (52, {"/approvals": "52"})
