@@ -65,7 +65,7 @@ def resolve(payment: str, resolution: str, evidence: str, person: str) -> None:
 )
 @IN_CURRENCY
 def report(partner: str, day: datetime | None, currency: str) -> None:
-    """List a partner's outgoing and incoming payments of one day, for reconciliation."""
+    """List a partner's payments of one day, for reconciliation."""
     from cluster.operations import rails as operations
 
     day = day or datetime.now(clock_of(currency).zone) - timedelta(days=1)
@@ -108,7 +108,7 @@ def allocate(incoming_id: str, account: str, evidence: str, person: str) -> None
 @click.option("--remove", is_flag=True, help="Propose to remove the registered bank account.")
 @AS
 def bank_account(account: str, bank: str, number: str, holder: str, person: str, *, remove: bool) -> None:
-    """Show or change the bank account to which a business or an agent settles.
+    """Show or change a business's or an agent's bank account.
 
     ACCOUNT is a name such as till:123456. A change takes effect when another person approves it."""
     from cluster.operations import rails as operations
