@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 
 import numpy as np
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
@@ -20,6 +20,7 @@ from node.ledger.columns import OWNER_COLUMN, AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.records import BATCH_TRANSFERS_MAX
 from node.ledger.statuses import TransferCode
+from node.ledger.tiers import NS
 from node.payments.kinds import KindTerms, Signer, new_kind
 from node.payments.plan import Leg, content_hash, derived_id, pack_chain
 from node.service.accounts.sub_accounts import SubAccounts, owner_of
@@ -29,17 +30,20 @@ from node.service.payments.order import Order, Posting
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.validation import dry_run
 from node.service.payments.view import LedgerView
-from node.service.products.overdraft.debts import read_debt
+from node.service.products.overdraft.debts import Debt, read_debt
 from node.service.products.overdraft.drawing import SHUT
 from node.service.products.overdraft.notices import Notice, notice_command
-from node.service.products.overdraft.terms import CONTROL, TERMS, Terms
+from node.service.products.overdraft.terms import CONTROL, TERMS, Terms, lender_of, terms_now
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
+from node.storage.archive.catalog import ArchiveError
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.5
 ACCOUNTS_IN_LOOK_MAX = 50_000  # of each currency
-DEBTS_IN_STEP_MAX = 64  # Reading their histories keeps the event loop from payments.
+DEBTS_IN_STEP_MAX = 64
+ENTRIES_IN_TURN_MAX = 256  # Reading histories keeps the event loop from payments.
+RETRY_S = 60  # for a debt that could not be repaid although its wallet has money
 
 # `only_in_batch` keeps it out of MakePayment. Only this job builds its orders.
 REPAYMENT = KindTerms(
@@ -54,6 +58,7 @@ class Collector:
         self._timeline, self._index = view.cached(TERMS), view.cached(SubAccounts)
         self._daily = DailyRun("overdraft", view, admission, lambda: self._timeline.currencies, self._charge_day)
         self._unseen: dict[str, Int64s] = {}  # by currency: the debt accounts that this round has still to look at
+        self._waiting, self._retry_ns = set[int](), 0  # the debt accounts that are left alone until that time
 
     async def run(self) -> None:
         await repeat(self.look, POLL_S)
@@ -63,7 +68,7 @@ class Collector:
         for currency in self._timeline.currencies if self._admission.ready_term else ():
             try:
                 await self._collect(currency)
-            except ServiceError as error:
+            except (ServiceError, ArchiveError) as error:
                 _log.warning("overdraft repayments will be tried again: %s", type(error).__name__)
 
     def _accounts(self, currency: str) -> Int64s:
@@ -73,6 +78,22 @@ class Collector:
         columns = self._store.columns
         owing: Int64s = accounts[columns[accounts, Column.CREDITS_POSTED] > columns[accounts, Column.DEBITS_POSTED]]
         return owing
+
+    async def _debts(self, currency: str, accounts: list[int]) -> AsyncIterator[tuple[int, Debt, int]]:
+        """Yield each account with its debt and its lender, unless that lender is frozen or closed."""
+        store, clock, entries = self._store, clock_of(currency), 0
+        for account in accounts:
+            try:
+                debt = read_debt(store, account, clock)
+            except ArchiveError:  # One old debt must not stop the others.
+                _log.error("the debt of account %d is skipped, because the archive cannot be read", account)
+                continue
+            lender = debt.lender or lender_of(store, terms_now(self._view, currency))
+            if 0 < lender <= store.accounts_total and not store.columns.item(lender, Column.FLAGS) & SHUT:
+                yield account, debt, lender
+            if (entries := entries + len(debt.entries)) >= ENTRIES_IN_TURN_MAX:
+                entries = 0
+                await asyncio.sleep(0)
 
     async def _charge_day(self, currency: str, day: int) -> None:
         term = self._admission.ready_term
@@ -92,8 +113,8 @@ class Collector:
                 derived_id(account, "overdraft fee", fee.reference),
                 [Leg(control, account, fee.amount_minor, TransferCode.DEBT_FEE, ledger, reference=fee.reference)],
             )
-            for account in accounts
-            for fee in read_debt(self._store, account, clock).fees_due(after_day, last_day, terms_of)
+            async for account, debt, _ in self._debts(currency, accounts)
+            for fee in debt.fees_due(after_day, last_day, terms_of)
         ]
         for first in range(0, len(chains), BATCH_TRANSFERS_MAX):
             packed = b"".join(chains[first : first + BATCH_TRANSFERS_MAX])
@@ -110,7 +131,10 @@ class Collector:
         wallets, term = columns[owing, OWNER_COLUMN], self._admission.ready_term
         spent_minor = columns[wallets, Column.DEBITS_POSTED] + columns[wallets, Column.DEBITS_PENDING]
         has_money = columns[wallets, Column.CREDITS_POSTED] > spent_minor
-        for accounts in _steps(owing[has_money & (columns[wallets, Column.FLAGS] & SHUT == 0)]):
+        if self._view.time_ns() >= self._retry_ns:
+            self._waiting, self._retry_ns = set(), self._view.time_ns() + RETRY_S * NS
+        may_repay = has_money & (columns[wallets, Column.FLAGS] & SHUT == 0) & ~np.isin(owing, [*self._waiting])
+        for accounts in _steps(owing[may_repay]):
             # A repayment can end a debt, so the fees of the days that the daily run has not reached come first.
             done_day, yesterday = (
                 self._daily.last_day(currency),
@@ -119,17 +143,23 @@ class Collector:
             if done_day is not None and done_day < yesterday:
                 await self._admission.submit(term=term)  # All entries of those days are applied before this one.
                 await self._charge(currency, accounts, done_day, yesterday, term)
-            orders = [order for account in accounts if (order := self._repayment(currency, account)) is not None]
-            # Refusals would be logged in every round, for example while the lender's account is frozen.
+            orders = [
+                order
+                async for account, debt, lender in self._debts(currency, accounts)
+                if (order := self._repayment(currency, account, debt, lender)) is not None
+            ]
+            repaying = {order.payer_account for order in orders}
+            self._waiting.update(one for one in accounts if owner_of(self._store, one) not in repaying)
+            # A refusal would be logged in every round.
             valid = [one.order for one in dry_run(self._view, orders, self._view.time_ns()) if not one.refusal]
             await (self._pipeline.decide_all([(order, "") for order in valid]) if valid else asyncio.sleep(0))
 
-    def _repayment(self, currency: str, account: int) -> Order | None:
+    def _repayment(self, currency: str, account: int, debt: Debt, lender: int) -> Order | None:
         """Return the order that repays as much as the wallet holds. The ledger refuses to repay more than is owed."""
         store, ledger, wallet = self._store, CURRENCIES[currency].number, owner_of(self._store, account)
-        debt = read_debt(store, account, clock_of(currency))
-        amount_minor, lender = min(debt.owed_minor, self._view.past.available_minor(wallet)), debt.lender
-        if amount_minor <= 0 or not 0 < lender <= store.accounts_total:
+        amount_minor = min(debt.owed_minor, self._view.past.available_minor(wallet))
+        today = clock_of(currency).day_number(self._view.time_ns())
+        if amount_minor <= 0 or (debt.is_full and amount_minor < debt.owed_minor and debt.was_repaid_on(today)):
             return None
         control = self._view.parties.system(ledger, CONTROL)
         if (store.columns.item(account, Column.FLAGS) | store.columns.item(control, Column.FLAGS)) & SHUT:

@@ -57,7 +57,7 @@ class CustomerOverdraft:
         """What the customer may borrow now, if the lender has the funds."""
         if self.terms is None or not self.has_opted_in or self._now_ns >= self.due_ns:
             return 0
-        if self.debt.entries and self.debt.lender != self.lender:
+        if self.debt.is_full or (self.debt.entries and self.debt.lender != self.lender):
             return 0
         row = self._view.store.columns[self.wallet]
         changed_ns = max(int(row[Column.PIN_SET_NS]), (int(row[Column.TIER]) >> SIM_SHIFT) * NS)

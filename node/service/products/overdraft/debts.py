@@ -18,6 +18,8 @@ from node.service.products.overdraft.terms import WHOLE_BPS, Terms
 from node.storage.books.ledger_store import LedgerStore
 
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
+_OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
+ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
 
 
 class Entry(NamedTuple):
@@ -46,8 +48,18 @@ class Debt(NamedTuple):
 
     @property
     def lender(self) -> int:
-        """The account that paid the first draw. It is repaid even if the terms name another lender by now."""
+        """The account that paid the first draw, or 0 if an operator's transfer began the debt.
+
+        It is repaid even if the terms name another lender by now.
+        """
         return self.entries[0].reference if self.entries and not self.entries[0].is_fee else 0
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.entries) >= ENTRIES_MAX
+
+    def was_repaid_on(self, day: int) -> bool:
+        return any(one.day == day and one.amount_minor < 0 for one in self.entries)
 
     def due_ns(self, clock: Clock, terms_at: Callable[[int], Terms | None], today: int) -> int:
         """Return the midnight from which the debt is overdue. Without a debt, answer for one that begins today."""
@@ -84,9 +96,10 @@ def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
         record = transfer.record
         if int(record["flags"]) & _NOT_MOVED:
             continue
-        amount_minor, reference = int(record["amount_minor"]), int(record["reference"])
+        amount_minor, code = int(record["amount_minor"]), int(record["code"])
+        reference = int(record["reference"]) if code in _OWN_CODES else 0  # An operator's transfer may have any.
         amount_minor *= 1 if int(record["credit_account"]) == debt_account else -1
-        is_fee = amount_minor > 0 and int(record["code"]) == TransferCode.DEBT_FEE
+        is_fee = amount_minor > 0 and code == TransferCode.DEBT_FEE
         day = reference + 1 if is_fee and reference else clock.day_number(transfer.timestamp_ns)
         entries.append(Entry(day, amount_minor, is_fee, reference))
         if not (left_minor := left_minor - amount_minor):

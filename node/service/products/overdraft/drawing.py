@@ -9,6 +9,7 @@ from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.statuses import PaymentStatus, TransferCode
+from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import available_minor
 from node.payments.plan import Leg
 from node.service.accounts.sub_accounts import SubAccounts
@@ -19,10 +20,10 @@ from node.service.products.overdraft.customers import CustomerOverdraft
 from node.service.products.overdraft.debts import owed_minor
 from node.service.products.overdraft.notices import Notice, notice_command
 from node.service.products.overdraft.terms import CONTROL
+from node.storage.archive.catalog import ArchiveError
 
 SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _DEBT = AccountKind.DEBT
-_COMES_BEFORE_DEBT = (TransferCode.REVERSAL, TransferCode.OVERDRAFT_REPAYMENT)
 
 
 def _check(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
@@ -30,7 +31,7 @@ def _check(view: LedgerView, payment: StagedPayment, context: Context) -> Paymen
     debt_account = view.cached(SubAccounts).of(order.payer_account, _DEBT)
     if not debt_account or order.posting.is_covered or order.terms.moves_to_payer:
         return OK
-    if order.terms.code in _COMES_BEFORE_DEBT:
+    if _comes_before_debt(order.terms, context.payer[Column.FLAGS]):
         return OK
     own_minor = available_minor(context.payer) - owed_minor(view.store, debt_account)
     if own_minor >= order.amount_minor + payment.fee.fee_minor:
@@ -45,6 +46,17 @@ def _check(view: LedgerView, payment: StagedPayment, context: Context) -> Paymen
     return OK
 
 
+def _comes_before_debt(terms: KindTerms, payer_flags: int) -> bool:
+    """Return whether a payment may take money that is waiting to be repaid.
+
+    A customer's reversal may not, or a debtor and a friend could move income out by reversing an old payment. A frozen
+    wallet repays nothing, so a victim can still ask it for money back.
+    """
+    if terms.code is TransferCode.REVERSAL:
+        return terms.signer is Signer.NOBODY or bool(payer_flags & AccountFlag.FROZEN)
+    return terms.code is TransferCode.OVERDRAFT_REPAYMENT
+
+
 def _quote(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
     if view.cached(SubAccounts).of(payment.order.payer_account, _DEBT):
         payment.funding = _offer(view, payment, context)
@@ -57,7 +69,10 @@ def _offer(view: LedgerView, payment: StagedPayment, context: Context) -> Fundin
     draw_minor = order.amount_minor + payment.fee.fee_minor - has_minor
     if draw_minor <= 0:
         return None
-    own = CustomerOverdraft(view, order.payer_account, context.now_ns)
+    try:
+        own = CustomerOverdraft(view, order.payer_account, context.now_ns)
+    except ArchiveError:  # An old debt must not fail the other payments of its micro-batch.
+        return None
     terms, lender, ledger, owed = own.terms, own.lender, order.ledger, own.debt.owed_minor
     if terms is None or order.terms.kind.name.lower() not in terms.kinds or draw_minor > own.available_minor:
         return None

@@ -80,7 +80,7 @@ class Lending:
     async def pay(self, payer: Party, amount_minor: int, **changes: Any) -> Any:
         return await self.make(self.confirmed(payer, amount_minor, **changes))
 
-    async def days_pass(self, days: int) -> None:
+    async def days_pass(self, days: float) -> None:
         await self.collect()
         self.town.pass_time(self.bank.leader, days * DAY_S)
         await self.collect()

@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
@@ -18,8 +19,10 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.payments.stages.intake import order_of
-from node.service.products.overdraft import collecting, servicer
+from node.service.products.overdraft import collecting, debts, servicer
+from node.service.products.reversals.orders import propose_reversal
 from node.service.servicers.screens.quotes import Quotes
+from node.storage.archive.catalog import ArchiveError
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
 from tests.service.operations.shop import put_key
@@ -187,9 +190,34 @@ async def test_reversed_payment_repays_its_draw(world, me):
     assert (await owed(world, me), world.town.available(me.account)) == (0, 10_000 - 700 - 407)
 
 
-async def test_reversal_comes_before_a_repayment_but_never_undoes_one_or_borrows(world, me):
+async def test_debtor_and_accomplice_cannot_move_incoming_money_out_by_reversing_an_old_payment(world, me):
+    friend = world.bank.friend
+    old = await world.pay(friend, 30_000, **send(me))
+    await world.pay(me, 90_000)
+    world.town.fund([(me.account, 50_000)])
+    assert [await give_back(world, who, old.receipt) for who in (me, friend)] == ["receiver_has_not_the_money"] * 2
+    world.town.fund([(me.account, 30_500)])
+    assert await give_back(world, me, old.receipt) == "ok"
+    await world.collect()
+    assert await owed(world, me) == 0
+
+
+@pytest.mark.parametrize("is_by_staff", [False, True])
+async def test_reversal_by_staff_or_from_a_frozen_wallet_comes_before_the_debt(world, me, is_by_staff):
     await world.pay(me, 60_000)
-    assert await give_back(world, me, (await world.pay(world.bank.friend, 20_000, **send(me))).receipt) == "ok"
+    payment = world.confirmed(world.bank.friend, 20_000, **send(me))
+    receipt = (await world.make(payment)).receipt
+    if is_by_staff:
+        order = propose_reversal(world.view, 77, int.from_bytes(payment.payment_id), 0, b"amina", return_fee=False)
+        status = (await world.bank.leader.pipeline.decide(order, "")).status_name
+    else:
+        world.town.set_flags(me.account, AccountFlag.FROZEN)
+        status = await give_back(world, world.bank.friend, receipt)
+    assert status == "reversal_is_reserved"
+
+
+async def test_reversal_never_undoes_a_repayment_or_borrows(world, me):
+    await world.pay(me, 60_000)
     mistake = await world.pay(world.bank.friend, 30_000, **send(me))
     await world.collect()
     assert (await give_back(world, me, mistake.receipt), await owed(world, me)) == (
@@ -233,6 +261,63 @@ async def test_one_frozen_debt_or_lender_stops_no_other_work_and_logs_no_refusal
     position = world.bank.store.applied_position
     await world.collect()
     assert world.bank.store.applied_position == position
+
+
+async def test_lender_that_cannot_be_repaid_earns_no_daily_fees(world, me, monkeypatch):
+    await world.pay(me, 130_000)
+    world.town.set_flags(world.lender.account, AccountFlag.FROZEN)
+    world.town.fund([(me.account, 121_200)])
+    await world.days_pass(2)
+    with monkeypatch.context() as patch:
+        patch.setattr(collecting, "read_debt", spy := Mock(wraps=collecting.read_debt))
+        await world.collect()
+    assert spy.call_count == 0, "a waiting debt must not be read in every round"
+    world.town.set_flags(world.lender.account)
+    await world.days_pass(0.001)
+    assert (await owed(world, me), world.town.available(world.lender.account)) == (0, 10_001_200)
+
+
+@pytest.mark.parametrize("reference", [0, 1, 1 << 63])
+async def test_debt_that_an_operator_restores_is_repaid_to_the_lender(world, me, reference):
+    sides = {"debit_account": world.view.parties.system(404, "overdrafts"), "reference": reference}
+    await world.bank.debit(amount_minor=4_000, credit_account=(await world.of(me)).debt_account_number, **sides)
+    assert await owed(world, me) == 4_000
+    await world.collect()
+    assert (await owed(world, me), world.town.available(world.lender.account)) == (0, 10_004_000)
+
+
+async def test_debt_in_an_unreadable_archive_stops_no_other_debt_or_payment(world, me, monkeypatch):
+    other = await world.borrower()
+    for one in (me, other):
+        await world.pay(one, 130_000)
+    payments = [world.confirmed(one, 10_000) for one in (me, other)]
+    lost, history = (await world.of(me)).debt_account_number, world.bank.store.history
+
+    def readable_history(account: int, reference: int):
+        if account == lost:
+            raise ArchiveError("the archive is not mounted")
+        return history(account, reference)
+
+    monkeypatch.setattr(world.bank.store, "history", readable_history)
+    assert [one.status_name for one in await asyncio.gather(*map(world.make, payments))] == [SHORT, "ok"]
+    world.town.fund([(me.account, 100), (other.account, 1_300)])
+    await world.days_pass(1)
+    assert await owed(world, other) == 130_000 + 2_160
+
+
+async def test_many_small_draws_and_repayments_do_not_grow_a_history_without_bound(world, me, monkeypatch):
+    monkeypatch.setattr(debts, "ENTRIES_MAX", 6)
+    draws = [(await world.pay(me, minor)).status_name for minor in (20_000, 1_000, 1_100, 1_200)]
+    assert draws == ["ok"] * 3 + [SHORT]
+    for _ in range(3):
+        world.town.fund([(me.account, 100)])
+        await world.days_pass(0.001)
+    assert (await owed(world, me), (await world.pay(me, 100)).status_name) == (12_221 - 100, SHORT)
+    await world.days_pass(1)
+    assert await owed(world, me) == 12_221 - 300
+    world.town.fund([(me.account, 20_000)])
+    await world.days_pass(0.001)
+    assert (await owed(world, me), (await world.of(me)).available_minor) == (0, 200_000)
 
 
 async def test_lender_without_funds_lends_nothing_even_when_two_draws_race(world, me):
