@@ -40,6 +40,14 @@ async def test_an_order_is_created_paused_resumed_and_cancelled(streets: Streets
     assert sum("Standing order 101" in text for text in texts_of(streets, shards=3)) == 4
 
 
+async def test_screens_without_a_pin_hide_the_digits_that_a_challenge_asks_for(streets: Streets) -> None:
+    async with streets.edge() as edge:
+        await typed(streets, edge, AfricasTalking(), *RENT, PIN)
+        for at, inputs in enumerate((("6", "101"), ("7", "101"), ("6", "101", "1"), ("5", "101"))):
+            text = (await typed(streets, edge, AfricasTalking(session=f"next{at}"), *MENU, *inputs)).text
+            assert "Otieno 0712000*** KES" in text or "101 is paused" in text
+
+
 async def test_the_pin_does_not_approve_a_first_day_that_was_not_shown(streets: Streets) -> None:
     leader = streets.town.leader
     leader.now_ns += (86_400 - (leader.now_ns // 10**9 + 3 * 3_600) % 86_400 - 23) * 10**9

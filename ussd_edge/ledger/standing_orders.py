@@ -13,6 +13,7 @@ from ussd_edge.menu.asks import (
     AskQuoteStandingOrder,
     AskStandingOrders,
 )
+from ussd_edge.menu.standing_order_journeys import shown_payee
 from ussd_edge.step_ids import StepIds
 
 _STATE_PREFIX = "ORDER_STATE_"
@@ -24,6 +25,8 @@ async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfStandingOrder) -> 
     match ask:
         case AskStandingOrders():
             listed = await client.standing_orders(pb.ListStandingOrdersRequest(msisdn=msisdn, currency=currency))
+            for one in listed.orders:  # The list needs no PIN.
+                one.terms.payee = shown_payee(one.terms.kind, one.terms.payee, currency)
             return Answer("ok", standing_orders=tuple(map(_order, listed.orders)))
         case AskQuoteStandingOrder(order):
             quote = pb.QuoteStandingOrderRequest(msisdn=msisdn, terms=_terms(order, currency))

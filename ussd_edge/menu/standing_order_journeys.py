@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+from kibubu_client import phones
 from ussd_edge.menu import fields, texts
 from ussd_edge.menu.fields import Field
+from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.tree import Journey, Menu
 
@@ -31,3 +33,11 @@ CANCEL = Journey(N_("View or cancel"), (_ORDER,), last=fields.YES)
 MENU = Menu(
     N_("Standing orders"), N_("Standing orders"), (TO_PERSON, TO_TILL, TO_BILL, TO_SAVINGS, RESUME, PAUSE, CANCEL)
 )
+
+
+def shown_payee(kind: int, payee: str, currency: str) -> str:
+    """Return a stored order's payee, without the last digits of a phone number.
+
+    A step-up challenge may ask for those digits, and whoever holds the SIM can read the orders without the PIN.
+    """
+    return f"{phones.national(payee, currency)[:-3]}***" if kind == Kind.SEND_MONEY else payee

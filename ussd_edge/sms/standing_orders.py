@@ -6,7 +6,7 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client.country_clock import date_of_day
 from ussd_edge.menu.journeys import path_to
-from ussd_edge.menu.standing_order_journeys import CANCEL, RESUME
+from ussd_edge.menu.standing_order_journeys import CANCEL, RESUME, shown_payee
 from ussd_edge.menu.texts import N_
 from ussd_edge.sms.formatting import SmsFormatter, joined, readable
 from ussd_edge.sms.parties import NOTIFIED_REFUSALS
@@ -27,7 +27,8 @@ _ASKED = N_("{name} asks for a standing order of {amount}. Approve it only if yo
 
 def text_of(event: pb.StandingOrderEvent, writer: SmsFormatter) -> str:
     order, terms, date = event.order, event.order.terms, date_of_day(event.order.next_day)
-    name = (readable(order.payee_name) or terms.payee) if terms.payee else writer.say(N_("my savings"))
+    payee = shown_payee(terms.kind, terms.payee, terms.currency)
+    name = (readable(order.payee_name) or payee) if payee else writer.say(N_("my savings"))
     number, amount = str(order.number), writer.money(terms.amount_minor)
     fields = {"number": number, "amount": amount, "name": name, "date": f"{date.day}/{date.month}/{date:%y}"}
     to_resume = writer.dial(N_("Dial {code}."), (*path_to(RESUME), number))

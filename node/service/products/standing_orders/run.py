@@ -11,6 +11,7 @@ import logging
 from collections.abc import AsyncIterator, Sequence
 
 from kibubu.payments.v1.payments_pb2 import Outcome
+from kibubu.raft.v1 import raft_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
@@ -23,6 +24,7 @@ from node.service.products.standing_orders import instalments, schedule
 from node.service.products.standing_orders.settings import SETTINGS, settings_now
 from node.service.products.standing_orders.store import ORDER, RUN, OrderStore, is_closed
 from node.service.rpc.errors import NotAppliedError, ServiceError
+from node.storage.archive.catalog import ArchiveError
 from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
@@ -43,7 +45,7 @@ class OrderRun:
         for currency in sorted(self._view.cached(SETTINGS).currencies) if self._admission.ready_term else ():
             try:
                 await self._catch_up(currency, self._admission.ready_term)
-            except ServiceError as error:
+            except (ServiceError, ArchiveError) as error:
                 _log.warning("the run of standing orders will be repeated: %s", type(error).__name__)
 
     async def _catch_up(self, currency: str, term: int) -> None:
@@ -66,7 +68,11 @@ class OrderRun:
             raise NotAppliedError("this node is no longer the leader")
 
     async def _due(self, currency: str, day: int) -> AsyncIterator[Sequence[str]]:
-        """Yield the keys of the day's orders in slices, and leave time for other payments between them."""
+        """Yield the keys of the day's orders in slices, and leave time for other payments between them.
+
+        Orders to a business that validates its payments come last, because it may take seconds to answer each one.
+        """
+        last, may_ask = list[str](), self._pipeline.payee_check.may_ask
         for slot in schedule.slots_on(day):
             after = prefix = f"{currency}/{slot}/"
             while page := [
@@ -74,9 +80,15 @@ class OrderRun:
             ]:
                 after = page[-1].key
                 async for some in self._turns.slices(page, SLICE_ORDERS_MAX):
-                    if keys := [one.key for one in some if self._is_due(one.value, day)]:
+                    keys = list[str]()
+                    for one in some:
+                        if self._is_due(one.value, day):
+                            (last if may_ask(one.value.payee_account) else keys).append(one.key)
+                    if keys:
                         yield keys
                 await asyncio.sleep(0)
+        async for validated in self._turns.slices(last, SLICE_ORDERS_MAX):
+            yield validated
 
     def _is_due(self, stored: pb.StoredOrder, day: int) -> bool:
         is_active = stored.state == pb.ORDER_STATE_ACTIVE and stored.active_from_day <= day
@@ -150,15 +162,26 @@ class OrderRun:
     async def _remind(self, currency: str, day: int, term: int) -> None:
         """Write a notice for each order that is due on `day`. A daily order's receipt serves as its reminder."""
         async for keys in self._due(currency, day):
-            book, commands = OrderStore(self._view), []
-            for stored in (ORDER.read_or_empty(self._view.store, key) for key in keys):
-                notice_id = instalments.id_of(stored, "reminder", day).to_bytes(16, "big")
-                if stored.terms.every_days != 1 and self._view.store.remembered(notice_id) is None:
-                    state = book.state(stored, book.quote(stored)[2])
-                    event = instalments.event_of(self._view, stored, pb.OCCASION_DUE_TOMORROW, state, day)
-                    commands.append(instalments.NOTICE.put(stored.account_number, event, request_id=notice_id))
-            if commands:
+            orders = (ORDER.read_or_empty(self._view.store, key) for key in keys)
+            if commands := [command for one in orders if (command := self._reminder(one, day)) is not None]:
                 await self._admission.submit(commands=commands, term=term)
+
+    def _reminder(self, stored: pb.StoredOrder, day: int) -> raft_pb2.Command | None:
+        view, notice_id = self._view, instalments.id_of(stored, "reminder", day).to_bytes(16, "big")
+        if stored.terms.every_days == 1 or not self._is_due(stored, day):
+            return None
+        try:
+            if view.store.remembered(notice_id) is not None:
+                return None
+            book = OrderStore(view)
+            state = book.state(stored, book.quote(stored)[2])
+            event = instalments.event_of(view, stored, pb.OCCASION_DUE_TOMORROW, state, day)
+        except STORAGE_FAILURES:
+            raise
+        except Exception as error:  # One bad order must not stop the others.
+            _log.error("a reminder for account %d failed: %s", stored.account_number, type(error).__name__)
+            return None
+        return instalments.NOTICE.put(stored.account_number, event, request_id=notice_id)
 
 
 def _count(run: pb.Run, outcome: Outcome) -> None:

@@ -137,12 +137,18 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
             return None
         is_request = stored.state == pb.ORDER_STATE_REQUESTED
         if request.state == pb.ORDER_STATE_ACTIVE:
+            own_id = instalments.id_of(stored, "approval", int.from_bytes(request.request_id, "big")).to_bytes(
+                16, "big"
+            )
+            if book.created_by(own_id) is not None:  # A late retry must not undo a pause.
+                return _response(OK, book.shown(stored))
             status, _, fee_minor = book.quote(stored)
             if status or digest_of(stored, fee_minor) != request.quote_digest:
                 return _response(status or PaymentStatus.PRICE_HAS_CHANGED)
             if is_request and book.is_full(account, request.currency):
                 return _too_many()
             book.approve(stored, fee_minor, credentials)
+            book.remember(stored, own_id)
         elif is_request and request.state == pb.ORDER_STATE_PAUSED:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
         else:

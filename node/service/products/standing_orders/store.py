@@ -25,7 +25,7 @@ from node.service.records.record_type import RecordType
 
 ORDER = RecordType("standing-order", TEXT_KEY, versioned_proto(pb.StoredOrder))  # by currency, slot, account, number
 LIST = RecordType("standing-order-list", NUMBER_KEY, versioned_proto(pb.OrderList))  # by account
-CREATED = RecordType("standing-order-request", BYTES_KEY, TEXT)  # the key of the order that a request created
+CREATED = RecordType("standing-order-request", BYTES_KEY, TEXT)  # the order that a request created or approved
 RUN = RecordType("standing-order-run", TEXT_KEY, versioned_proto(pb.Run))  # by currency; one version for each day
 
 
@@ -146,8 +146,11 @@ class OrderStore:
         dropped = [key_of(one) for one in self.of_account(account) if self.is_over(one)][:-ENDED_LISTED_MAX]
         keys = [*(key for key in listed.keys if key not in dropped), key_of(new)]
         self.draft.put(LIST, account, pb.OrderList(keys=keys, last_number=new.number))
-        self.draft.put(CREATED, request_id, key_of(new))
+        self.remember(new, request_id)
         self.draft.put(ORDER, key_of(new), new)
+
+    def remember(self, stored: pb.StoredOrder, request_id: bytes) -> None:
+        self.draft.put(CREATED, request_id, key_of(stored))
 
     def save(self, stored: pb.StoredOrder) -> None:
         self.draft.put_if_changed(ORDER, key_of(stored), stored)

@@ -55,11 +55,11 @@ class Customer:
     async def orders(self) -> list[pb.StandingOrder]:
         return list((await self.call("GetAccountOrders", "operator", account_number=self.account)).orders)
 
-    async def change(self, state: int, number: int = 101, pin: str = PIN) -> str:
+    async def change(self, state: int, number: int = 101, pin: str = PIN, request_id: bytes = b"") -> str:
         digest = next((one.quote_digest for one in await self.orders() if one.number == number), 0)
         response = await self.call(
             "ChangeStandingOrder", msisdn=self.phone, currency="KES", number=number, state=state, pin=pin,
-            request_id=os.urandom(16), quote_digest=digest,
+            request_id=request_id or os.urandom(16), quote_digest=digest,
         )  # fmt: skip
         return str(response.status_name)
 

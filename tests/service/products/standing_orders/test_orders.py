@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from datetime import date
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from kibubu.business.v1.operations_pb2 import Order
@@ -18,13 +19,15 @@ from node.ledger.statuses import FraudDecision
 from node.payments.pin import verifier
 from node.service.accounts.sub_accounts import opening
 from node.service.limits import NAME_LOOKUPS_DAY_MAX
+from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
 from node.service.products.savings.choices import savings_of
 from node.service.products.savings.public import SAVE
-from node.service.products.standing_orders import api_orders, instalments
+from node.service.products.standing_orders import api_orders, instalments, run
 from node.service.products.standing_orders.run import PAGE_ORDERS_MAX
 from node.service.products.standing_orders.store import ENDED_LISTED_MAX, RUN
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.operations.shop import AbortedError, Shop, SlowPayee, ending
+from tests.service.products.overdraft.lending import terms_for
 from tests.service.products.savings.bank import offer
 from tests.service.products.standing_orders.cost import measure
 from tests.service.products.standing_orders.customer import (
@@ -71,8 +74,8 @@ async def test_orders_pay_a_person_a_till_and_a_bill_once_from_the_pay_hour(cust
     for _ in range(2):
         await customer.run()
     assert [await customer.results(index) for index in range(3)] == [["ok"]] * 3
-    (run, *_) = (await customer.call("ListRuns", "operator", currency="KES")).runs
-    assert (run.paid, run.paid_minor + run.fees_minor) == (3, -shop.gained(shop.customer))
+    (day, *_) = (await customer.call("ListRuns", "operator", currency="KES")).runs
+    assert (day.paid, day.paid_minor + day.fees_minor) == (3, -shop.gained(shop.customer))
     for _ in range(7):
         await customer.next_day()
     assert [len(await customer.results(index)) for index in range(3)] == [8, 2, 1]
@@ -298,6 +301,70 @@ async def test_one_bad_order_does_not_stop_the_others(customer: Customer, monkey
     )
     await customer.next_day()
     assert [await customer.results(index) for index in range(2)] == [[], ["ok"]]
+
+
+async def test_one_bad_order_does_not_stop_the_reminders(customer: Customer, monkeypatch: pytest.MonkeyPatch) -> None:
+    for _ in range(2):
+        await customer.create(every_days=7, first_day=customer.today + 2)
+    customer.new_texts()
+    real = instalments.event_of
+    monkeypatch.setattr(
+        instalments, "event_of", lambda view, one, *more: 1 // (one.number - 101) and real(view, one, *more)
+    )
+    await customer.next_day()
+    assert [text[:18] for text in customer.new_texts()] == ["Standing order 102"]
+
+
+async def test_a_business_that_validates_slowly_delays_no_other_order(customer: Customer, shop: Shop) -> None:
+    await customer.create(kind=2, payee=shop.till.number, every_days=7)
+    await customer.create()
+    shop.leader.pipeline.payee_check = payee = SlowPayee(shop.till)
+    with mock.patch.object(run, "SLICES_IN_FLIGHT_MAX", 1):
+        running = asyncio.create_task(customer.next_day())
+        await payee.until_asked(1)
+        gained_minor = shop.gained(shop.friend)
+        payee.may_answer.set()
+        await running
+    assert (gained_minor, await customer.results()) == (AMOUNT_MINOR, ["ok"])
+
+
+async def test_a_late_retry_of_a_resumption_does_not_undo_a_pause(customer: Customer) -> None:
+    await customer.create()
+    for _ in range(2):
+        await customer.change(PAUSED)
+        assert await customer.change(ACTIVE, request_id=raw(1)) == "ok"
+    await customer.next_day()
+    assert ((await customer.orders())[0].state, await customer.results()) == (PAUSED, [])
+
+
+async def test_an_instalment_neither_borrows_nor_spends_what_is_owed(customer: Customer, shop: Shop) -> None:
+    offer(shop.node)
+    wallet, lender = customer.account, shop.paybill
+    shop.town.document("overdraft", *terms_for(lender.number))
+    shop.node.account("system", "KES/overdrafts", kind=AccountKind.DEBT, flags=0)
+    shop.town.commands([
+        *(opening(shop.store, wallet, kind, "Own") for kind in (AccountKind.DEBT, AccountKind.SAVINGS)),
+        CONSENT.put(wallet, Consent(lender=lender.account, has_opted_in=True)),
+        LIMIT.put(wallet, Limit(lender=lender.account, limit_minor=500_000)),
+    ])  # fmt: skip
+    shop.town.fund([(wallet, -990_000)], KES)
+    for changes in ({}, {"kind": 2, "payee": shop.till.number}, {"kind": SAVE.kind, "payee": ""}):
+        await customer.create(**changes)
+    await customer.next_day()
+    assert shop.gained(lender) == 0
+    by_phone = {"payer_msisdn": customer.phone, "payee": shop.friend.phone, "amount_minor": AMOUNT_MINOR}
+    paid = await shop.leader.pay(1, **by_phone, borrow_max_minor=50_000, borrow_fee_max_minor=500)
+    assert paid.borrowed_minor == 5_700, "the same payment borrows with the PIN"
+    shop.town.fund([(wallet, 20_000)], KES)
+    await customer.next_day()
+    assert [await customer.results(index) for index in range(3)] == [["insufficient_funds"] * 2] * 3
+
+
+async def test_no_sms_about_an_order_shows_the_end_of_the_payees_number(customer: Customer, shop: Shop) -> None:
+    with mock.patch.object(instalments, "payee_name", return_value=""):
+        await customer.create()
+        (text,) = customer.new_texts()
+    assert f"to 0{shop.friend.phone[3:-3]}*** is due" in text
 
 
 def asking(customer: Customer, name: str, payee: str = "") -> Order:
