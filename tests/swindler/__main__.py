@@ -22,6 +22,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=60)
     parser.add_argument("--seed", type=int, default=None)
     parser.add_argument("--by-key", action="store_true", help="businesses pay by key, mandate and code")
+    parser.add_argument("--standing-orders", action="store_true", help="customers pay by standing order")
     parser.add_argument("--play", default="", help="one sequence, as a find prints it")
     asked = parser.parse_args()
     if asked.play:
@@ -30,11 +31,11 @@ def main() -> int:
     seed = asked.seed if asked.seed is not None else secrets.randbelow(1_000_000)
     print(f"seed {seed}", flush=True)
     warm_up()
-    return working_time.run(_search(seed, asked.seconds, by_key=asked.by_key))
+    return working_time.run(_search(Search(seed, asked.by_key, asked.standing_orders), asked.seconds))
 
 
-async def _search(seed: int, seconds: float, *, by_key: bool) -> int:
-    search, found, began_at = Search(seed, by_key), 0, time.process_time()
+async def _search(search: Search, seconds: float) -> int:
+    found, began_at = 0, time.process_time()
     async for played in search.finds(seconds):
         found += 1
         print(story(played), flush=True)

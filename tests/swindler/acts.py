@@ -72,6 +72,9 @@ VERBS = {
     "charge": Verb((BUSINESS,), _NONE, (0, 1, 2), 1),  # who bears the charge of its bills: shared, customer, business
     "by-key": Verb(_NONE, _NONE, (0, 1), 0),  # from now on businesses order all that they can: by mandate, by code
     "wait": Verb(_NONE, _NONE, SECONDS, 3),
+    # Only the search for standing orders makes these moves.
+    "order": Verb(CUSTOMERS, AT_HOME, SHILLINGS, 0),  # a daily standing order for the next three days
+    **dict.fromkeys(("pause", "resume", "cancel"), Verb(CUSTOMERS, _NONE, _EARLIER, 0)),
 }
 KEY_OF_PAYER, KEY_OF_PAYEE = ("deposit", "float", "payout"), ("withdraw", "till", "bill")
 _GIVEN = (
@@ -138,6 +141,15 @@ def some_acts(rng: random.Random) -> list[Act]:
         if after is None:
             break
         acts.append(after)
+    return acts
+
+
+def order_acts(rng: random.Random) -> list[Act]:
+    """Return a standing order, and some of what may happen to it or to its instalments."""
+    acts = [order := _act("order", rng)]
+    for verb in rng.choices(("pause", "resume", "cancel", "wait", "wait", "wait", "ask-back", "freeze"), k=4):
+        act = _act(verb, rng)
+        acts.append(act._replace(who=order.who) if order.who in VERBS[verb].who else act)
     return acts
 
 

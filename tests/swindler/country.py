@@ -21,10 +21,12 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import FraudDecision
 from node.service.outputs.feed.events import FeedReader
+from node.service.products.standing_orders.run import OrderRun
 from node.storage.books.ledger_store import EntryResult
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.every_kind.by_key import KeyHolders
 from tests.service.one_node import PIN, START_NS
+from tests.service.products.standing_orders.customer import KEY, SETTINGS
 from tests.service.town import MINOR, UGX, Party, Town
 from tests.swindler.acts import ABROAD, AGENTS, BUSINESS, CUSTOMERS, SHOP
 from ussd_edge.catalogues import load_sentences
@@ -75,11 +77,13 @@ class Country(Town):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, _prices(folder))
         self.document("tiers", "tiers", _TIERS.encode())
+        self.document("standing_orders", KEY, SETTINGS)
         self.node.put_rate("UGX/KES", "0.0357")  # a little less than the way there
         self.trusting, self.checking = self.leader(fraud=None), self.leader()  # a check takes as long as a payment
         self.check.decision = FraudDecision.HOLD
         self.payments = 0
         self.key_holders = KeyHolders(self, self.trusting)
+        self._order_run, self._is_running = OrderRun(self.key_holders.business.parts), asyncio.Lock()
         self._feed = FeedReader(self.node.store, self.trusting.view)
         self._casts: list[Cast] = []  # the same people again and again, as rich as before
         self._bearers: dict[str, str] = {}
@@ -144,6 +148,11 @@ class Country(Town):
         heapq.heappush(self._sleepers, (self.now_ns + seconds * SECOND_NS, next(self._turns), woken))
         self.leave()
         await woken
+
+    async def pay_orders(self) -> None:
+        """Pay everybody's standing orders that are due."""
+        async with self._is_running:
+            await self._order_run.look()
 
     def leave(self) -> None:
         """One life less that others must wait for."""

@@ -18,8 +18,9 @@ from tests.service.operations.instruments import CODE, MANDATE
 from tests.service.town import CURRENCY
 from tests.swindler.acts import BUSINESS, Act
 from tests.swindler.country import Cast, Country
-from tests.swindler.paying import PLAIN, Paying
+from tests.swindler.paying import PLAIN
 from tests.swindler.purses import Payment
+from tests.swindler.standing_orders import Ordering
 
 SETTLED_S = 8 * 24 * 3_600  # by then nothing waits any more
 AT_ONCE = ("withdraw", "till", "airtime")  # what the payee hands over at the counter, or never
@@ -35,7 +36,7 @@ class Waiting(NamedTuple):
     is_proposed: bool  # by an operator, and not asked for by its payer
 
 
-class Life(Paying):
+class Life(Ordering):
     def __init__(self, country: Country, people: Cast) -> None:
         super().__init__(country, people)
         self.waiting: list[Waiting] = []
@@ -44,6 +45,7 @@ class Life(Paying):
         try:
             for act in acts:
                 self.said.append(await self._act(act))
+            await self._outlive_orders()
             rows = self.country.node.store.columns[[one.account for one in self.people.values()]]
             if rows[:, [Column.DEBITS_PENDING, Column.CREDITS_PENDING]].any():
                 await self._wait(SETTLED_S)
@@ -63,7 +65,8 @@ class Life(Paying):
             "give-back": self._give_back, "give-part": self._give_back, "propose": self._propose,
             "propose-fee": self._propose, "approve": self._approve, "reject": self._approve,
             "release": self._release, "refuse": self._release, "again": self._again, "peek": self._again,
-            "save": self._save, "unsave": self._save,
+            "save": self._save, "unsave": self._save, "order": self._order, "pause": self._change_order,
+            "resume": self._change_order, "cancel": self._change_order,
         }  # fmt: skip
         if act.verb in others:
             return str(await others[act.verb](act) or "nothing to do")

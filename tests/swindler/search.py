@@ -12,7 +12,7 @@ from functools import cache
 from itertools import combinations
 from typing import NamedTuple
 
-from tests.swindler.acts import AGENTS, CUSTOMERS, MERCHANTS, NOBODY, Act, Acts, mutated
+from tests.swindler.acts import AGENTS, CUSTOMERS, MERCHANTS, NOBODY, Act, Acts, mutated, order_acts
 from tests.swindler.bookkeeping import Fault
 from tests.swindler.country import Country, in_memory
 from tests.swindler.gains import gain_minor, going_home
@@ -99,6 +99,7 @@ async def _played(
 class Search:
     seed: int
     by_key: bool = False  # a search of its own, since such payments take much longer to play
+    with_orders: bool = False  # likewise
     rng: random.Random = field(init=False)
     best: dict[tuple[str, ...], Played] = field(default_factory=dict)  # by what came of two acts, one after the other
     fresh: deque[Played] = field(default_factory=lambda: deque(maxlen=FRESH_MAX))  # the last that were first
@@ -132,6 +133,8 @@ class Search:
         sequences = [self._next() for _ in range(AT_ONCE)]
         if self.by_key:
             sequences = [self._with_keys(acts) for acts in sequences]
+        if self.with_orders:
+            sequences = [self._with_order(acts) for acts in sequences]
         self.sequences += len(sequences)
         found = await play_all(country, sequences, read_texts=self.rounds % TEXTS_EVERY == 0)
         for played in found:
@@ -154,6 +157,12 @@ class Search:
             return acts
         at = self.rng.randint(0, len(acts) // 2)
         return (*acts[:at], Act("by-key", NOBODY, NOBODY, self.rng.randrange(2)), *acts[at:])
+
+    def _with_order(self, acts: Acts) -> Acts:
+        if any(act.verb == "order" for act in acts) and self.rng.random() < 0.7:
+            return acts
+        at = self.rng.randint(0, len(acts))
+        return (*acts[:at], *order_acts(self.rng), *acts[at:])[:ACTS_MAX]
 
     def _keep(self, played: Played) -> None:
         before = ("", "")

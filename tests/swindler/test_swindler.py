@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,7 @@ from node.warm_up import warm_up
 from tests.swindler import working_time
 from tests.swindler.__main__ import story
 from tests.swindler.acts import parse, text_of
-from tests.swindler.canaries import CANARIES
+from tests.swindler.canaries import CANARIES, cancelled_orders_pay, instalments_have_new_ids
 from tests.swindler.country import Country
 from tests.swindler.search import Played, Search, play_all
 
@@ -26,8 +28,8 @@ def _compiled() -> None:
     warm_up()
 
 
-async def _found(seed: int, seconds: float, *, by_key: bool = False) -> list[Played]:
-    return [played async for played in Search(seed, by_key).finds(seconds)]
+async def _found(seed: int, seconds: float, *, by_key: bool = False, with_orders: bool = False) -> list[Played]:
+    return [played async for played in Search(seed, by_key, with_orders).finds(seconds)]
 
 
 @pytest.mark.parametrize("seed", [*SEEDS, 4])
@@ -39,6 +41,24 @@ def test_nobody_gains_at_the_cost_of_others(seed: int) -> None:
 def test_nobody_gains_by_key_mandate_or_code() -> None:
     found = working_time.run(_found(5, SECONDS / 3, by_key=True))
     assert not found, "\n".join(["", *map(story, found)])
+
+
+def test_nobody_gains_by_standing_order() -> None:
+    found = working_time.run(_found(6, SECONDS / 2, with_orders=True))
+    assert not found, "\n".join(["", *map(story, found)])
+
+
+@pytest.mark.parametrize("fault", [cancelled_orders_pay, instalments_have_new_ids])
+def test_it_finds_a_fault_in_standing_orders(fault: Callable[[], AbstractContextManager[None]]) -> None:
+    async def first() -> Played | None:
+        async for played in Search(6, with_orders=True).finds(CANARY_SECONDS):
+            return played
+        return None
+
+    with fault():
+        played = working_time.run(first())
+    assert played is not None
+    assert (played.kind, "order" in played.sort[1]) == ("cheated", True)
 
 
 @pytest.mark.parametrize("name", CANARIES)

@@ -51,11 +51,11 @@ class KeyHolders:
             operation_ids.ID_SECRET.encode(IdSecret(ID_SECRET, has_unkeyed_ids=False)),
         )
         barrier, guard = ReadBarrier(town.node, str), Guard(town.node, leader.metrics, str)
-        self._business = BusinessApi(leader.view, leader.pipeline, leader.admission, barrier, guard)
+        self.business = BusinessApi(leader.view, leader.pipeline, leader.admission, barrier, guard)
 
     async def _run(self, holder: Party, number: int, order: pb.Order) -> pb.Operation:
         """The order itself is logged at once, so that what a test holds back is its payment."""
-        node, operations = self._town.node, self._business.operations
+        node, operations = self._town.node, self.business.operations
         if holder not in self._keys:
             self._keys[holder] = put_key(node, BUSINESS, [holder.account])
         submission = pb.Submission(credential=self._keys[holder], idempotency_key=str(number), order=order)
@@ -77,10 +77,10 @@ class KeyHolders:
             request_id=raw(number), msisdn=payer.phone, currency=CURRENCY[payer.ledger], pin=PIN,
             number=waiting.request.number,
         )  # fmt: skip
-        approval = await self._business.servicers[add_ConsentsServiceServicer_to_server].ApproveConsent(
+        approval = await self.business.servicers[add_ConsentsServiceServicer_to_server].ApproveConsent(
             request, Context("edge")
         )
-        await self._business.operations.rounds.settle()
+        await self.business.operations.rounds.settle()
         if approval.status:
             return {}
         return {"code": approval.code} if approval.code else {"consent_id": consent.consent_id}
