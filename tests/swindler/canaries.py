@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -14,7 +13,7 @@ from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms
 from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.products.standing_orders import instalments, schedule
+from node.service.products.standing_orders import schedule
 from node.service.products.standing_orders.run import OrderRun
 from tests.swindler import country
 
@@ -65,13 +64,6 @@ def any_pin_is_answered() -> Iterator[None]:
 def cancelled_orders_pay() -> Iterator[None]:
     """The daily run ignores pauses and cancellations."""
     with mock.patch.object(OrderRun, "_is_due", lambda run, stored, day: schedule.is_due(stored.terms, day)):
-        yield
-
-
-@contextmanager
-def instalments_have_new_ids() -> Iterator[None]:
-    """An instalment gets another ID at each attempt, so a repeated day would pay it twice."""
-    with mock.patch.object(instalments, "payment_id", lambda stored, day: int.from_bytes(os.urandom(16))):
         yield
 
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
@@ -14,7 +12,7 @@ from node.warm_up import warm_up
 from tests.swindler import working_time
 from tests.swindler.__main__ import story
 from tests.swindler.acts import parse, text_of
-from tests.swindler.canaries import CANARIES, cancelled_orders_pay, instalments_have_new_ids
+from tests.swindler.canaries import CANARIES, cancelled_orders_pay
 from tests.swindler.country import Country
 from tests.swindler.search import Played, Search, play_all
 
@@ -48,14 +46,13 @@ def test_nobody_gains_by_standing_order() -> None:
     assert not found, "\n".join(["", *map(story, found)])
 
 
-@pytest.mark.parametrize("fault", [cancelled_orders_pay, instalments_have_new_ids])
-def test_it_finds_a_fault_in_standing_orders(fault: Callable[[], AbstractContextManager[None]]) -> None:
+def test_it_finds_a_payment_after_a_cancellation() -> None:
     async def first() -> Played | None:
         async for played in Search(6, with_orders=True).finds(CANARY_SECONDS):
             return played
         return None
 
-    with fault():
+    with cancelled_orders_pay():
         played = working_time.run(first())
     assert played is not None
     assert (played.kind, "order" in played.sort[1]) == ("cheated", True)

@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 from kibubu.consents.v1 import consents_pb2
 from kibubu.feed.v1 import feed_pb2
+from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_OUT, PAYMENT_KIND_SEND_MONEY
 from kibubu.savings.v1 import savings_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2
@@ -63,6 +64,15 @@ def of_standing_orders() -> Iterator[feed_pb2.Event]:
         })  # fmt: skip
 
 
+def of_overdrafts() -> Iterator[feed_pb2.Event]:
+    amounts = dict.fromkeys(("amount_minor", "fee_minor", "owed_minor", "wallet_available_minor"), 2_500_00)
+    for one in overdraft_pb2.Change.values()[1:]:
+        yield feed_pb2.Event(overdraft={
+            "change": one, "msisdn": "254712000001", "currency": "KES", "lender_name": NAME, "receipt": "ABCDEFGHIJ",
+            "due_time_ns": WIDEST_NS, "account_number": 5, **amounts,
+        })  # fmt: skip
+
+
 def every_event() -> Iterator[feed_pb2.Event]:
     for kind, end in itertools.product(SENTENCES, ENDS):
         yield payment(kind, *end)
@@ -85,6 +95,7 @@ def every_event() -> Iterator[feed_pb2.Event]:
         })  # fmt: skip
     yield from map(change, feed_pb2.AccountChange.keys())
     yield from of_standing_orders()
+    yield from of_overdrafts()
     for action in savings_pb2.SavingsAction.values():
         yield feed_pb2.Event(savings={
             "action": action, "msisdn": "254712000001", "currency": "KES", "amount_minor": 250_000_00,

@@ -137,9 +137,7 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
             return None
         is_request = stored.state == pb.ORDER_STATE_REQUESTED
         if request.state == pb.ORDER_STATE_ACTIVE:
-            own_id = instalments.id_of(stored, "approval", int.from_bytes(request.request_id, "big")).to_bytes(
-                16, "big"
-            )
+            own_id = instalments.id_of(stored, f"approval {request.request_id.hex()}").to_bytes(16, "big")
             if book.created_by(own_id) is not None:  # A late retry must not undo a pause.
                 return _response(OK, book.shown(stored))
             status, _, fee_minor = book.quote(stored)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from datetime import date
 from types import SimpleNamespace
+from typing import Any
 from unittest import mock
 
 import pytest
@@ -308,9 +309,13 @@ async def test_one_bad_order_does_not_stop_the_reminders(customer: Customer, mon
         await customer.create(every_days=7, first_day=customer.today + 2)
     customer.new_texts()
     real = instalments.event_of
-    monkeypatch.setattr(
-        instalments, "event_of", lambda view, one, *more: 1 // (one.number - 101) and real(view, one, *more)
-    )
+
+    def event_of(view: Any, stored: pb.StoredOrder, *more: Any) -> pb.StandingOrderEvent:
+        if stored.number == 101:
+            raise ValueError("a bad order")
+        return real(view, stored, *more)
+
+    monkeypatch.setattr(instalments, "event_of", event_of)
     await customer.next_day()
     assert [text[:18] for text in customer.new_texts()] == ["Standing order 102"]
 
