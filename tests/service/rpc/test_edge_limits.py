@@ -12,6 +12,7 @@ import pytest
 from google.protobuf.message_factory import GetMessageClass
 from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2
+from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 from kibubu.savings.v1 import savings_pb2
@@ -169,7 +170,7 @@ async def test_many_pins_at_once_wait_for_right_ones() -> None:
 
 
 def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
-    files = (payments_pb2, customers_pb2, consents_pb2, savings_pb2, screens_pb2)
+    files = (payments_pb2, customers_pb2, consents_pb2, overdraft_pb2, savings_pb2, screens_pb2)
     services = [one for file in files for one in file.DESCRIPTOR.services_by_name.values()]
     services.append(rails_pb2.DESCRIPTOR.services_by_name["DestinationsService"])
     services.append(standing_orders_pb2.DESCRIPTOR.services_by_name["StandingOrdersService"])
@@ -180,6 +181,7 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
         customers_pb2.SetPinRequest,  # it needs a permit, whose proof was counted
         # No edge may call these.
         standing_orders_pb2.GetAccountOrdersRequest, standing_orders_pb2.ListRunsRequest,
+        overdraft_pb2.GetOverdraftRequest, overdraft_pb2.ListOverdraftsRequest, overdraft_pb2.SetOverdraftLimitsRequest,
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest, customers_pb2.LookupIdNumberRequest,
     }  # fmt: skip
     harmless = {*harmless, savings_pb2.GetSavingsTermsRequest, savings_pb2.GetSavingsRequest}  # public, and for staff
