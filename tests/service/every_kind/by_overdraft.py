@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from kibubu_client.country_clock import clock_of
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import Signer
 from node.payments.plan import Leg, pack_chain
 from node.service.accounts.sub_accounts import opening
 from node.service.products.overdraft.collecting import REPAYMENT, Collector
+from node.service.products.overdraft.debts import read_debt
 from node.service.products.overdraft.terms import CONTROL
 from tests.service.every_kind.ways import Case, Outcome, Way
 from tests.service.one_node import PIN
@@ -35,5 +37,7 @@ class Repayment(Way):
     async def pay(self, case: Case, number: int, pin: str = PIN) -> Outcome:
         leader = case.leader
         collector = Collector(leader.view, leader.admission, leader.pipeline)
-        self.order = collector._repayment(CURRENCY[case.ledger], self.debt) or self.order
+        currency = CURRENCY[case.ledger]
+        debt = read_debt(leader.view.store, self.debt, clock_of(currency))
+        self.order = collector._repayment(currency, self.debt, debt, debt.lender) or self.order
         return await leader.pipeline.decide(self.order, "")
