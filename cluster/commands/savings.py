@@ -16,7 +16,7 @@ def savings() -> None:
 @savings.command("open-accounts")
 @IN_CURRENCY
 def open_accounts(currency: str) -> None:
-    """Open the partner bank's account and the account for withholding tax. A repeat changes nothing."""
+    """Open the accounts for the partner bank and withholding tax. A repeat changes nothing."""
     from cluster.setup.first_accounts import SeedError
     from cluster.setup.savings import open_system_accounts
 
