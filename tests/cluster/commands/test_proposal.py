@@ -72,7 +72,7 @@ def test_approvals_lists_a_request_and_shows_why_it_was_rejected(
 ) -> None:
     kibubu("document", "put", "two_persons", file(RULES))
     money = proposal_in(kibubu("transfer", "system:KES/issuance", "254712000002", "500", "--as", "amina"))
-    assert re.search(rf"transfer .*{money}.*1 transfer of KES 500.00.*amina", kibubu("approvals", "list"))
+    assert re.search(rf"transfer .*{money}.*Transfer by the operator: KES 500.00.*amina", kibubu("approvals", "list"))
     (listed,) = json.loads(kibubu("approvals", "list", "-o", "json"))["approvals"]
     assert (listed["request_id"], listed["state"], listed["approvers_missing"]) == (money, "waits", 1)
     assert f"approve with: kibubu proposal approve {money} --as NAME" in kibubu("approvals", "show", money)

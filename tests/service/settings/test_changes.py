@@ -116,7 +116,7 @@ def test_a_year_that_is_a_slip(node: OneNode) -> None:
 
 def test_every_kind_is_looked_at(node: OneNode) -> None:
     """The plain comparison is for tables of plain values."""
-    plain = {"statements", "reversal_fees", "two_persons", "fraud_thresholds", "allowances"}
+    plain = {"statements", "reversal_fees", "two_persons", "fraud_thresholds", "allowances", "standing_orders"}
     judge = DocumentChanges(node.store, TariffsInForce(node.store, load_tariffs()), lambda: START_NS, FraudRules())
     assert {*judge._of_kind, *DESCRIBERS, *plain} == set(KINDS)
 

@@ -97,7 +97,9 @@ async def test_whoever_signs_is_told_the_own_balance(market: Market) -> None:
     await pay(17, _P.PAYMENT_KIND_PAY_REQUEST, CUSTOMER, original_payment_id=raw(99))
 
     by_somebody = {(int(kind), int(terms.signer)) for kind, terms in KINDS.items() if terms.signer is not Signer.NOBODY}
-    assert by_somebody | {(_P.PAYMENT_KIND_REVERSAL, Signer.PAYEE)} == market.signed
+    # Later kinds need a partner or a product's set-up. tests/service/every_kind checks the balance for each of them.
+    of_the_core = {(kind, signer) for kind, signer in by_somebody if kind <= _P.PAYMENT_KIND_BULK_PAYOUT}
+    assert of_the_core | {(_P.PAYMENT_KIND_REVERSAL, Signer.PAYEE)} == market.signed
 
 
 async def test_the_receiver_who_agrees_is_not_told_what_the_operator_has(market: Market) -> None:

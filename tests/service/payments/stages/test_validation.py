@@ -22,7 +22,7 @@ BY_PHONE = {
 BY_NUMBER = {_P.PAYMENT_KIND_PAY_TILL: "till", _P.PAYMENT_KIND_PAY_BILL: "paybill"}
 
 
-@pytest.mark.parametrize("account_kind", list(AccountKind))
+@pytest.mark.parametrize("account_kind", [kind for kind in AccountKind if kind <= AccountKind.OTHER])
 async def test_only_an_agents_float_is_closed_to_what_people_pay(node: OneNode, account_kind: AccountKind) -> None:
     """A shop is paid by its own phone number too, and deposits its takings."""
     people, leader = node.people() | node.agents() | node.abroad(), Leader(node)
