@@ -1,5 +1,5 @@
 """Businesses and phones act at random while the lead changes at any step, also back to a node that is still busy with
-what it decided in an earlier term. A seed gives the same run every time."""
+what it decided in an earlier term. A seed fixes the random choices, but not the IDs or the timers."""
 
 from __future__ import annotations
 
@@ -91,6 +91,9 @@ class World:
         for member in self.members:
             member.may_score.set()
         await asyncio.gather(*self._tasks)
+        # A payment from an earlier term outlives its task, may wait for a real timer, and keeps its operation busy.
+        while any(member.shop.leader.pipeline.queue_length for member in self.members):
+            await asyncio.sleep(0.001)
         for days in (0, 4, 4, 4, 4):
             self.shop.town.pass_time(self.leading.shop.leader, days * 86_400)
             for member in self.members:
