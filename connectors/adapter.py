@@ -20,7 +20,7 @@ from msgspec import Meta, Struct
 from yarl import URL
 
 from connectors.leader_link import LeaderLink
-from connectors.partner_tls import Inbound, Listener, OutboundTls
+from connectors.partner_tls import InboundTls, Listener, OutboundTls
 from connectors.provider_http import Answer, NotSentError, ProviderHttp, Request
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
@@ -139,7 +139,7 @@ class ListeningTable(PartnerTable, frozen=True, kw_only=True):
 
     # True if the adapter verifies a signature on each request, so that a listener on loopback needs no TLS.
     allows_plain: ClassVar[bool] = False
-    inbound: Inbound = Inbound()
+    inbound: InboundTls = InboundTls()
 
     def listener(self, key: str) -> Listener | None:
         return self.inbound.load(f"{key}.inbound", allows_plain=self.allows_plain)

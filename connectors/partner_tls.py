@@ -43,7 +43,7 @@ class Listener:
     client_names: frozenset[str]
 
 
-class Inbound(Table, frozen=True, forbid_unknown_fields=True):
+class InboundTls(Table, frozen=True, forbid_unknown_fields=True):
     listen: Annotated[Address, "The address that takes this partner's requests, with mutual TLS."] = ""
     cert: Annotated[OptionalPath, "The server certificate of that address, followed by its chain."] = None
     key: Annotated[OptionalPath, "The private key of that certificate."] = None
@@ -56,9 +56,9 @@ class Inbound(Table, frozen=True, forbid_unknown_fields=True):
 
     def load(self, key: str, *, allows_plain: bool) -> Listener | None:
         """Return the listener, or None if the table is empty. Raises ConfigError."""
-        if self == Inbound():
+        if self == InboundTls():
             return None
-        if allows_plain and self == Inbound(self.listen) and is_loopback(host_and_port(self.listen)[0]):
+        if allows_plain and self == InboundTls(self.listen) and is_loopback(host_and_port(self.listen)[0]):
             return Listener(host_and_port(self.listen), None, frozenset())
         if not (self.listen and self.cert and self.key and self.client_ca and self.client_names):
             raise ConfigError(f"{key}: needs listen, cert, key, client_ca and client_names")

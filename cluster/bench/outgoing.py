@@ -56,7 +56,7 @@ _ROUTES = 'currency = "KES"\neffective = 2020-01-01T00:00:00Z\n' + "".join(
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class LoadMedians:
     """The medians of one load's repeats."""
 
     is_paced: bool
@@ -126,7 +126,7 @@ class _Customers:
 
         return CallLoad(buy, _CALLERS, per_second)
 
-    async def measure(self, meter: Meter, pace: Timing, *, is_paced: bool, hangs: bool) -> Row:
+    async def measure(self, meter: Meter, pace: Timing, *, is_paced: bool, hangs: bool) -> LoadMedians:
         loads = [self.load(_QUICK, TARGET_PER_SECOND * is_paced), *[self.load(_HANGING, HANGING_PER_SECOND)] * hangs]
         if is_paced:
             loads.append(
@@ -143,7 +143,7 @@ class _Customers:
                 latencies.append(tallies[-1].latencies)
                 others += sum((tally.others for tally in tallies), Counter[str]())
         await self.wait_until_charged()
-        return Row(
+        return LoadMedians(
             is_paced, hangs, statistics.median(rates),
             {role: statistics.median(one.cpu_s[role] * 1e6 / n for one, n in costs) for role in costs[0][0].cpu_s},
             ordinary_p50_ms=statistics.median(one.quantile_ms(0.5) for one in latencies) * is_paced,
@@ -152,7 +152,7 @@ class _Customers:
         )  # fmt: skip
 
 
-def measure_outgoing(layout: Layout, pace: Timing, say: Say, customers: int = CUSTOMERS) -> list[Row]:
+def measure_outgoing(layout: Layout, pace: Timing, say: Say, customers: int = CUSTOMERS) -> list[LoadMedians]:
     """Raises WrongBooksError unless every payment reached the provider once and was charged."""
     with (
         operator_caller(layout, deadline_s=60) as caller,
@@ -174,7 +174,9 @@ def measure_outgoing(layout: Layout, pace: Timing, say: Say, customers: int = CU
     return rows
 
 
-async def _measure_all(customers: _Customers, provider: Gateway, meter: Meter, pace: Timing, say: Say) -> list[Row]:
+async def _measure_all(
+    customers: _Customers, provider: Gateway, meter: Meter, pace: Timing, say: Say
+) -> list[LoadMedians]:
     rows, following = [], asyncio.create_task(customers.follow_charged())
     try:
         await customers.load(_QUICK, HANGING_PER_SECOND).run(pace.warm_up_s)

@@ -196,7 +196,7 @@ class Iso20022(Adapter):
         return b""
 
     async def _credit_transfers(self, document: Document) -> bytes:
-        async def credit(transfer: reading.Transfer) -> Status:
+        async def credit(transfer: reading.CreditTransfer) -> Status:
             original, agent_ids, incoming = transfer
             if not incoming.reference:
                 return Status(original, "RJCT", "CH21")

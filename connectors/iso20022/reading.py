@@ -22,7 +22,7 @@ _PAYMENT_ID = re.compile(r"[0-9a-fA-F]{32}")
 ABSENT = ("", "NOTPROVIDED", "NONREF")
 
 
-class Transfer(NamedTuple):
+class CreditTransfer(NamedTuple):
     original: Original
     creditor_agent_ids: frozenset[str]
     incoming: pb.Incoming
@@ -72,7 +72,7 @@ def read_status_requests(document: Document) -> list[Original]:
     return [_original(one, group) for one in _entries(document.message, "TxInf", is_required=True)]
 
 
-def read_transfers(document: Document) -> list[Transfer]:
+def read_transfers(document: Document) -> list[CreditTransfer]:
     """Read a pacs.008. An unusable amount is 0."""
     message_id, transfers = _id(document.message, "GrpHdr/MsgId"), []
     for one in _counted(document.message, "CdtTrfTxInf"):
@@ -86,7 +86,7 @@ def read_transfers(document: Document) -> list[Transfer]:
             # Two banks of one scheme may use the same transaction ID. The second must not count as a repeat.
             digest=hashlib.sha256("\n".join([*ids, *sorted(_agent_ids(one, "DbtrAgt"))]).encode()).digest(),
         )  # fmt: skip
-        transfers.append(Transfer(original, _agent_ids(one, "CdtrAgt"), incoming))
+        transfers.append(CreditTransfer(original, _agent_ids(one, "CdtrAgt"), incoming))
     return transfers
 
 

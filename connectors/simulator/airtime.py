@@ -12,13 +12,18 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from connectors.simulator.host import NOTICE, Provider
-from connectors.simulator.network import Fate, Network, Order, Status
+from connectors.simulator.network import DeliveryStatus, Fate, Network, Order
 from kibubu_client.phones import currency_of_phone
 
 AFRICAS_TALKING, RELOADLY = "africastalking", "reloadly"
-_AFRICAS_TALKING_STATUSES = {Status.PENDING: "Sent", Status.DELIVERED: "Success", Status.FAILED: "Failed"}
+_AFRICAS_TALKING_STATUSES = {
+    DeliveryStatus.PENDING: "Sent",
+    DeliveryStatus.DELIVERED: "Success",
+    DeliveryStatus.FAILED: "Failed",
+}
 _RELOADLY_STATUSES = {
-    Status.PENDING: "PROCESSING", Status.DELIVERED: "SUCCESSFUL", Status.FAILED: "FAILED", Status.REVERSED: "REFUNDED",
+    DeliveryStatus.PENDING: "PROCESSING", DeliveryStatus.DELIVERED: "SUCCESSFUL",
+    DeliveryStatus.FAILED: "FAILED", DeliveryStatus.REVERSED: "REFUNDED",
 }  # fmt: skip
 _OPERATOR_ID = 1
 
@@ -65,7 +70,7 @@ class Airtime(Provider):
             if top_up is None:
                 message = "A duplicate request was received within the last 5 minutes"
                 return web.json_response({"errorMessage": message, "numSent": 0, "responses": []}, status=201)
-            is_sent = top_up.status is Status.PENDING
+            is_sent = top_up.status is DeliveryStatus.PENDING
             entry = {
                 "phoneNumber": f"+{msisdn}", "amount": amount,
                 "discount": f"{currency} {self._network.discount_of(top_up):.4f}",

@@ -23,8 +23,8 @@ from kibubu_client.currencies import CURRENCIES
 BANK, BANK_ID, KIBUBU_ID, TRUST_ACCOUNT = "bank", "SIMBANK", "KIBUBU", "0100200300"
 HOLDER = "SIMULATED BANK CUSTOMER"
 _STATUSES = {  # A status query does not show a later return.
-    network.Status.PENDING: ("ACSP", ""), network.Status.DELIVERED: ("ACCC", ""),
-    network.Status.FAILED: ("RJCT", "AC06"), network.Status.REVERSED: ("ACCC", ""),
+    network.DeliveryStatus.PENDING: ("ACSP", ""), network.DeliveryStatus.DELIVERED: ("ACCC", ""),
+    network.DeliveryStatus.FAILED: ("RJCT", "AC06"), network.DeliveryStatus.REVERSED: ("ACCC", ""),
 }  # fmt: skip
 _WRITER = Writer(BANK_ID, KIBUBU_ID)
 
@@ -112,7 +112,11 @@ def returned(key: str, amount: str) -> bytes:
 
 
 def _news_of(order: Order) -> bytes:
-    return returned(order.key, order.amount) if order.status is network.Status.REVERSED else _report(_status_of(order))
+    return (
+        returned(order.key, order.amount)
+        if order.status is network.DeliveryStatus.REVERSED
+        else _report(_status_of(order))
+    )
 
 
 def _holders(document: Document) -> bytes:

@@ -10,12 +10,17 @@ from typing import Any
 from aiohttp import web
 
 from connectors.simulator.host import Provider
-from connectors.simulator.network import UNKNOWN_ENDING, Network, Order, Status
+from connectors.simulator.network import UNKNOWN_ENDING, DeliveryStatus, Network, Order
 
 VTPASS = "vtpass"
 HOLDER = "SIMULATED CUSTOMER"
 KEY_CHANGE_ENDING = "995"  # of the meters that also get two key-change tokens
-_CODES = {Status.PENDING: "000", Status.DELIVERED: "000", Status.FAILED: "016", Status.REVERSED: "040"}
+_CODES = {
+    DeliveryStatus.PENDING: "000",
+    DeliveryStatus.DELIVERED: "000",
+    DeliveryStatus.FAILED: "016",
+    DeliveryStatus.REVERSED: "040",
+}
 _PREPAID, _PRICE_OF_KWH = "prepaid", 25
 
 
@@ -53,7 +58,7 @@ class Bills(Provider):
         }  # fmt: skip
         fields = {"code": _CODES[order.status], "requestId": order.key, "content": {"transactions": transaction}}
         kind, amount = order.amount.split()
-        if order.status is Status.DELIVERED and kind == _PREPAID:
+        if order.status is DeliveryStatus.DELIVERED and kind == _PREPAID:
             fields["purchased_code"] = f"Token : {token_of(order)}"
             fields["units"] = f"{Decimal(amount) / _PRICE_OF_KWH:.1f} kWh"
             if order.recipient.endswith(KEY_CHANGE_ENDING):

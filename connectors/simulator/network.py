@@ -37,7 +37,7 @@ class Reply(StrEnum):
     AFTER_CALLBACK = auto()
 
 
-class Status(StrEnum):
+class DeliveryStatus(StrEnum):
     PENDING = auto()
     DELIVERED = auto()
     FAILED = auto()
@@ -45,10 +45,10 @@ class Status(StrEnum):
 
 
 _STEPS = {
-    (Fate.DELIVER, Status.PENDING): Status.DELIVERED,
-    (Fate.FAIL, Status.PENDING): Status.FAILED,
-    (Fate.REVERSE, Status.PENDING): Status.DELIVERED,
-    (Fate.REVERSE, Status.DELIVERED): Status.REVERSED,
+    (Fate.DELIVER, DeliveryStatus.PENDING): DeliveryStatus.DELIVERED,
+    (Fate.FAIL, DeliveryStatus.PENDING): DeliveryStatus.FAILED,
+    (Fate.REVERSE, DeliveryStatus.PENDING): DeliveryStatus.DELIVERED,
+    (Fate.REVERSE, DeliveryStatus.DELIVERED): DeliveryStatus.REVERSED,
 }
 _DEMO_FATES = {"996": Fate.REVERSE, "997": Fate.REFUSE, "998": Fate.FAIL, "999": Fate.STALL}
 Script = Callable[[str], tuple[Fate, Reply]]  # decides by the recipient's number
@@ -67,7 +67,7 @@ class Order:
     recipient: str
     amount: str  # a currency and a number, such as "KES 50.0000"
     fate: Fate
-    status: Status
+    status: DeliveryStatus
 
 
 class Network(Provider):
@@ -122,7 +122,7 @@ class Network(Provider):
 
     def _add(self, provider: str, key: str, recipient: str, amount: str, fate: Fate) -> Order:
         self._number += 1
-        status = Status.FAILED if fate is Fate.REFUSE else Status.PENDING
+        status = DeliveryStatus.FAILED if fate is Fate.REFUSE else DeliveryStatus.PENDING
         order = Order(self._number, provider, key, recipient, amount, fate, status)
         self.orders[order.number] = self.by_key[key] = order
         self._unfinished.append(order)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from connectors.partner_tls import Inbound, OutboundTls
+from connectors.partner_tls import InboundTls, OutboundTls
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 
 
@@ -14,7 +14,7 @@ def client(folder: Path, name: str = "partner") -> OutboundTls:
     return OutboundTls(paths.ca, paths.cert, paths.key)
 
 
-def server(folder: Path, client_name: str = "partner") -> Inbound:
+def server(folder: Path, client_name: str = "partner") -> InboundTls:
     ensure_certificates(folder, [("node", "server")])
     paths = tls_paths(folder, "node", "server")
-    return Inbound("127.0.0.1:0", paths.cert, paths.key, paths.ca, (f"connector/{client_name}",))
+    return InboundTls("127.0.0.1:0", paths.cert, paths.key, paths.ca, (f"connector/{client_name}",))

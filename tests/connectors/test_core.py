@@ -20,7 +20,7 @@ from connectors.inbound import inbound_app
 from connectors.leader_link import BATCH_MAX, QUEUED_MAX, READS_MAX, LeaderLink
 from connectors.metrics import Metrics
 from connectors.partner import Partner
-from connectors.partner_tls import Inbound, OutboundTls
+from connectors.partner_tls import InboundTls, OutboundTls
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
 from connectors.serving import serving
 from kibubu_client.errors import NotAppliedError
@@ -179,4 +179,4 @@ async def test_only_the_partners_certificate_reaches_a_route(bench: Bench, tmp_p
 @pytest.mark.parametrize(("listen", "allows_plain"), [("127.0.0.1:1", False), ("0.0.0.0:1", True)])
 def test_a_listener_needs_mutual_tls(listen: str, allows_plain: bool) -> None:
     with pytest.raises(ConfigError, match="inbound: needs listen, cert, key, client_ca and client_names"):
-        Inbound(listen).load("inbound", allows_plain=allows_plain)
+        InboundTls(listen).load("inbound", allows_plain=allows_plain)

@@ -13,17 +13,20 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.partner import Partner
 from connectors.simulator.airtime import AFRICAS_TALKING
-from connectors.simulator.network import Fate, Reply, Status
+from connectors.simulator.network import DeliveryStatus, Fate, Reply
 from kibubu_client.errors import KibubuError
 from tests.connectors.rig import PARTNER_OF, Rig, number_of
 from tests.service.products.rails.exchange import PRICE_MINOR
 
 PURCHASES, STEPS = 30, 150
 STATUSES_ALLOWED = {  # what the network may have done, by the payment's final state
-    pb.STATE_SETTLED: {Status.DELIVERED, Status.REVERSED},  # The callback of a reversal may have been lost.
-    pb.STATE_FAILED: {None, Status.FAILED, Status.REVERSED},
-    pb.STATE_REVERSED: {Status.REVERSED},
-    pb.STATE_NEEDS_REVIEW: {None, *Status},
+    pb.STATE_SETTLED: {
+        DeliveryStatus.DELIVERED,
+        DeliveryStatus.REVERSED,
+    },  # The callback of a reversal may have been lost.
+    pb.STATE_FAILED: {None, DeliveryStatus.FAILED, DeliveryStatus.REVERSED},
+    pb.STATE_REVERSED: {DeliveryStatus.REVERSED},
+    pb.STATE_NEEDS_REVIEW: {None, *DeliveryStatus},
 }
 
 
@@ -38,7 +41,7 @@ async def misbehave(rig: Rig, provider: str, seed: int) -> None:
     }
     rig.network.script, rig.network.remembers_keys = plans.__getitem__, False
     rig.held_callbacks, orders = [], rig.network.orders
-    statuses = [*Status][: 3 if provider == AFRICAS_TALKING else 4]
+    statuses = [*DeliveryStatus][: 3 if provider == AFRICAS_TALKING else 4]
     for step in range(STEPS):
         if step % 4 == 0 and step // 4 < PURCHASES:
             await rig.buy(provider, step // 4 + 1)

@@ -32,8 +32,8 @@ from node.service.payments.stages.validation import dry_run
 from node.service.payments.view import LedgerView
 from node.service.products.overdraft.debts import Debt, read_debt
 from node.service.products.overdraft.drawing import SHUT
-from node.service.products.overdraft.notices import Notice, notice_command
-from node.service.products.overdraft.terms import CONTROL, TERMS, Terms, lender_of, terms_now
+from node.service.products.overdraft.notices import OverdraftNotice, notice_command
+from node.service.products.overdraft.terms import CONTROL, TERMS, OverdraftTerms, lender_of, terms_now
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
 from node.storage.archive.catalog import ArchiveError
@@ -105,7 +105,7 @@ class Collector:
         ledger, clock = CURRENCIES[currency].number, clock_of(currency)
         control = self._view.parties.system(ledger, CONTROL)
 
-        def terms_of(day: int) -> Terms | None:
+        def terms_of(day: int) -> OverdraftTerms | None:
             return self._timeline.in_force(currency, clock.day_start_ns(day + 1) - 1)
 
         chains = [
@@ -169,7 +169,7 @@ class Collector:
             Leg(wallet, lender, amount_minor, REPAYMENT.code, ledger),
             Leg(account, control, amount_minor, TransferCode.DEBT, ledger),
         ]
-        notice = notice_command(payment_id, Notice(change=pb.CHANGE_REPAID, lender=lender))
+        notice = notice_command(payment_id, OverdraftNotice(change=pb.CHANGE_REPAID, lender=lender))
         return Order(
             payment_id=payment_id, terms=REPAYMENT, ledger=ledger, signer_account=wallet, payer_account=wallet,
             content_hash=content_hash(REPAYMENT.kind, str(wallet), str(lender), amount_minor, currency, ""),

@@ -14,7 +14,7 @@ from kibubu_client.country_clock import Clock
 from node.ledger.columns import Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
-from node.service.products.overdraft.terms import WHOLE_BPS, Terms
+from node.service.products.overdraft.terms import WHOLE_BPS, OverdraftTerms
 from node.storage.books.ledger_store import LedgerStore
 
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
@@ -22,7 +22,7 @@ _OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
 ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
 
 
-class Entry(NamedTuple):
+class DebtChange(NamedTuple):
     """One change of a debt. A daily fee counts from the day after the one that it is charged for."""
 
     day: int
@@ -32,7 +32,7 @@ class Entry(NamedTuple):
 
 
 class Debt(NamedTuple):
-    entries: Sequence[Entry]  # oldest first; empty if nothing is owed
+    entries: Sequence[DebtChange]  # oldest first; empty if nothing is owed
 
     @property
     def owed_minor(self) -> int:
@@ -61,13 +61,15 @@ class Debt(NamedTuple):
     def was_repaid_on(self, day: int) -> bool:
         return any(one.day == day and one.amount_minor < 0 for one in self.entries)
 
-    def due_ns(self, clock: Clock, terms_at: Callable[[int], Terms | None], today: int) -> int:
+    def due_ns(self, clock: Clock, terms_at: Callable[[int], OverdraftTerms | None], today: int) -> int:
         """Return the midnight from which the debt is overdue. Without a debt, answer for one that begins today."""
         first_day = self.entries[0].day if self.entries else today
         terms = terms_at(clock.day_start_ns(first_day + 1) - 1)
         return clock.day_start_ns(first_day + 1 + (terms.due_days if terms else 0))
 
-    def fees_due(self, after_day: int, last_day: int, terms_of: Callable[[int], Terms | None]) -> Iterator[Entry]:
+    def fees_due(
+        self, after_day: int, last_day: int, terms_of: Callable[[int], OverdraftTerms | None]
+    ) -> Iterator[DebtChange]:
         """Yield the daily fees that are still to be charged for the days after `after_day`, up to `last_day`."""
         if not self.entries:
             return
@@ -80,7 +82,7 @@ class Debt(NamedTuple):
             band = terms.band(at_midnight.owed_minor)
             room_minor = at_midnight.borrowed_minor * terms.cost_max_bps // WHOLE_BPS - at_midnight.fees_minor
             if day - first_day >= band.free_days and (fee_minor := min(band.fee_minor, room_minor)) > 0:
-                entries.append(Entry(day + 1, fee_minor, True, day))
+                entries.append(DebtChange(day + 1, fee_minor, True, day))
                 yield entries[-1]
 
 
@@ -101,7 +103,7 @@ def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
         amount_minor *= 1 if int(record["credit_account"]) == debt_account else -1
         is_fee = amount_minor > 0 and code == TransferCode.DEBT_FEE
         day = reference + 1 if is_fee and reference else clock.day_number(transfer.timestamp_ns)
-        entries.append(Entry(day, amount_minor, is_fee, reference))
+        entries.append(DebtChange(day, amount_minor, is_fee, reference))
         if not (left_minor := left_minor - amount_minor):
             break
     return Debt(entries[::-1])

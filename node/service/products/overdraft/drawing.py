@@ -18,7 +18,7 @@ from node.service.payments.rules import Context, Funding, PaymentRule, Phase, St
 from node.service.payments.view import LedgerView
 from node.service.products.overdraft.customers import CustomerOverdraft
 from node.service.products.overdraft.debts import owed_minor
-from node.service.products.overdraft.notices import Notice, notice_command
+from node.service.products.overdraft.notices import OverdraftNotice, notice_command
 from node.service.products.overdraft.terms import CONTROL
 from node.storage.archive.catalog import ArchiveError
 
@@ -87,7 +87,7 @@ def _offer(view: LedgerView, payment: StagedPayment, context: Context) -> Fundin
     ]
     if fee_minor:
         legs.append(Leg(control, own.debt_account, fee_minor, TransferCode.DEBT_FEE, ledger))
-    notice = Notice(change=pb.CHANGE_DRAWN, lender=lender, fee_minor=fee_minor, due_ns=own.due_ns)
+    notice = OverdraftNotice(change=pb.CHANGE_DRAWN, lender=lender, fee_minor=fee_minor, due_ns=own.due_ns)
     daily_minor = terms.band(owed + draw_minor + fee_minor).fee_minor
     return Funding(draw_minor, fee_minor, daily_minor, legs, notice_command(order.payment_id, notice))
 

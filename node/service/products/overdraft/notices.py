@@ -15,7 +15,7 @@ from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 
 
-class Notice(JsonRecord, frozen=True, kw_only=True):
+class OverdraftNotice(JsonRecord, frozen=True, kw_only=True):
     """Marks a payment as overdrawn or as a repayment. The ledger may still have refused the payment."""
 
     change: int
@@ -24,10 +24,10 @@ class Notice(JsonRecord, frozen=True, kw_only=True):
     due_ns: int = 0
 
 
-NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(Notice))  # by payment
+NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(OverdraftNotice))  # by payment
 
 
-def notice_command(payment_id: int, notice: Notice) -> raft_pb2.Command:
+def notice_command(payment_id: int, notice: OverdraftNotice) -> raft_pb2.Command:
     return NOTICE.put(payment_id, notice, request_id=derived_id(payment_id, "overdraft notice"))
 
 

@@ -30,7 +30,7 @@ Share = Annotated[int, Meta(ge=0, le=WHOLE_BPS)]
 KindName = Literal["send_money", "pay_till", "pay_bill", "buy_airtime", "cash_out"]
 
 
-class Band(Struct, frozen=True, forbid_unknown_fields=True):
+class FeeBand(Struct, frozen=True, forbid_unknown_fields=True):
     """The daily fee for a debt of up to `up_to_minor`. The first `free_days` midnights of a debt cost nothing."""
 
     up_to_minor: Amount
@@ -38,26 +38,26 @@ class Band(Struct, frozen=True, forbid_unknown_fields=True):
     free_days: Days = 0
 
 
-class Terms(Dated, frozen=True, kw_only=True):
+class OverdraftTerms(Dated, frozen=True, kw_only=True):
     lender: Annotated[str, Meta(min_length=1, max_length=20)]  # a paybill number
     limit_max_minor: Amount  # 0 stops new draws
     access_fee_bps: Share
     cost_max_bps: Share  # All fees of a debt together never exceed this share of its draws.
     due_days: Annotated[int, Meta(ge=1, le=366)]
-    daily_fees: Annotated[tuple[Band, ...], Meta(max_length=BANDS_MAX)] = ()
+    daily_fees: Annotated[tuple[FeeBand, ...], Meta(max_length=BANDS_MAX)] = ()
     kinds: tuple[KindName, ...] = ("send_money", "pay_till", "pay_bill")
     cool_down_hours: Annotated[int, Meta(ge=0, le=24 * 30)] = 24  # no draws after a new PIN or a SIM swap
 
     def access_fee_minor(self, draw_minor: int) -> int:
         return draw_minor * self.access_fee_bps // WHOLE_BPS
 
-    def band(self, owed_minor: int) -> Band:
+    def band(self, owed_minor: int) -> FeeBand:
         """Return the band of a debt. Fees can take a debt beyond the last band, which then still applies."""
-        last = self.daily_fees[-1] if self.daily_fees else Band(0, 0)
+        last = self.daily_fees[-1] if self.daily_fees else FeeBand(0, 0)
         return next((band for band in self.daily_fees if owed_minor <= band.up_to_minor), last)
 
 
-def _check(terms: Terms) -> None:
+def _check(terms: OverdraftTerms) -> None:
     if terms.access_fee_bps > terms.cost_max_bps:
         raise ValueError("access_fee_bps: must not exceed cost_max_bps")
     if any(lower.up_to_minor >= higher.up_to_minor for lower, higher in pairwise(terms.daily_fees)):
@@ -65,14 +65,14 @@ def _check(terms: Terms) -> None:
 
 
 DOCUMENT = RecordType("overdraft", TEXT_KEY, BYTES)
-TERMS = DatedSetting(DOCUMENT, Terms, _check)
+TERMS = DatedSetting(DOCUMENT, OverdraftTerms, _check)
 
 
-def terms_now(view: LedgerView, currency: str) -> Terms | None:
+def terms_now(view: LedgerView, currency: str) -> OverdraftTerms | None:
     return view.cached(TERMS).in_force(currency, view.time_ns())
 
 
-def lender_of(store: LedgerStore, terms: Terms | None) -> int:
+def lender_of(store: LedgerStore, terms: OverdraftTerms | None) -> int:
     """Return the account of the lender that these terms name, or 0."""
     return store.account_by_handle(CURRENCIES[terms.currency].number, "paybill", terms.lender) if terms else 0
 

@@ -24,7 +24,7 @@ from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
 from node.service.products.rails import incoming_states, routes
 from node.service.products.rails.destinations import HOLDER_LENGTH_MAX
-from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, Standing, standing_of
+from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, IncomingState, standing_of
 from node.service.products.rails.kinds import RECEIVE_FROM_PARTNER
 from node.service.products.rails.plan import Partner
 from node.service.products.rails.states import printable
@@ -140,7 +140,7 @@ class IncomingPayments:
                 await self._credit(facts, standing)
         return standing_of(self._view, facts).received
 
-    async def _credit(self, facts: Facts, standing: Standing) -> None:
+    async def _credit(self, facts: Facts, standing: IncomingState) -> None:
         view, payer = self._view, routes.partner_account(self._store, facts.currency, facts.partner)
         if not facts.may_refuse and not (
             self._is_open(payer) and view.past.available_minor(payer) >= facts.amount_minor

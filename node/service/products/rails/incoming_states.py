@@ -84,7 +84,7 @@ def party_of(store: LedgerStore, stored: StoredPayment) -> OutsideParty | None:
     return OutsideParty(name, facts.payer_account, facts.partner, facts.partner_name, facts.reference, is_payer=True)
 
 
-class Standing(NamedTuple):
+class IncomingState(NamedTuple):
     """What has become of an incoming payment so far."""
 
     received: pb.Received
@@ -96,12 +96,12 @@ class Standing(NamedTuple):
         return self.next_id & _ATTEMPT_MASK >= ATTEMPTS_MAX
 
 
-def standing_of(view: LedgerView, facts: Facts) -> Standing:
+def standing_of(view: LedgerView, facts: Facts) -> IncomingState:
     received = pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, digest=bytes.fromhex(facts.digest))
     if facts.is_expired(facts.time_ns):
         _add_refusal(received, PaymentStatus.REQUEST_EXPIRED)
         received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, facts.time_ns
-        return Standing(received)
+        return IncomingState(received)
     return _of_deposit(view, facts, received) if facts.is_trust_deposit else _of_payment(view, facts, received)
 
 
@@ -109,11 +109,11 @@ def _add_refusal(received: pb.Received, status: int) -> None:
     received.status, received.status_name = status, PaymentStatus(status).name.lower()
 
 
-def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> Standing:
+def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> IncomingState:
     first = number = facts.incoming_id
     while number <= first + _ATTEMPT_MASK:
         if (stored := view.store.lookup_payment(number)) is None:
-            return Standing(received, next_id=number)
+            return IncomingState(received, next_id=number)
         is_for_payee, number = number < first + ATTEMPTS_MAX, number + 1
         if int(stored.record["kind"]) != PaymentKind.RECEIVE_FROM_PARTNER:  # Callers choose IDs, so one may take ours.
             continue
@@ -121,7 +121,7 @@ def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> Standi
         if not outcome.status:
             received.result = pb.INCOMING_RESULT_CREDITED if is_for_payee else pb.INCOMING_RESULT_IN_SUSPENSE
             received.receipt, received.receive_time_ns = outcome.receipt, outcome.timestamp_ns
-            return Standing(received, int(stored.record["payee_account"]))
+            return IncomingState(received, int(stored.record["payee_account"]))
         # Money that cannot be refused waits for the partner's account. Suspense is only for a problem of the payee.
         if is_for_payee and (facts.may_refuse or outcome.status not in _OF_PARTNER):
             _add_refusal(received, outcome.status)
@@ -129,16 +129,16 @@ def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> Standi
                 received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, outcome.timestamp_ns
                 break
             number = first + ATTEMPTS_MAX
-    return Standing(received)
+    return IncomingState(received)
 
 
-def _of_deposit(view: LedgerView, facts: Facts, received: pb.Received) -> Standing:
+def _of_deposit(view: LedgerView, facts: Facts, received: pb.Received) -> IncomingState:
     numbers = (
         [int(facts.issued_by, 16)] if facts.issued_by else range(facts.incoming_id, facts.incoming_id + ATTEMPTS_MAX)
     )
     for number in numbers:
         if (transfer := view.store.lookup_transfer(number)) is None:
-            return Standing(received, next_id=number)
+            return IncomingState(received, next_id=number)
         if int(transfer.outcome["status"]) or int(transfer.record["code"]) != TransferCode.ISSUE:
             continue
         account, received.receive_time_ns = int(transfer.record["credit_account"]), transfer.timestamp_ns
@@ -150,5 +150,5 @@ def _of_deposit(view: LedgerView, facts: Facts, received: pb.Received) -> Standi
         elif view.parties.kind_of(account) == AccountKind.SUSPENSE:
             received.result = pb.INCOMING_RESULT_IN_SUSPENSE
             _add_refusal(received, PaymentStatus.PAYEE_NOT_FOUND)
-        return Standing(received, account)
-    return Standing(received)
+        return IncomingState(received, account)
+    return IncomingState(received)

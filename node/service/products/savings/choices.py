@@ -32,14 +32,14 @@ class Choices(JsonRecord, frozen=True):
     lock: Lock | None = None
 
 
-class Notice(JsonRecord, frozen=True):
+class SavingsNotice(JsonRecord, frozen=True):
     action: int = 0
     amount_minor: int = 0
     release_time_ns: int = 0
 
 
 CHOICES = RecordType("savings-choices", NUMBER_KEY, versioned_json(Choices))  # by wallet
-NOTICE = RecordType("savings-notice", NUMBER_KEY, versioned_json(Notice))  # by wallet
+NOTICE = RecordType("savings-notice", NUMBER_KEY, versioned_json(SavingsNotice))  # by wallet
 
 
 def today(view: LedgerView, wallet: int) -> int:

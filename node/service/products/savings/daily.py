@@ -26,10 +26,10 @@ from node.payments.plan import derived_id
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.daily_run import DailyRun
 from node.service.payments.view import LedgerView
-from node.service.products.savings.choices import NOTICE, Choices, Notice
+from node.service.products.savings.choices import NOTICE, Choices, SavingsNotice
 from node.service.products.savings.day_end import DayEnd, choices_at
 from node.service.products.savings.interest import CARRY, ORDINARY, Day, Earnings, earnings
-from node.service.products.savings.terms import BANK, TAX, TERMS, Terms, system_account
+from node.service.products.savings.terms import BANK, TAX, TERMS, SavingsTerms, system_account
 from node.service.records.codecs import TEXT_KEY, Codec
 from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
@@ -43,24 +43,24 @@ _HEADER, _FORMAT = struct.Struct("<BI"), 1
 _CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
 
 
-class Page(NamedTuple):
+class DailyPage(NamedTuple):
     day: int  # the last day that is done
     carry: Records
 
 
-def _decode(body: bytes) -> Page:
+def _decode(body: bytes) -> DailyPage:
     found, day = _HEADER.unpack_from(body)
     if found != _FORMAT:
         raise ValueError(f"savings page: format {found} is that of a newer release")
-    return Page(day, np.frombuffer(body, CARRY, offset=_HEADER.size))
+    return DailyPage(day, np.frombuffer(body, CARRY, offset=_HEADER.size))
 
 
-def _encode(page: Page) -> bytes:
+def _encode(page: DailyPage) -> bytes:
     return _HEADER.pack(_FORMAT, page.day) + page.carry.tobytes()
 
 
 # by currency and page number
-PAGE = RecordType("savings-page", TEXT_KEY, Codec(_encode, _decode, lambda: Page(0, np.zeros(0, CARRY)), _FORMAT))
+PAGE = RecordType("savings-page", TEXT_KEY, Codec(_encode, _decode, lambda: DailyPage(0, np.zeros(0, CARRY)), _FORMAT))
 
 
 def daily_run(view: LedgerView, admission: Admission) -> DailyRun:
@@ -73,7 +73,7 @@ def daily_run(view: LedgerView, admission: Admission) -> DailyRun:
 
 
 class _OneDay:
-    def __init__(self, view: LedgerView, admission: Admission, raft_term: int, terms: Terms, day: int) -> None:
+    def __init__(self, view: LedgerView, admission: Admission, raft_term: int, terms: SavingsTerms, day: int) -> None:
         self._store, self._admission, self._raft_term, self._terms = view.store, admission, raft_term, terms
         self._day, self._ledger, self._index = day, CURRENCIES[terms.currency].number, view.cached(SubAccounts)
         self._bank, self._tax = (system_account(view.store, terms.currency, name) for name in (BANK, TAX))
@@ -102,14 +102,16 @@ class _OneDay:
         released_minor = np.where(release_to > 0, balances_minor + earned.interest_minor - earned.tax_minor, 0)
         transfers, places = self._transfers(accounts, earned, release_to, released_minor)
         applied = await self._admission.submit(
-            commands=[PAGE.put(key, Page(self._day, earned.carry))], transfers=transfers.tobytes(), term=self._raft_term
+            commands=[PAGE.put(key, DailyPage(self._day, earned.carry))],
+            transfers=transfers.tobytes(),
+            term=self._raft_term,
         )
         commands = []
         if len(refused := np.unique(places[applied.replies["status"] != 0])):  # It was frozen at this very moment.
             _log.warning("the ledger refused the interest of %d savings accounts; it is carried forward", len(refused))
             unpaid = earnings(self._terms, day._replace(is_paid=np.zeros_like(day.is_paid)), before)
             earned.carry[refused], released_minor[refused] = unpaid.carry[refused], 0
-            commands.append(PAGE.put(key, Page(self._day, earned.carry)))
+            commands.append(PAGE.put(key, DailyPage(self._day, earned.carry)))
         commands += [self._notice(rows, released_minor, at) for at in np.flatnonzero(released_minor > 0).tolist()]
         if commands:
             await self._admission.submit(commands=commands, term=self._raft_term)
@@ -153,5 +155,5 @@ class _OneDay:
 
     def _notice(self, rows: Int64s, released_minor: Int64s, at: int) -> raft_pb2.Command:
         wallet = rows.item(at, OWNER_COLUMN)
-        notice = Notice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
+        notice = SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
         return NOTICE.put(wallet, notice, request_id=derived_id(wallet, "savings released", self._day))

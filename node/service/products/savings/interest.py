@@ -13,7 +13,7 @@ import numpy.typing as npt
 
 from node.ledger.history import Int64s
 from node.ledger.records import Records
-from node.service.products.savings.terms import BALANCE_MINOR_MAX, LOCK_DAYS_MAX, WHOLE_BPS, Terms
+from node.service.products.savings.terms import BALANCE_MINOR_MAX, LOCK_DAYS_MAX, WHOLE_BPS, SavingsTerms
 
 PARTS = WHOLE_BPS * 365
 # `ordinary` is what locked savings would have accrued at the ordinary rates, which is paid after an early unlock.
@@ -39,7 +39,7 @@ class Earnings(NamedTuple):
     carry: Records
 
 
-def earnings(terms: Terms, day: Day, before: Records) -> Earnings:
+def earnings(terms: SavingsTerms, day: Day, before: Records) -> Earnings:
     balance_minor = np.clip(day.balance_minor, 0, BALANCE_MINOR_MAX)
     by_bands, rate_below = np.zeros(len(before), np.int64), 0
     for band in terms.bands:

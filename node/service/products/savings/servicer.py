@@ -19,9 +19,17 @@ from node.service.accounts.blocks import is_locked
 from node.service.accounts.sub_accounts import opening
 from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
-from node.service.products.savings.choices import CHOICES, NOTICE, Lock, Notice, release_time_ns, savings_of, today
+from node.service.products.savings.choices import (
+    CHOICES,
+    NOTICE,
+    Lock,
+    SavingsNotice,
+    release_time_ns,
+    savings_of,
+    today,
+)
 from node.service.products.savings.daily import daily_run
-from node.service.products.savings.terms import BALANCE_MINOR_MAX, BANK, Terms, system_account, terms_now
+from node.service.products.savings.terms import BALANCE_MINOR_MAX, BANK, SavingsTerms, system_account, terms_now
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.settings.key_ring import keyed_hash
@@ -87,7 +95,7 @@ class SavingsServicer(savings_pb2_grpc.SavingsServiceServicer):
         )
         return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, wallet, wallet)
 
-    async def _change(self, wallet: int, terms: Terms, request: pb.ManageSavingsRequest) -> PaymentStatus:
+    async def _change(self, wallet: int, terms: SavingsTerms, request: pb.ManageSavingsRequest) -> PaymentStatus:
         store = self._view.store
         change_id = derived_id(int.from_bytes(request.request_id, "big"), f"savings {request.action}", wallet)
         if store.remembered(change_id.to_bytes(16, "big")) is not None:
@@ -111,14 +119,14 @@ class SavingsServicer(savings_pb2_grpc.SavingsServiceServicer):
         return OK if is_done else PaymentStatus.REFUSED_BY_LEDGER
 
     def _decide(
-        self, wallet: int, terms: Terms, request: pb.ManageSavingsRequest
-    ) -> tuple[Commands, Notice] | PaymentStatus:
+        self, wallet: int, terms: SavingsTerms, request: pb.ManageSavingsRequest
+    ) -> tuple[Commands, SavingsNotice] | PaymentStatus:
         """Return the commands of a change and its notice, or a refusal, or OK if there is nothing to change."""
         view, store, action = self._view, self._view.store, request.action
         savings, old, commands = savings_of(view, wallet), CHOICES.read_or_empty(store, wallet), []
         if action == pb.SAVINGS_ACTION_OPEN:
             new = opening(store, wallet, AccountKind.SAVINGS, "Savings")
-            return OK if savings.savings_account else ([new], Notice(action))
+            return OK if savings.savings_account else ([new], SavingsNotice(action))
         if not savings.savings_account:
             return PaymentStatus.PAYEE_NOT_FOUND
         if action == pb.SAVINGS_ACTION_START_LOCK:
@@ -140,8 +148,8 @@ class SavingsServicer(savings_pb2_grpc.SavingsServiceServicer):
             return OK
         commands.append(CHOICES.put(wallet, chosen, replaces_version=CHOICES.version(store, wallet)))
         if chosen.lock is None or chosen.lock == old.lock:
-            return commands, Notice(action)
-        return commands, Notice(action, chosen.lock.target_minor, release_time_ns(view, wallet, chosen.lock))
+            return commands, SavingsNotice(action)
+        return commands, SavingsNotice(action, chosen.lock.target_minor, release_time_ns(view, wallet, chosen.lock))
 
 
 def _check(request: pb.ManageSavingsRequest) -> None:

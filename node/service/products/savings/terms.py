@@ -27,7 +27,7 @@ BALANCE_MINOR_MAX, LOCK_DAYS_MAX = 10**12, 730
 _Rate = Annotated[int, Meta(ge=0, le=WHOLE_BPS)]
 
 
-class Band(Struct, frozen=True, forbid_unknown_fields=True):
+class InterestBand(Struct, frozen=True, forbid_unknown_fields=True):
     from_minor: Annotated[int, Meta(ge=0, le=BALANCE_MINOR_MAX)]
     rate_bps: _Rate
 
@@ -42,9 +42,9 @@ class TierMaximum(Struct, frozen=True, forbid_unknown_fields=True):
     balance_max_minor: Annotated[int, Meta(ge=0, le=BALANCE_MINOR_MAX)]
 
 
-class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class SavingsTerms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
     bank: Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9 &.'-]{0,19}\Z")]
-    bands: Annotated[tuple[Band, ...], Meta(min_length=1, max_length=10)]
+    bands: Annotated[tuple[InterestBand, ...], Meta(min_length=1, max_length=10)]
     withholding_tax_bps: _Rate
     balance_max_minor: Annotated[int, Meta(ge=1, le=BALANCE_MINOR_MAX)] = BALANCE_MINOR_MAX
     locks: Annotated[tuple[LockTerm, ...], Meta(max_length=5)] = ()
@@ -56,7 +56,7 @@ class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return next((one.balance_max_minor for one in self.tiers if one.tier == tier), self.balance_max_minor)
 
 
-def _check(terms: Terms) -> None:
+def _check(terms: SavingsTerms) -> None:
     if any(low.from_minor >= high.from_minor for low, high in pairwise(terms.bands)):
         raise ValueError("bands: from_minor must rise from each band to the next")
     if any(short.days >= long.days for short, long in pairwise(terms.locks)):
@@ -68,10 +68,10 @@ def _check(terms: Terms) -> None:
 
 
 SAVINGS = RecordType("savings", TEXT_KEY, BYTES)
-TERMS = DatedSetting(SAVINGS, Terms, _check)
+TERMS = DatedSetting(SAVINGS, SavingsTerms, _check)
 
 
-def terms_now(view: LedgerView, currency: str) -> Terms | None:
+def terms_now(view: LedgerView, currency: str) -> SavingsTerms | None:
     return view.cached(TERMS).in_force(currency, view.time_ns())
 
 
@@ -97,7 +97,7 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
     return changes
 
 
-def _described(terms: Terms) -> dict[str, str]:
+def _described(terms: SavingsTerms) -> dict[str, str]:
     plain = CURRENCIES[terms.currency].plain
     by_tier = ", ".join(f"{plain(one.balance_max_minor)} for tier {one.tier}" for one in terms.tiers)
     return {
