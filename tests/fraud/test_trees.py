@@ -16,6 +16,7 @@ from fraud.simulate import simulate
 from fraud.trees import DEPTH_MAX, TreesError, parse, trees_of
 from node.ledger import features
 from node.ledger.fraud_costs import challenges, decisions
+from node.ledger.statuses import FraudDecision
 
 
 def wild(rows: int, width: int, seed: int) -> np.ndarray:
@@ -71,6 +72,7 @@ def test_each_payment_alone_is_decided_as_its_costs_say(model: Model) -> None:
     """Whether or not it is so unlikely a fraud that no costs are compared."""
     rows = simulate(400, 20, 8).features[:400]
     rows[:, features.FEATURE_NAMES.index("from_new_share_1d")] = 0  # nobody may be a mule, who is not asked
+    is_outside = rows[:, features.FEATURE_NAMES.index("payee_age_h")] == np.float32(features.NEVER_S / 3_600)
     strict = replace(
         model.costs, alert_from=1e-5, challenge_from=1e-6, wrong_hold_minor=1.0, challenge_friction_minor=0.1
     )
@@ -79,8 +81,10 @@ def test_each_payment_alone_is_decided_as_its_costs_say(model: Model) -> None:
         p = np.concatenate([one.probabilities for one in scored])
         decided = np.concatenate([one.decisions for one in scored])
         asked = np.concatenate([one.challenges for one in scored])
-        assert np.array_equal(decided, decisions(p, rows[:, AMOUNT], costs))
-        assert np.array_equal(asked, challenges(p, rows[:, AMOUNT], costs))
+        stakes_minor = rows[:, AMOUNT] + model.harm_minor
+        assert np.array_equal(decided, decisions(p, stakes_minor, costs))
+        instead_of_hold = is_outside & (decided == FraudDecision.HOLD)  # A payment to the outside cannot be held.
+        assert np.array_equal(asked, challenges(p, stakes_minor, costs) | instead_of_hold)
     assert 0 < np.count_nonzero(asked) < len(rows)
 
 

@@ -117,10 +117,16 @@ def test_duplicate_rows(scene: Scene, route: Route, entry_point: str) -> None:
     assert scene.balance_minor(route.payee) - before_minor in (0, 30_000)
 
 
-def test_second_approver(scene: Scene, route: Route) -> None:
+def test_second_approver(scene: Scene, route: Route, entry_point: str) -> None:
     scene.kibubu("api", "account", scene.business, "--business", scene.business_name, "--approval-above", 100, "--yes")
-    route.pays(Attempt(200))
-    route.moves_nothing(Attempt(300, has_second_person=False))
+    if entry_point in ("console bulk", "CLI bulk"):
+        # Every batch of the staff needs two of them, but they cannot approve on behalf of the business.
+        route.pays(Attempt(80))
+        route.moves_nothing(Attempt(90, has_second_person=False))
+        route.moves_nothing(Attempt(200))
+    else:
+        route.pays(Attempt(200))
+        route.moves_nothing(Attempt(300, has_second_person=False))
 
 
 def test_reference_shown(route: Route) -> None:

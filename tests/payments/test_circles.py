@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+import node.service.installed  # noqa: F401 (it adds the products' kinds)
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
 from node.payments.tariff_changes import best_circle, best_ring
@@ -16,8 +17,10 @@ K = PaymentKind
 
 
 def test_nobody_earns_with_the_samples_prices() -> None:
-    """The cheapest: deposit 100, withdraw 100. It costs 11 and earns agents 9."""
-    assert best_circle(SAMPLE)[:2] == (-200, 10_000)
+    """Through a bank, the fee at best equals the commission. A deposit and withdrawal of 100 cost 11 and earn 9."""
+    assert best_circle(SAMPLE) == (0, 25_000_000, (K.CASH_IN, K.SEND_TO_BANK))
+    inside = {kind: table for kind, table in SAMPLE.tables.items() if kind not in (K.SEND_TO_BANK, K.SEND_TO_WALLET)}
+    assert best_circle(replace(SAMPLE, tables=inside))[:2] == (-200, 10_000)
 
 
 @pytest.mark.parametrize("kind", [K.SEND_MONEY, K.PAY_TILL, K.PAY_BILL, K.MERCHANT_PAYOUT])
