@@ -346,7 +346,10 @@ def _end_named(text: str) -> str:
 
 
 def _oldest_first(rows: list[_Row], stated: list[_Stated]) -> list[_Row]:
-    """Return the rows in the order in which their balances add up. Raise TableError if there is none, or several."""
+    """Return the rows in the order in which their balances add up.
+
+    Raise TableError if no order fits, or if the orders that fit leave the opening balance in doubt.
+    """
     by_day = sorted(rows, key=lambda row: row.line.day)
     if _opening_minor(rows) is None:
         return by_day
