@@ -22,7 +22,7 @@ _EDGE = (
 )  # fmt: skip
 _CONSOLE = (
     *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
-    "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg",
+    "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg", "rapidfuzz", "anyascii",
 )  # fmt: skip
 _FRAUD = (*_MODEL, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
 LIBRARIES = {
@@ -31,6 +31,8 @@ LIBRARIES = {
     "fraud": _FRAUD,
     "console": _CONSOLE,
     "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # matplotlib supplies the fonts.
+    "hsm": ("python-pkcs11",),
+    "brokers": ("nats-py", "confluent-kafka"),
     "training": (*_MODEL, "polars", "pyarrow", "lightgbm", "scikit-learn", "matplotlib"),
     "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "tigerbeetle"),  # Benchmarks start whole clusters.
 }
@@ -46,6 +48,8 @@ _OF_CODE = {
 }  # fmt: skip
 _LIBRARY_OF_MODULE = {
     "fpdf": "fpdf2",
+    "nats": "nats-py",
+    "pkcs11": "python-pkcs11",
     "mt940": "mt-940",
     "sklearn": "scikit-learn",
     "grpc_reflection": "grpcio-reflection",
