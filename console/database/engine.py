@@ -46,6 +46,12 @@ def now_ms(db: sa.Connection) -> sa.ColumnElement[int]:
     return sa.cast(sa.literal_column(f"{seconds} * 1000"), sa.BigInteger)
 
 
+def take_lock(db: sa.Connection, lock: str) -> None:
+    """Hold a named lock until this write transaction ends. See Database.transaction."""
+    if lock and is_postgres(db):
+        db.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_key_of(lock)})")
+
+
 class _Current(threading.local):
     db: sa.Connection | None = None
     is_writing = False
@@ -92,11 +98,11 @@ class Database:
         """
         if (outer := self._current.db) is not None:
             assert self._current.is_writing, "a write transaction cannot begin inside a snapshot"
-            self._take(outer, lock)
+            take_lock(outer, lock)
             yield outer
             return
         with self._writer, self._begun(is_writing=True) as db:
-            self._take(db, lock)
+            take_lock(db, lock)
             yield db
 
     @contextmanager
@@ -121,10 +127,6 @@ class Database:
                     yield db
                 finally:
                     self._current.db = None
-
-    def _take(self, db: sa.Connection, lock: str) -> None:
-        if lock and self.is_postgres:
-            db.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_key_of(lock)})")
 
     def disconnect_holder(self, lock: str) -> None:
         """End the PostgreSQL session that holds a lock, which rolls its transaction back."""

@@ -3,7 +3,7 @@
 A change to a table needs a revision in `console/database/migrations/versions`.
 """
 
-from console.database.tables import access, bank, bank_formats, care
+from console.database.tables import access, bank, bank_formats, care, cases
 from console.database.tables.base import metadata
 
-__all__ = ["access", "bank", "bank_formats", "care", "metadata"]
+__all__ = ["access", "bank", "bank_formats", "care", "cases", "metadata"]

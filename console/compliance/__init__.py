@@ -1,0 +1,1 @@
+"""This package holds sanctions screening, transaction monitoring, cases and regulatory reports."""
