@@ -211,6 +211,10 @@ class Layout:
         return self.home / "keys" / "pin.key"
 
     @property
+    def master_key_file(self) -> Path:
+        return self.home / "keys" / "master.key"
+
+    @property
     def session_key_file(self) -> Path:
         return self.home / "keys" / "session.key"
 

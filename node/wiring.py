@@ -89,7 +89,8 @@ from node.service.servicers.review import ReviewServicer
 from node.service.servicers.screens.servicer import ScreenReadsServicer
 from node.service.servicers.staff import StaffServicer
 from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
-from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyCheck, PinKeyRunner
+from node.service.settings.key_files import KeyFileError
+from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline

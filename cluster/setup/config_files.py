@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from cluster.setup.pin_key import ensure_local_pin_key
+from cluster.setup.keys import ensure_local_master_key, ensure_local_pin_key
 from kibubu_admin.access.certificates import ensure_certificates, ensure_session_key, tls_paths
 from kibubu_admin.layout import (
     API,
@@ -48,6 +48,7 @@ def prepare(layout: Layout) -> None:
         (layout.home / folder).mkdir(parents=True, exist_ok=True, mode=0o700)
     ensure_certificates(layout.certificates, CERTIFIED)
     ensure_local_pin_key(layout)
+    ensure_local_master_key(layout)
     ensure_session_key(layout.session_key_file)
     _mark_new_cluster(layout)
     for node_id in NODE_IDS:
@@ -106,6 +107,7 @@ def node_config(layout: Layout, node_id: str) -> str:
     return f"""node_id = {_quoted(node_id)}
 cluster_id = {_quoted(CLUSTER_ID)}
 data_dir = {_quoted(layout.data_dir(node_id))}
+master_key_file = {_quoted(layout.master_key_file)}
 
 [listen]
 api = {_quoted(layout.api_address(node_id))}

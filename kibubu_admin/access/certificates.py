@@ -31,6 +31,7 @@ from kibubu_admin.access.certificate_authority import (
 )
 from kibubu_admin.vocabulary import CONSOLE_ROLES
 from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
+from kibubu_process.master_key_file import MASTER_KEY_BYTES
 
 TRUST_DOMAIN = "kibubu"
 ROLES = (
@@ -113,6 +114,11 @@ def issue_with_password(folder: Path, own: Path, role: str, name: str, password:
 def ensure_pin_key(path: Path) -> None:
     if not path.exists():
         write_secret(path, secrets.token_bytes(PIN_KEY_BYTES))
+
+
+def ensure_master_key(path: Path) -> None:
+    if not path.exists():
+        write_secret(path, secrets.token_bytes(MASTER_KEY_BYTES))
 
 
 def ensure_session_key(path: Path) -> None:

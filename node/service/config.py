@@ -29,6 +29,7 @@ class NodeConfig:
     tls: TlsPaths
     pin_key_file: Path
     tariff_path: Path | None
+    master_key_file: Path | None = None
     airtime_provider: str = _AIRTIME.provider
     voucher_needs_number: bool = False
     fraud_address: str = ""
@@ -71,6 +72,7 @@ def load_config(path: Path) -> NodeConfig:
             tls=file.tls,
             pin_key_file=file.pin.key_file,
             tariff_path=path.parent / file.tariff.file if file.tariff.file else None,
+            master_key_file=file.master_key_file,
             airtime_provider=file.airtime.provider,
             voucher_needs_number=file.vouchers.needs_number,
             fraud_address=file.fraud.address,

@@ -216,6 +216,12 @@ class NodeFile(Table, frozen=True):
     listen: NodeListen
     tls: TlsPaths
     pin: Pin
+    master_key_file: Annotated[
+        Path | None,
+        Meta(title="a path"),
+        "The master key, which protects personal data: 32 random bytes, mode 0400, the same on all nodes. "
+        "The cluster starts to encrypt once every node has it. From then on, no node starts without it.",
+    ] = None
     peers: Annotated[
         tuple[Peer, ...],
         Meta(title="a list of tables"),

@@ -14,40 +14,20 @@ from pathlib import Path
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from kibubu_process.pin_key_file import PIN_KEY_METRIC, fingerprint_of, keys_in
+from kibubu_process.pin_key_file import PIN_KEY_METRIC, fingerprint_of
 from node.consensus.contract import Consensus
 from node.payments.plan import derived_id
 from node.service.background import repeat
 from node.service.records.in_force import InForce
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
+from node.service.settings.key_files import KeyFileError, read_keys
 from node.service.settings.key_ring import KEY, PIN_KEY_FINGERPRINT, KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 1.0
 REPLACES_LOST = ".replaces-lost"  # the suffix of a file that holds the fingerprint of a key that replaces a lost one
-
-
-class KeyFileError(Exception):
-    """The PIN key file is missing, malformed or readable by other users, or belongs to another cluster."""
-
-
-def read_keys(path: Path) -> tuple[bytes, ...]:
-    """Return the PIN keys in the file, oldest first. Raise KeyFileError unless only its owner can access it."""
-    try:
-        mode = path.stat().st_mode
-        content = path.read_bytes()
-    except OSError as error:
-        raise KeyFileError(f"pin.key_file: {error}") from error
-    if mode & 0o077:
-        raise KeyFileError(
-            f"pin.key_file: {path} is accessible to other users (mode {mode & 0o777:o}); set its mode to 0400"
-        )
-    try:
-        return keys_in(content)
-    except ValueError as error:
-        raise KeyFileError(f"pin.key_file: {path} {error}") from error
 
 
 class KeyFile:

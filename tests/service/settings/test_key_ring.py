@@ -22,8 +22,9 @@ from node.service.outputs.callbacks.records import SALTS
 from node.service.outputs.callbacks.signing import next_salts, signing_keys
 from node.service.payments.view import LedgerView
 from node.service.products.vouchers.orders import secret_of
+from node.service.settings.key_files import KeyFileError
 from node.service.settings.key_ring import KEY, ON_ITS_WAY_S, PIN_KEY_FINGERPRINT
-from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyCheck
+from node.service.settings.pin_key import KeyFile, PinKeyCheck
 from tests.service.api_keys import test_servicer as api_keys
 from tests.service.leader import Leader
 from tests.service.one_node import PIN_KEY, OneNode

@@ -29,7 +29,7 @@ OWN = {
 
 
 def test_every_setting_is_compared_or_a_nodes_own() -> None:
-    by_content = {"pin_key_file", "tariff_path", "fraud_address"}
+    by_content = {"pin_key_file", "master_key_file", "tariff_path", "fraud_address"}
     assert {one.name for one in fields(NodeConfig)} == OWN | set(SAME) | by_content
 
 

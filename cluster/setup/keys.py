@@ -1,10 +1,11 @@
-"""Creates a local cluster's PIN key, and refuses to replace a lost one."""
+"""Creates a local cluster's PIN key and master key, and refuses to replace a lost one."""
 
 from __future__ import annotations
 
 from kibubu_admin.access.certificate_authority import CertificateError
-from kibubu_admin.access.certificates import ensure_pin_key
+from kibubu_admin.access.certificates import ensure_master_key, ensure_pin_key
 from kibubu_admin.layout import NODE_IDS, Layout
+from kibubu_process.master_key_file import MASTER_KEY_SETTING
 
 _LEDGERS = ("raft", "ledger", "snapshots")  # The folders of node/storage/data_folder.py. An empty disk has lost+found.
 
@@ -22,6 +23,25 @@ def ensure_local_pin_key(layout: Layout) -> None:
             "then each customer needs a new PIN"
         )
     ensure_pin_key(path)
+
+
+def ensure_local_master_key(layout: Layout) -> None:
+    """Create the master key for a new cluster, or for one that has never had a master key.
+
+    Raises CertificateError if the key is missing and a ledger may be encrypted with it.
+    """
+    path = layout.master_key_file
+    if not path.exists() and any(_has_ledger(layout, one) and _had_master_key(layout, one) for one in NODE_IDS):
+        raise CertificateError(
+            f"{path} is missing, and the personal data in the ledger is encrypted with it. Restore the file from "
+            "your copy of the keys. A new master key cannot decrypt that data, so none was created"
+        )
+    ensure_master_key(path)
+
+
+def _had_master_key(layout: Layout, node_id: str) -> bool:
+    config = layout.config_file(node_id)
+    return config.exists() and f"\n{MASTER_KEY_SETTING} = " in config.read_text(encoding="utf-8")
 
 
 def _has_ledger(layout: Layout, node_id: str) -> bool:

@@ -1,0 +1,16 @@
+"""Defines the format of the master key file, which commands write and nodes read: the key's 32 raw bytes.
+
+The master key encrypts the keys that protect each customer's personal data. It is in no backup.
+"""
+
+from __future__ import annotations
+
+MASTER_KEY_BYTES = 32
+MASTER_KEY_SETTING = "master_key_file"
+
+
+def master_key_in(content: bytes) -> bytes:
+    """Return the key in a master key file. Raise ValueError, which never shows the key, if the file is invalid."""
+    if len(content) != MASTER_KEY_BYTES:
+        raise ValueError(f"has {len(content)} bytes, but a master key has exactly {MASTER_KEY_BYTES}")
+    return content
