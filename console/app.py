@@ -27,6 +27,7 @@ from console.business import search as business_search
 from console.business import statements as business_statements
 from console.care import accounts, payment_pages, search, statements
 from console.care import savings as care_savings
+from console.compliance.supervisor import keep_worker_running
 from console.errors import not_found
 from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust
 from console.finance import savings as finance_savings
@@ -94,8 +95,8 @@ ROUTES = (
 
 
 def application(parts: AppState, *, follows: bool = True) -> Starlette:
-    """Return the application. If `follows` is true, it updates the search index, reads the fraud labels, and anchors
-    the audit log.
+    """Return the application. If `follows` is true, it updates the search index, reads the fraud labels, anchors
+    the audit log, and runs the compliance worker.
     """
     config = parts.config
 
@@ -106,6 +107,7 @@ def application(parts: AppState, *, follows: bool = True) -> Starlette:
         if follows and parts.index.exists:
             follower = Follower(parts.index, leader, retention_months=config.file.database.retention_months)
             tasks += map(asyncio.create_task, (follower.run(), keep_anchoring(parts.audit_log, leader)))
+            tasks.append(asyncio.create_task(keep_worker_running(config.path, config.file.compliance.start_delay_s)))
         try:
             yield
         finally:

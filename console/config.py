@@ -73,6 +73,14 @@ class DatabaseSettings(Table, frozen=True, forbid_unknown_fields=True):
     ] = 0
 
 
+class ComplianceSettings(Table, frozen=True, forbid_unknown_fields=True):
+    start_delay_s: Annotated[
+        int,
+        between(0, 600),
+        "How long after its own start the console starts the compliance worker, which then catches up.",
+    ] = 60
+
+
 class ConsoleFile(Table, frozen=True):
     nodes: Nodes
     analysts_file: Annotated[
@@ -99,6 +107,7 @@ class ConsoleFile(Table, frozen=True):
         tuple[str, ...], Meta(title="a list of strings"), "The host names by which browsers reach the proxy."
     ] = ()
     database: DatabaseSettings = DatabaseSettings()
+    compliance: ComplianceSettings = ComplianceSettings()
     watch: Watch = Watch()
     restart: Restart = Restart()
     sso: Sso = Sso()
@@ -108,6 +117,7 @@ class ConsoleFile(Table, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ConsoleConfig:
+    path: Path
     file: ConsoleFile
     http_address: tuple[str, int]
     metrics_address: tuple[str, int]
@@ -132,6 +142,7 @@ def load_config(path: Path) -> ConsoleConfig:
             raise ConfigError("authority_dir: must be the folder with ca.crt and its key, and needs people_file")
         own_names = [f"{host}:{port}", *([] if file.behind_tls else [f"localhost:{port}"])]  # passkeys need a host name
         return ConsoleConfig(
+            path=path.absolute(),
             file=file,
             http_address=(host, port),
             metrics_address=host_and_port(file.listen.metrics),

@@ -13,6 +13,7 @@ from console.access.factors import Factors
 from console.access.login_throttle import LoginThrottle
 from console.access.logins import Logins
 from console.access.roster import Roster
+from console.compliance.supervisor import checked_until_ns
 from console.config import ConsoleConfig
 from console.index.search_index import SearchIndex
 from console.jobs import Jobs
@@ -49,6 +50,12 @@ class AppState:
             "Time up to which the console's search index is complete",
             registry=registry,
         ).set_function(lambda: self.index.as_of_ns / 1e9)
+        started_ns = time_ns() if self.index.exists else 0  # so that the alert also fires if no worker has ever run
+        Gauge(
+            "kibubu_review_compliance_timestamp_seconds",
+            "Time up to which the compliance worker has checked payments",
+            registry=registry,
+        ).set_function(lambda: (checked_until_ns(self.records) or started_ns) / 1e9)
 
     def close(self) -> None:
         self.logins.close()

@@ -364,6 +364,13 @@ groups:
         annotations:
           summary: "The console's search index is behind, so customer care cannot find new payments by name or amount."
           runbook: "Read `journalctl -u kibubu-review`, and check the console's disk. An index that is being rebuilt catches up automatically."
+      - alert: KibubuComplianceIsBehind
+        expr: time() - (kibubu_review_compliance_timestamp_seconds > 0) > 900
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The compliance worker is behind, so new payments are neither monitored nor screened."
+          runbook: "Read `journalctl -u kibubu-review`, and check the console's database. Payments are not affected. The worker catches up automatically and skips nothing."
   - name: kibubu-rails
     rules:
       - alert: KibubuConnectorDown

@@ -14,11 +14,12 @@ import sqlalchemy as sa
 
 from console.database.engine import Database, UnusableDatabaseError, is_postgres
 from console.database.schema import migrate
-from console.database.tables import access, metadata
+from console.database.tables import access, metadata, monitoring
 
 _ROWS_AT_ONCE = 1_000
 _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
 _TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads)
+_REPLACED = (access.secret, monitoring.compliance_cursor)  # a console fills these before anybody has used it
 Counts = dict[str, int]  # rows, by table
 
 
@@ -49,12 +50,12 @@ def import_file(path: Path, records: Database) -> Counts | None:
             with copy.reading() as source, records.transaction("schema") as target:
                 if _was_imported(source, target):
                     return None
-                if used := [table.name for table in _tables() if table is not access.secret and _count(target, table)]:
+                if used := [table.name for table in _tables() if table not in _REPLACED and _count(target, table)]:
                     raise UnusableDatabaseError(
                         f"the console's database already has other records (in {', '.join(used)}), so nothing was "
                         "imported; configure an empty database"
                     )
-                for table in (access.secret, *_TRANSIENT):
+                for table in (*_REPLACED, *_TRANSIENT):
                     target.execute(table.delete())
                 return _copy(source, target)
 

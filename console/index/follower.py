@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
@@ -19,8 +18,10 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from sqlalchemy.exc import SQLAlchemyError
 
+from console.database.lease import LeaseLostError
+from console.feed_reading import LeaderMarks, reading_ahead
 from console.index import partitions, tables, writer
-from console.index.search_index import LeaseLostError, SearchIndex, is_damage
+from console.index.search_index import SearchIndex, is_damage
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
@@ -30,7 +31,6 @@ RETRY_S = 5.0
 LOOK_EVERY_S = 1.0  # how often to look for new accounts
 _NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
 _REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
-_MARKS_MAX = 60
 PAGES_AT_ONCE_MAX = 16  # pages that are read ahead, and written in one transaction
 _PREPARE_S_MAX, _PRUNE_EVERY_S = 60.0, 600.0
 _log = logging.getLogger("kibubu.console")
@@ -45,8 +45,7 @@ class Follower:
         self._retention_months = retention_months
         self._accounts = self._reread = self._as_of_ns = 0
         self._looked_s = self._prune_at_s = 0.0
-        # the leader's log position, and when it was read
-        self._marks: deque[tuple[int, int]] = deque(maxlen=_MARKS_MAX)
+        self._marks = LeaderMarks()
         self._trouble = ""  # the last error that was logged
 
     async def run(self) -> None:
@@ -85,27 +84,23 @@ class Follower:
     async def _follow(self, turn: int) -> None:
         """Write pages until the index must be rebuilt. Reading, preparing and writing overlap."""
         start = await asyncio.to_thread(self._resume)
-        self._marks.clear()
+        self._marks = LeaderMarks()
         self._looked_s = 0.0
         channels = self._leader.channels
         feed = Feed(channels, *start, notices=True, first_node=turn, brief=True, spares_leader=True)
-        ahead: asyncio.Queue[feed_pb2.FollowResponse | Exception] = asyncio.Queue(PAGES_AT_ONCE_MAX)
-        reader = asyncio.create_task(_read(feed, ahead))
         writing: asyncio.Task[bool] | None = None
         try:
-            while not self._index.is_damaged:
-                read = [await ahead.get(), *(ahead.get_nowait() for _ in range(ahead.qsize()))]
-                if isinstance(read[-1], Exception):
-                    raise read[-1]
-                pages = [page for page in read if not isinstance(page, Exception)]
-                batch = await self._prepare(pages)
-                if writing is not None and await writing:
-                    return
-                as_of_ns = max(map(self._complete_until_ns, pages))
-                writing, start = asyncio.create_task(asyncio.to_thread(self._write, batch, start, as_of_ns)), batch.end
+            async with reading_ahead(feed, PAGES_AT_ONCE_MAX) as ahead:
+                while not self._index.is_damaged:
+                    pages = await ahead.take()
+                    batch = await self._prepare(pages)
+                    if writing is not None and await writing:
+                        return
+                    as_of_ns = max(self._as_of_ns, *map(self._marks.complete_until_ns, pages))
+                    writing = asyncio.create_task(asyncio.to_thread(self._write, batch, start, as_of_ns))
+                    start = batch.end
         finally:
-            reader.cancel()
-            await asyncio.gather(reader, *filter(None, [writing]), return_exceptions=True)
+            await asyncio.gather(*filter(None, [writing]), return_exceptions=True)
 
     def _resume(self) -> tuple[int, int]:
         """Rebuild the index if somebody has asked for that, and return where the feed continues."""
@@ -128,16 +123,6 @@ class Follower:
         if max(numbers, default=0) > self._accounts or time.monotonic() >= self._looked_s + LOOK_EVERY_S:
             await self._look_at_accounts()
         return await asyncio.to_thread(prepare)
-
-    def _complete_until_ns(self, page: feed_pb2.FollowResponse) -> int:
-        """Return the time up to which the index is complete once it has this page.
-
-        The feed's node may be behind, so the end of its feed proves nothing without the leader's position.
-        """
-        times_ns = [self._as_of_ns, *(time_ns for position, time_ns in self._marks if position < page.next_position)]
-        if page.next_position > page.applied_position:
-            times_ns.append(page.applied_timestamp_ns - 1)
-        return max(times_ns + [event.timestamp_ns - 1 for event in page.events[-1:]])
 
     def _write(self, batch: writer.Batch, start: tuple[int, int], as_of_ns: int) -> bool:
         """Write a batch that begins at `start`, and return whether somebody has asked for a rebuild."""
@@ -201,7 +186,7 @@ class Follower:
         answer = await self._leader.call(
             ledger_pb2_grpc.LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S
         )
-        self._marks.append((answer.as_of_position, asked_ns))
+        self._marks.add(answer.as_of_position, asked_ns)
         return list(answer.accounts)
 
     def _has_account(self, account: ledger_pb2.Account) -> bool:
@@ -215,15 +200,3 @@ class Follower:
     def _write_accounts(self, accounts: list[ledger_pb2.Account]) -> None:
         with self._index.writing() as db:
             writer.take_accounts(db, accounts)
-
-
-async def _read(feed: Feed, ahead: asyncio.Queue[feed_pb2.FollowResponse | Exception]) -> None:
-    """Put the feed's pages into the queue, and then the error that ended it."""
-    pages = aiter(feed)
-    try:
-        while True:
-            await ahead.put(await anext(pages))
-    except Exception as error:
-        await ahead.put(error)
-    finally:
-        await pages.aclose()  # type: ignore[attr-defined]

@@ -1,24 +1,23 @@
 """This module opens the search index, in a SQLite file or a schema of PostgreSQL, and decides which console writes it.
 
-One console at a time holds a lease. Every write transaction begins by renewing that lease, and fails if another console
-has taken it, so a console that wakes from a stall cannot write. A damaged file, or one of another format, is rebuilt.
+One console at a time holds a lease. A damaged file, or one of another format, is rebuilt.
 """
 
 from __future__ import annotations
 
 import logging
-import secrets
 import sqlite3
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from console.database.engine import Database, Postgres, UnusableDatabaseError, is_postgres, now_ms
+from console.database.lease import Lease
 from console.errors import RefusedError
 from console.index import name_search
 from console.index.tables import FORMAT, cursor, metadata
@@ -40,10 +39,6 @@ _QUERY_CANCELED = "57014"  # PostgreSQL's SQLSTATE for a statement that timed ou
 _log = logging.getLogger("kibubu.console")
 
 
-class LeaseLostError(Exception):
-    """Another console follows the change feed. Nothing was written."""
-
-
 def is_damage(error: Exception) -> bool:
     return _code_of(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
@@ -62,7 +57,7 @@ class SearchIndex:
         self.exists = place is not None
         self.is_damaged = False
         self._database = Database(self.path or place, pragmas=_PRAGMAS, schema=SCHEMA)
-        self._holder = secrets.token_hex(16)
+        self._lease = Lease(self._database, cursor, _LOCK)
         self._replacing = threading.RLock()
         try:
             if self.exists:
@@ -140,32 +135,14 @@ class SearchIndex:
 
         A SQLite file belongs to one console, which does not wait for the lease of its previous run.
         """
-        with self._database.transaction() as db:
-            is_free: sa.ColumnElement[bool] = sa.true()
-            if is_postgres(db):
-                is_expired = cursor.c.renewed_ms < now_ms(db) - int(INDEX_LEASE_S * 1_000)
-                is_free = cursor.c.follower.in_(["", self._holder]) | is_expired
-                if not db.scalar(sa.select(is_free)):
-                    return False
-                self._database.disconnect_holder(_LOCK)  # it may have stalled in the middle of a transaction
-        with self._database.transaction(_LOCK) as db:
-            taken = cursor.update().where(is_free).values(follower=self._holder, renewed_ms=now_ms(db))
-            return db.execute(taken).rowcount == 1
+        return self._lease.take(INDEX_LEASE_S if self._database.is_postgres else None)
 
     def release_lease(self) -> None:
-        with self._database.transaction() as db:
-            db.execute(cursor.update().where(cursor.c.follower == self._holder).values(follower=""))
+        self._lease.release()
 
-    @contextmanager
-    def writing(self) -> Iterator[sa.Connection]:
+    def writing(self) -> AbstractContextManager[sa.Connection]:
         """Open a write transaction, and renew the lease or take a released one. Raises LeaseLostError."""
-        with self._database.transaction(_LOCK) as db:
-            is_own = cursor.c.follower.in_(["", self._holder])
-            if not db.execute(
-                cursor.update().where(is_own).values(follower=self._holder, renewed_ms=now_ms(db))
-            ).rowcount:
-                raise LeaseLostError
-            yield db
+        return self._lease.writing()
 
     def request_rebuild(self) -> None:
         """Ask the console that follows the feed to rebuild the index."""
@@ -178,7 +155,7 @@ class SearchIndex:
         self.is_damaged = False
         if self.path is None:
             with self.writing() as db:
-                self._create(db, self._holder)
+                self._create(db, self._lease.holder)
             return
         with self._replacing:
             self._database.close()

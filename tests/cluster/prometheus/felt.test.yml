@@ -26,7 +26,9 @@ tests:
       - {series: 'kibubu_smpp_heard_timestamp_seconds{job="smpp"}', values: '0+15x100'}
       - {series: 'kibubu_fraud_matured_read_timestamp_seconds{job="review"}', values: '0+15x100'}
       - {series: 'kibubu_review_index_timestamp_seconds{job="review"}', values: '0+15x100'}
+      - {series: 'kibubu_review_compliance_timestamp_seconds{job="review"}', values: '0+15x100'}
       - {series: 'kibubu_review_index_timestamp_seconds{job="without-an-index"}', values: '0x100'}
+      - {series: 'kibubu_review_compliance_timestamp_seconds{job="without-an-index"}', values: '0x100'}
     alert_rule_test:
       - {eval_time: 20m, alertname: KibubuPaymentsFail}
       - {eval_time: 20m, alertname: KibubuPinsAllWrong}
@@ -40,6 +42,7 @@ tests:
       - {eval_time: 20m, alertname: KibubuSmppUnbound}
       - {eval_time: 20m, alertname: KibubuLabelsUnread}
       - {eval_time: 20m, alertname: KibubuConsoleIndexIsOld}
+      - {eval_time: 20m, alertname: KibubuComplianceIsBehind}
 
   - name: every trouble has its alert
     interval: 15s
@@ -65,6 +68,7 @@ tests:
       - {series: 'kibubu_smpp_bound{job="smpp"}', values: '0x100'}
       - {series: 'kibubu_fraud_matured_read_timestamp_seconds{job="review"}', values: '0x100'}
       - {series: 'kibubu_review_index_timestamp_seconds{job="review"}', values: '1x100'}
+      - {series: 'kibubu_review_compliance_timestamp_seconds{job="review"}', values: '1x100'}
     alert_rule_test:
       - eval_time: 10m
         alertname: KibubuPaymentsFail
@@ -141,6 +145,12 @@ tests:
           - exp_labels: {severity: warning, job: review}
             exp_annotations:
               summary: "The console's search index is behind, so customer care cannot find new payments by name or amount."
+      - eval_time: 17m
+        alertname: KibubuComplianceIsBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: review}
+            exp_annotations:
+              summary: "The compliance worker is behind, so new payments are neither monitored nor screened."
   - name: a take-over is quiet, no sender and two senders are not
     interval: 10s
     input_series:

@@ -10,9 +10,10 @@ from sqlalchemy.exc import DatabaseError, DBAPIError, OperationalError
 
 from console.database import engine
 from console.database.engine import UnusableDatabaseError
+from console.database.lease import LeaseLostError
 from console.errors import RefusedError
 from console.index import search_index
-from console.index.search_index import LeaseLostError, SearchIndex
+from console.index.search_index import SearchIndex
 from console.index.tables import FORMAT, cursor, place_of, position_and_offset
 from node.ledger.generation import Generation
 

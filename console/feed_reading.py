@@ -1,0 +1,69 @@
+"""This module holds what the search index and the compliance worker both need to follow the change feed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from kibubu.feed.v1 import feed_pb2
+
+from kibubu_client.feed import Feed
+
+_MARKS_MAX = 60
+
+
+class ReadAhead:
+    """The pages that have arrived but are not yet processed."""
+
+    def __init__(self, pages_max: int) -> None:
+        self._queue: asyncio.Queue[feed_pb2.FollowResponse | Exception] = asyncio.Queue(pages_max)
+
+    async def take(self) -> list[feed_pb2.FollowResponse]:
+        """Wait for a page, and return all that have arrived. Raises the error that ended the feed."""
+        read = [await self._queue.get(), *(self._queue.get_nowait() for _ in range(self._queue.qsize()))]
+        if isinstance(read[-1], Exception):
+            raise read[-1]
+        return [page for page in read if not isinstance(page, Exception)]
+
+    async def fill(self, feed: Feed) -> None:
+        pages = aiter(feed)
+        try:
+            while True:
+                await self._queue.put(await anext(pages))
+        except Exception as error:
+            await self._queue.put(error)
+        finally:
+            await pages.aclose()  # type: ignore[attr-defined]
+
+
+@asynccontextmanager
+async def reading_ahead(feed: Feed, pages_max: int) -> AsyncIterator[ReadAhead]:
+    ahead = ReadAhead(pages_max)
+    reader = asyncio.create_task(ahead.fill(feed))
+    try:
+        yield ahead
+    finally:
+        reader.cancel()
+        await asyncio.gather(reader, return_exceptions=True)
+
+
+class LeaderMarks:
+    """Recent log positions of the leader, which show how far a reader of the feed is behind.
+
+    The feed's node may itself be behind, so the end of its feed proves nothing without the leader's position.
+    """
+
+    def __init__(self) -> None:
+        self._marks: deque[tuple[int, int]] = deque(maxlen=_MARKS_MAX)
+
+    def add(self, position: int, asked_ns: int) -> None:
+        self._marks.append((position, asked_ns))
+
+    def complete_until_ns(self, page: feed_pb2.FollowResponse) -> int:
+        """Return the time up to which a reader has every event once it has this page, or 0 if that is unknown."""
+        times_ns = [time_ns for position, time_ns in self._marks if position < page.next_position]
+        if page.next_position > page.applied_position:
+            times_ns.append(page.applied_timestamp_ns - 1)
+        return max([0, *times_ns, *(event.timestamp_ns - 1 for event in page.events[-1:])])
