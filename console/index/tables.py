@@ -13,7 +13,7 @@ from kibubu.feed.v1 import feed_pb2
 
 from console.database.columns import Int64, Text
 
-FORMAT = 2
+FORMAT = 3
 OFFSET_BITS = 20  # a feed event's place is position << OFFSET_BITS | offset
 HOUR_NS = 3_600 * 10**9
 metadata = sa.MetaData()
@@ -57,6 +57,8 @@ accounts = sa.Table(
     sa.PrimaryKeyConstraint("number"),
     sa.Index("accounts_by_kind", "ledger", "kind", "number"),
 )
+# When each account was opened. `owner` is the wallet of a savings or debt account, and otherwise the account itself.
+openings = _totals("openings", ["number"], ["day", "owner"])
 # On PostgreSQL, this table has one partition for each month (see partitions.py).
 payments = sa.Table(
     "payments",
@@ -120,6 +122,10 @@ balances = sa.Table(
 revenue = _totals(
     "revenue", ["ledger", "day", "kind"], ["payments", "amount_minor", "fee_minor", "duty_minor", "commission_minor"]
 )
+# The payees' shares of fees, with their excise duty. They are part of the amounts in `revenue`.
+deductions = _totals("deductions", ["ledger", "day", "kind"], ["payee_fee_minor"])
+# The days on which owners used their accounts. `payments` is 0 if a payment was only reserved, or a PIN was changed.
+uses = _totals("uses", ["day", "account"], ["payments"])
 takings = _totals("takings", ["account", "day"], ["payments", "in_minor", "back_minor"])
 commissions = _totals("commissions", ["ledger", "account", "day"], ["payments", "commission_minor"])
 # `kind` is the kind of account. `account` is the number of a system account, and 0 for all other accounts.

@@ -13,21 +13,32 @@ from typing import Any, NamedTuple
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_OVERDRAFT_REPAYMENT
 
 from console.database.columns import among, storable, upsert
 from console.index import bulk, name_search, partitions, tables
 from console.index.tables import HOUR_NS, accounts, payments, place_of
 from kibubu_admin.vocabulary import CODE_INTEREST, AccountKind
+from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import clock_of_ledger, currency_of
 from node.ledger.records import TransferFlag
-from node.ledger.statuses import PaymentKind
+from node.ledger.statuses import PaymentKind, TransferCode
 
 HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
+SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
 PAID = (feed.PAYMENT_STATE_DONE, feed.PAYMENT_STATE_RELEASED)
 RETURNS: tuple[int, ...] = (PaymentKind.REVERSAL, PaymentKind.REFUND)
 _ENDS = (feed.PAYMENT_STATE_RELEASED, feed.PAYMENT_STATE_CANCELLED, feed.PAYMENT_STATE_EXPIRED)
 _ABROAD = int(PaymentKind.REMITTANCE)
 _HOLDERS = frozenset(map(int, HOLDERS))
+_SAVINGS = frozenset(map(int, SAVINGS))
+_PAYEE_FEE, _AGENT = int(TransferCode.PAYEE_FEE), int(AccountKind.AGENT)
+# The payer of these kinds need not have done anything.
+_NOT_BY_PAYER = frozenset(map(int, (
+    PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.RECEIVE_FROM_PARTNER,
+    PAYMENT_KIND_OVERDRAFT_REPAYMENT,
+)))  # fmt: skip
+_CASH_FROM_PAYEE = frozenset({int(PaymentKind.CASH_OUT), int(PaymentKind.REDEEM_VOUCHER)})
 _MERCHANTS = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
 _MOVES_NOTHING = int(TransferFlag.PENDING | TransferFlag.VOID)
 _HANDLES = ("till", "paybill", "agent", "msisdn", "system")
@@ -67,13 +78,15 @@ def handle_of(account: ledger_pb2.Account) -> str:
 
 def take_accounts(db: sa.Connection, found: Iterable[ledger_pb2.Account]) -> None:
     """Store the accounts that are new, or whose name or number has changed."""
-    rows = {account.account_number: _row_of(account) for account in found}
+    by_number = {account.account_number: account for account in found}
+    rows = {number: _row_of(account) for number, account in by_number.items()}
     for stored in db.execute(accounts.select().where(among(db, accounts.c.number, rows))).all():
         if tuple(stored) == rows[stored.number]:
             del rows[stored.number]
     if rows:
         _forget(db, among(db, accounts.c.number, rows))
         bulk.insert(db, accounts, list(rows.values()))
+        bulk.merge(db, tables.openings, {(number,): _opening_of(by_number[number]) for number in rows}, adds=False)
         name_search.add(db, {number: name for number, _, _, name, _ in rows.values()})
         upsert(db, tables.ledgers, [{"ledger": ledger} for ledger in {row[1] for row in rows.values()}])
 
@@ -95,6 +108,11 @@ def _forget(db: sa.Connection, which: sa.ColumnElement[bool]) -> None:
 
 def _row_of(account: ledger_pb2.Account) -> tuple[int, int, int, str, str]:
     return account.account_number, account.ledger, account.kind, storable(account.name), storable(handle_of(account))
+
+
+def _opening_of(account: ledger_pb2.Account) -> tuple[int, int]:
+    day = clock_of_ledger(account.ledger).day_number(account.create_time_ns)
+    return day, account.owner_account or account.account_number
 
 
 def accounts_in(events: Iterable[feed.Event]) -> set[int]:
@@ -125,6 +143,8 @@ def prepare(db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Co
                 batch.add_payment(event)
             elif what == "copy":
                 batch.add_copy(event)
+            elif what == "account" and event.account.change == feed.ACCOUNT_CHANGE_PIN_CHANGED:
+                batch.add_pin_change(event)
     return batch
 
 
@@ -145,6 +165,7 @@ class Batch:
         self._ends: dict[bytes, dict[str, Any]] = {}  # the new values of held payments, by ID
         self._issues: dict[str, dict[str, Any]] = {}
         self._revenue, self._takings, self._commissions, self._postings = _sums(5), _sums(3), _sums(2), _sums(3)
+        self._uses, self._deductions = _sums(1), _sums(1)
         self._activity = _sums(2)  # by ledger, time, kind, state and status
         self._balances: dict[tuple[int, int], tuple[int]] = {}
 
@@ -152,6 +173,10 @@ class Batch:
         copy, place = event.copy, place_of(event.position, event.offset)
         original = place_of(copy.original.position, copy.original.offset)
         self._copies.append((original, place, copy.party, storable(copy.author), event.timestamp_ns))
+
+    def add_pin_change(self, event: feed.Event) -> None:
+        day = clock_of(event.account.currency).day_number(event.timestamp_ns)
+        self._uses.setdefault((day, event.account.account_number), [0])
 
     def add_payment(self, event: feed.Event) -> None:
         details = event.payment
@@ -172,8 +197,16 @@ class Batch:
                 outcome.status, payment.payment_id, outcome.receipt, storable(payment.reference),
                 payment.original_payment_id or None, details.payee_amount_minor if kind == _ABROAD else None,
             ))  # fmt: skip
-        if state in PAID:
+        if state == feed.PAYMENT_STATE_HELD and kind not in _NOT_BY_PAYER:
+            self._uses.setdefault((self._day(ledger, time_ns), details.payer_account), [0])
+        elif state in PAID:
             day = self._day(ledger, time_ns)
+            if kind not in _NOT_BY_PAYER:
+                self._uses[day, details.payer_account][0] += 1
+            if kind in _CASH_FROM_PAYEE and self._accounts[details.payee_account][0] == _AGENT:
+                self._uses[day, details.payee_account][0] += 1
+            if state == feed.PAYMENT_STATE_RELEASED and outcome.payee_fee_minor:  # its transfers have another code
+                self._deductions[ledger, day, kind][0] += outcome.payee_fee_minor
             sums = self._revenue[ledger, day, kind]
             sums[_COUNT] += 1
             sums[_AMOUNT] += amount_minor
@@ -195,6 +228,8 @@ class Batch:
         ledger, amount_minor, code = transfer.ledger, transfer.amount_minor, transfer.code
         day, payment_kind = self._day(ledger, event.timestamp_ns), event.payment_kind
         debit, credit = transfer.debit_account, transfer.credit_account
+        if code == _PAYEE_FEE and payment_kind:
+            self._deductions[ledger, day, payment_kind][0] += amount_minor
         for number, other, side, change_minor, balance_minor in (
             (debit, credit, _DEBITS, -amount_minor, result.debit_balance_minor),
             (credit, debit, _CREDITS, amount_minor, result.credit_balance_minor),
@@ -206,7 +241,7 @@ class Batch:
             ]
             sums[0] += 1
             sums[side] += amount_minor
-            if is_holder:
+            if is_holder or (kind in _SAVINGS and not handle):
                 self._balances[number, day] = (balance_minor,)
             elif kind == AccountKind.ISSUANCE:
                 self._add_issue(event, day, -change_minor, other)
@@ -244,6 +279,7 @@ class Batch:
         for table, rows in (
             (tables.revenue, self._revenue), (tables.takings, self._takings), (tables.commissions, self._commissions),
             (tables.postings, self._postings), (tables.hourly, hourly), (tables.daily, daily),
+            (tables.uses, self._uses), (tables.deductions, self._deductions),
         ):  # fmt: skip
             bulk.merge(db, table, rows)
 

@@ -21,6 +21,7 @@ from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
 from node.service.accounts import freezes
 from node.service.accounts.blocks import marks_for
+from node.service.accounts.sub_accounts import owner_of
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals import staff_rules
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
@@ -404,6 +405,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             last_position=int(row[Column.LAST_REFERENCE]) >> OFFSET_BITS,
             sim_swap_time_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * 1_000_000_000,
             freeze=freezes.freeze_of(self._store, number) if row[Column.FLAGS] & AccountFlag.FROZEN else None,
+            owner_account=owner_of(self._store, number),
             usage=usage_of(row, self._store.tiers, max(self._time_ns(), self._store.last_timestamp_ns)),
         )
 

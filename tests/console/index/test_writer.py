@@ -34,6 +34,7 @@ _ALSO = {
     "the same with the fee": ("spent",),
 }  # fmt: skip
 _TABLES = dict.fromkeys(("payments", "revenue", "takings", "balances", "issues", "commissions", "postings"), "")
+_TABLES |= dict.fromkeys(("uses", "deductions", "openings"), "")
 _TABLES |= dict.fromkeys(("hourly", "daily"), " WHERE payments != 0")
 
 
@@ -114,7 +115,9 @@ def test_each_day_has_what_the_ledger_s_own_account_gained(history, ledger, acco
 
 def test_each_holder_has_the_ledger_s_balance_at_the_end_of_each_day(history):
     town, accounts, _, db = history
-    holders, known = [one.account_number for one in accounts if one.kind in writer.HOLDERS], {}
+    savings = [one for one in accounts if one.kind in writer.SAVINGS and one.owner_account]
+    holders, known = [one.account_number for one in accounts if one.kind in writer.HOLDERS or one in savings], {}
+    assert savings
     for day, balances in town.closing.items():
         known |= dict(rows(db, f"SELECT account, balance_minor FROM balances WHERE day = {day}"))
         right = {number: int(balances[number]) for number in holders if number < len(balances) and balances[number]}

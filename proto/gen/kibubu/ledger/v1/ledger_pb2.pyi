@@ -98,6 +98,7 @@ class Account(_message.Message):
     USAGE_FIELD_NUMBER: _builtins.int
     SIM_SWAP_TIME_NS_FIELD_NUMBER: _builtins.int
     FREEZE_FIELD_NUMBER: _builtins.int
+    OWNER_ACCOUNT_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     ledger: _builtins.int
     """currency, ISO 4217 number"""
@@ -119,6 +120,8 @@ class Account(_message.Message):
     """the position of the account's latest transfer, 0 = none; serves as a version"""
     sim_swap_time_ns: _builtins.int
     """0 = no SIM swap is recorded"""
+    owner_account: _builtins.int
+    """for a savings or debt account: the wallet that it belongs to"""
     @_builtins.property
     def handles(self) -> _containers.RepeatedCompositeFieldContainer[Global___Handle]: ...
     @_builtins.property
@@ -151,10 +154,11 @@ class Account(_message.Message):
         usage: Global___Usage | None = ...,
         sim_swap_time_ns: _builtins.int = ...,
         freeze: Global___Freeze | None = ...,
+        owner_account: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["freeze", b"freeze", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "create_time_ns", b"create_time_ns", "credits_pending_minor", b"credits_pending_minor", "credits_posted_minor", b"credits_posted_minor", "debits_pending_minor", b"debits_pending_minor", "debits_posted_minor", b"debits_posted_minor", "flags", b"flags", "freeze", b"freeze", "handles", b"handles", "kind", b"kind", "last_position", b"last_position", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "pin_is_set", b"pin_is_set", "sim_swap_time_ns", b"sim_swap_time_ns", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "create_time_ns", b"create_time_ns", "credits_pending_minor", b"credits_pending_minor", "credits_posted_minor", b"credits_posted_minor", "debits_pending_minor", b"debits_pending_minor", "debits_posted_minor", b"debits_posted_minor", "flags", b"flags", "freeze", b"freeze", "handles", b"handles", "kind", b"kind", "last_position", b"last_position", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "owner_account", b"owner_account", "pin_is_set", b"pin_is_set", "sim_swap_time_ns", b"sim_swap_time_ns", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
