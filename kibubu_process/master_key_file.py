@@ -5,7 +5,10 @@ The master key encrypts the keys that protect each customer's personal data. It 
 
 from __future__ import annotations
 
+from kibubu_process.pin_key_file import fingerprint_of
+
 MASTER_KEY_BYTES = 32
+MASTER_KEY_METRIC = "kibubu_master_key_info"
 MASTER_KEY_SETTING = "master_key_file"
 
 
@@ -14,3 +17,8 @@ def master_key_in(content: bytes) -> bytes:
     if len(content) != MASTER_KEY_BYTES:
         raise ValueError(f"has {len(content)} bytes, but a master key has exactly {MASTER_KEY_BYTES}")
     return content
+
+
+def master_fingerprint_in(content: bytes) -> str:
+    """Return the fingerprint of the key in a master key file. Raise ValueError if the file is invalid."""
+    return fingerprint_of(master_key_in(content))

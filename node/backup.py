@@ -45,6 +45,8 @@ def main() -> int:
         print(f"kibubu backup: {error}", file=sys.stderr)  # noqa: T201
         return 2
     print(message)  # noqa: T201
+    if arguments.action in ("take", "restore"):
+        print("A backup contains no keys. It needs its cluster's PIN key and master key.", file=sys.stderr)  # noqa: T201
     return 0
 
 

@@ -89,7 +89,7 @@ from node.service.servicers.review import ReviewServicer
 from node.service.servicers.screens.servicer import ScreenReadsServicer
 from node.service.servicers.staff import StaffServicer
 from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
-from node.service.settings.key_files import KeyFileError
+from node.service.settings.key_files import KeyFileError, note_master_key, read_master_key
 from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
@@ -129,6 +129,7 @@ class Node:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._pin_key = KeyFile(config.pin_key_file, self._announce_key)
+        self._master_key = read_master_key(config)
         files = load_tariffs(config.tariff_path)
         store_config = StoreConfig(
             cluster_id=config.cluster_id,
@@ -151,6 +152,7 @@ class Node:
         self._registry = CollectorRegistry()
         self._tls = source_of(config.tls)
         note_certificate(self._tls, self._registry)
+        note_master_key(self._master_key, self._registry)
         self._metrics = NodeMetrics(self._registry)
         rules = Gauge("kibubu_rules_version", "Version of the active ledger rules", registry=self._registry)
         rules.set_function(lambda: self._store.rules)

@@ -42,6 +42,12 @@ def backup(folder: Path, node: str, *, check: bool) -> None:
         layout = _layout()
         summary = _of_node(layout, node, "take", folder, "--cluster-position", str(_cluster_position(layout)))
     output.result(summary, folder=folder, summary=summary, **_end_of(folder))
+    if not check:
+        click.echo(f"The backup contains no keys. Keep a separate copy of {_keys_of(layout)}.", err=True)
+
+
+def _keys_of(layout: Layout) -> str:
+    return f"the PIN key and the master key, which are in {layout.master_key_file.parent}"
 
 
 def _end_of(folder: Path) -> dict[str, Any]:
@@ -101,6 +107,7 @@ def restore(folder: Path, *, yes: bool) -> None:
     output.result(loss=loss, generation=generation[-1], kept=kept, **_end_of(folder))
     if kept:
         click.echo(f"The previous data is kept in {', '.join(map(str, kept))}")
+    click.echo(f"The nodes start only with the same keys as the backed-up cluster: {_keys_of(layout)}.", err=True)
 
 
 def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:

@@ -107,6 +107,7 @@ def restore(copy: str | None, *, join: bool, yes: bool) -> None:
         done["loss"],
         f"{done['node']} is restored from copy {done['copy']}. Its previous data is in {done['kept']}.",
     ]
+    lines.append("The node starts only with the PIN key and the master key of the cluster that was backed up.")
     if not join:
         lines.append("Restore with --join at each other host, before any node starts.")
     output.result("\n".join(lines), **done)

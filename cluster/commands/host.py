@@ -26,7 +26,9 @@ _ROOT = click.option(
 )  # fmt: skip
 
 
-@click.group(commands=[host_keys.keys, host_keys.ca, alias(host_keys.ca, "authority"), host_keys.pin_key])
+@click.group(
+    commands=[host_keys.keys, host_keys.ca, alias(host_keys.ca, "authority"), host_keys.pin_key, host_keys.master_key]
+)
 def host() -> None:
     """Install and run a cluster on your own machines."""
 
@@ -46,7 +48,7 @@ def _report(made: GeneratedFiles) -> None:
 
 @host.command(short_help="Make certificates and host bundles from a plan.")
 @PLAN
-@click.option("--new", "is_new", is_flag=True, help="Create the certificate authority and PIN key of a new cluster.")
+@click.option("--new", "is_new", is_flag=True, help="Create the certificate authority and the keys of a new cluster.")
 def make(plan_file: Path, *, is_new: bool) -> None:
     """Create certificates, a bundle for each host and a folder for each staff member, in the folder of PLAN."""
     from cluster.host import generation

@@ -1,4 +1,4 @@
-"""Defines `kibubu host keys`, `ca` and `pin-key`, which rotate a running cluster's keys one host at a time."""
+"""Defines `kibubu host keys`, `ca`, `pin-key` and `master-key`, which change a running cluster's keys."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ _WITHOUT = click.option(
 _INSTALL = "install the bundles, one host at a time"
 
 
-@click.command(short_help="Show the CAs and PIN keys in use.")
+@click.command(short_help="Show the CAs and keys in use.")
 @_PLAN
 @click.option(
-    "--check", is_flag=True, help="Fail unless every process uses the CAs and the PIN key in the folder of PLAN."
+    "--check", is_flag=True, help="Fail unless every process uses the CAs and the keys in the folder of PLAN."
 )
 @_WAIT
 def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
-    """Show the certificate authorities (CAs) and PIN keys that each running process uses."""
+    """Show the certificate authorities (CAs), PIN keys and master key that each running process uses."""
     from cluster.host.keys import described, differences
     from cluster.host.keys_in_use import read_keys_in_use, require
     from cluster.host.plan import read_plan
@@ -63,6 +63,21 @@ def pin_key(plan_file: Path, wait_s: int, *, yes: bool) -> None:
         )
         fingerprint = add_pin_key(plan, wait_s)
         output.result(f"the new PIN key is {fingerprint}", pin_key=fingerprint)
+
+
+@click.command("master-key", short_help="Create the master key of an upgraded cluster.")
+@_PLAN
+@_WAIT
+def master_key(plan_file: Path, wait_s: int) -> None:
+    """Create the master key of a cluster that has none. Personal data is encrypted once every node has this key.
+
+    If the plan already has a master key, the command keeps it.
+    """
+    from cluster.host.keys import add_master_key
+
+    with _bundling(plan_file, f"back up this folder again; {_INSTALL}; restart the nodes") as plan:
+        fingerprint = add_master_key(plan, wait_s)
+        output.result(f"the master key is {fingerprint}", master_key=fingerprint)
 
 
 @click.group(short_help="Replace the certificate authority without downtime.")

@@ -14,11 +14,12 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cluster.host import machine, releases
 from cluster.host.bundle import Manifest, digest, installed
 from cluster.host.certificate_rules import broken_rule, ends_soon
-from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
+from cluster.host.findings import OK, PROBLEM, WARNING, Finding, or_ok
 from cluster.host.installing import belongs_to, holds_foreign_files, service_of
 from cluster.host.service_files import CA, CERT, KEY
 from cluster.host.services import ETC, NODE, PROGRAM, ROOT, HostError, Service, under
 from kibubu_admin import extras
+from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_fingerprint_in
 
 _INSTALL = "install this host's bundle again"
 _MAKE = "run `kibubu host make`, and install this host's bundle"
@@ -42,6 +43,7 @@ def check(root: Path = ROOT) -> list[Finding]:
         *or_ok(list(_ports(services, root)), "ports", "free, or in use by their services"),
         *or_ok(of_certificates, "certificates", "valid, each for its role"),
         *or_ok(list(files(manifest, root)), "files", "as installed, and closed to other users"),
+        *(_master_key(root) if NODE in services else ()),
         *or_ok(list(_program(services, root)), "program", f"accepts the settings of {', '.join(manifest.services)}"),
     ]
 
@@ -102,6 +104,19 @@ def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
         yield Finding(
             PROBLEM, "files", f"{path} is not entirely owned by {service.user}", f"chown -R {service.user}: {path}"
         )
+
+
+def _master_key(root: Path) -> Iterator[Finding]:
+    name = releases.configuration_of(NODE, root).get(MASTER_KEY_SETTING)
+    if not name:
+        text = "the node has no master key, so personal data is not encrypted"
+        yield Finding(WARNING, "keys", text, "run `kibubu host master-key`, and install this host's bundle")
+        return
+    path = under(root, NODE.etc / str(name))
+    try:
+        yield Finding(OK, "keys", f"the master key is {master_fingerprint_in(path.read_bytes())}")
+    except (OSError, ValueError) as error:
+        yield Finding(PROBLEM, "keys", f"the master key {path} cannot be used: {error}", _INSTALL)
 
 
 def _program(services: list[Service], root: Path) -> Iterator[Finding]:

@@ -15,13 +15,20 @@ from cluster.host import scraping
 from cluster.host import signing_requests as requests
 from cluster.host.bundle import Bundle, Manifest, digests_of, pack, unpack
 from cluster.host.ca_rotation import is_under_way
+from cluster.host.keys import master_key_of
 from cluster.host.plan import OWN, Plan
 from cluster.host.plan_state import PlanState, put, read_record, write_record
 from cluster.host.service_files import configuration, files_of
 from cluster.host.services import HostError
 from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
 from kibubu_admin.access.certificate_authority import folder_lock
-from kibubu_admin.access.certificates import ensure_certificates, ensure_pin_key, ensure_session_key, tls_paths
+from kibubu_admin.access.certificates import (
+    ensure_certificates,
+    ensure_master_key,
+    ensure_pin_key,
+    ensure_session_key,
+    tls_paths,
+)
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.remote_layout import read_cluster_file
 
@@ -34,7 +41,7 @@ class GeneratedFiles:
 
 
 def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
-    """Generate all files of a plan. `is_new` allows creating the CA and the PIN key.
+    """Generate all files of a plan. `is_new` allows creating the CA, the PIN key and the master key.
 
     Raises HostError, CertificateError or OSError.
     """
@@ -79,6 +86,9 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
             f"{missing[0]} is missing, and the cluster cannot work with a new one: restore it from your "
             f"copy of this folder{'. For a cluster that does not exist yet, pass --new' * is_first}"
         )
+    if is_new and is_first:
+        ensure_master_key(plan.master_key_file)
+    record = replace(record, master_key=master_key_of(plan))
     ensure_pin_key(plan.pin_key_file)
     ensure_session_key(plan.session_key_file)
     if plan.file.authority == OWN:

@@ -11,10 +11,11 @@ from pathlib import Path
 from cryptography import x509
 
 from cluster.host.bundle import MANIFEST, Bundle, Manifest, digest, encoded, installed
-from cluster.host.service_files import CA, PIN_KEY
+from cluster.host.service_files import CA, MASTER_KEY, PIN_KEY
 from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, Service, under
 from cluster.host.units import SYSUSERS, TMPFILES
 from kibubu_admin.access.certificate_authority import trusted, write_atomically
+from kibubu_process.master_key_file import master_fingerprint_in
 
 SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
 
@@ -28,6 +29,7 @@ def install(bundle: Bundle, root: Path = ROOT, *, overwrite: bool = False) -> li
         raise HostError("only root can install a bundle; --root FOLDER unpacks it elsewhere")
     before = installed(root)
     _refuse_foreign(bundle, before, root)
+    _refuse_losing_master_key(bundle, root)
     if before is None and root == ROOT:
         _refuse_other_users(bundle.manifest)
     if not overwrite:
@@ -95,6 +97,23 @@ def _refuse_foreign(bundle: Bundle, before: Manifest | None, root: Path) -> None
                 f"this cluster's keys. Remove {ETC} and the data only if this host is permanently leaving "
                 "its cluster"
             )
+
+
+def _refuse_losing_master_key(bundle: Bundle, root: Path) -> None:
+    """Refuse to replace or remove the installed master key, even with --overwrite. It may be the last copy."""
+    path = NODE.etc / MASTER_KEY
+    try:
+        own = master_fingerprint_in(under(root, path).read_bytes())
+    except (FileNotFoundError, ValueError):  # A damaged file is replaced.
+        return
+    content = bundle.files.get(path)
+    if content is None and NODE.name not in bundle.manifest.services:
+        return  # The node has moved to another host, and this one must not keep its secrets.
+    if content is None or master_fingerprint_in(content) != own:
+        raise HostError(
+            f"BUNDLE: lacks the master key {own} in {path}, without which personal data cannot be decrypted. Make the "
+            "bundle in the newest copy of the plan's folder, or first copy that file to keys/master.key there"
+        )
 
 
 def _is_another_key(path: Path, here: Path, content: bytes) -> bool:

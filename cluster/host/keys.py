@@ -1,4 +1,4 @@
-"""Implements `kibubu host keys` and `pin-key`: compares the keys in use with the plan's, and rotates the PIN key."""
+"""Implements `kibubu host keys`, `pin-key` and `master-key`, which compare and add the keys of a plan."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ import secrets
 
 from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
 from cluster.host.plan import Plan
+from cluster.host.plan_state import read_record
 from cluster.host.services import HostError
 from cluster.host.signing_requests import read_certificates
 from kibubu_admin.access.certificate_authority import folder_lock, trusted
-from kibubu_admin.access.certificates import PIN_KEY_BYTES, tls_paths, write_secret
+from kibubu_admin.access.certificates import PIN_KEY_BYTES, ensure_master_key, tls_paths, write_secret
 from kibubu_client.certificates import NODE, authority_id, signers_of
+from kibubu_process.master_key_file import master_fingerprint_in
 from kibubu_process.pin_key_file import content_of, fingerprint_of, keys_in
 
 
@@ -20,14 +22,17 @@ def described(one: KeysInUse) -> str:
     parts = [f"trusts {', '.join(one.authorities)}", f"signed by {', '.join(sorted(one.signers)) or 'none of them'}"]
     if one.pin_keys:
         parts.append("PIN keys " + ", ".join(key + " (in force)" * is_used for key, is_used in one.pin_keys.items()))
+    if one.master_key:
+        parts.append(f"master key {one.master_key}")
     return f"{one}: {'; '.join(filter(None, [*parts, one.trouble]))}"
 
 
 def differences(plan: Plan) -> list[str]:
-    """Return a line for each process that does not use the plan folder's CAs and PIN key."""
-    newest = _pin_keys(plan)[-1]
+    """Return a line for each process that does not use the plan folder's CAs, PIN key and master key."""
+    newest, master = _pin_keys(plan)[-1], master_key_of(plan)
     found = (
-        (one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest)) for one in read_keys_in_use(plan)
+        (one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest) or _of_master_key(one, master))
+        for one in read_keys_in_use(plan)
     )
     return [f"{one} {difference}" for one, difference in found if difference]
 
@@ -51,6 +56,50 @@ def add_pin_key(plan: Plan, wait_s: float) -> str:
         except ValueError as error:
             raise HostError(f"{plan.pin_key_file} {error}") from error
     return fingerprint_of(successor)
+
+
+def master_key_of(plan: Plan) -> str:
+    """Return the fingerprint of the plan's master key, or "" if the plan has never had one.
+
+    Raises HostError if the key has been lost, damaged or replaced since the last `kibubu host make`.
+    """
+    path, recorded = plan.master_key_file, read_record(plan.folder).master_key
+    try:
+        found = master_fingerprint_in(path.read_bytes()) if path.exists() else ""
+    except ValueError as error:
+        raise HostError(f"{path} {error}") from error
+    if recorded and found != recorded:
+        raise HostError(
+            f"{path} {f'holds the key {found}' if found else 'is missing'}, but this cluster's master key is "
+            f"{recorded}, and no other key can decrypt its personal data. Restore the file from your copy of this "
+            "folder, or from /etc/kibubu/node/master.key on a node"
+        )
+    return found
+
+
+def add_master_key(plan: Plan, wait_s: float) -> str:
+    """Create the master key unless the plan has one, and return its fingerprint. Raises HostError.
+
+    Every node must be running without a master key. Otherwise this folder may be a copy from before the key was made.
+    """
+
+    def obstacles() -> list[str]:
+        nodes = (one for one in read_keys_in_use(plan) if one.role == NODE)
+        return [f"{one} {why}" for one in nodes if (why := one.failure or _of_master_key(one, ""))]
+
+    with folder_lock(plan.master_key_file.parent):
+        if not master_key_of(plan):
+            require(obstacles, wait_s, "no master key was created: every node must be running, and have none yet")
+            ensure_master_key(plan.master_key_file)
+        return master_key_of(plan)
+
+
+def _of_master_key(one: KeysInUse, fingerprint: str) -> str:
+    if one.role != NODE or one.master_key == fingerprint:
+        return ""
+    if one.master_key:
+        return f"has the master key {one.master_key}, which this folder lacks: use the newest copy of the folder"
+    return f"lacks the master key {fingerprint}: install its bundle and restart it"
 
 
 def _of_authority(plan: Plan, one: KeysInUse) -> str:

@@ -1,4 +1,4 @@
-"""Reads from their metrics which CAs and PIN keys the running processes use.
+"""Reads from their metrics which CAs, PIN keys and master key the running processes use.
 
 The files on a host prove nothing, because a process may have refused to load them.
 """
@@ -15,6 +15,7 @@ from http.client import HTTPConnection, HTTPException
 
 from cluster.host.plan import Plan
 from cluster.host.services import HostError
+from kibubu_process.master_key_file import MASTER_KEY_METRIC
 from kibubu_process.pin_key_file import PIN_KEY_METRIC
 
 ANSWER_S_MAX, ANSWER_BYTES_MAX = 10.0, 16 << 20
@@ -32,6 +33,7 @@ class KeysInUse:
     pin_keys: dict[str, bool] = field(default_factory=dict)  # For each PIN key held: whether it is in force.
     refused_settings: tuple[str, ...] = ()  # The settings whose files it refused to load.
     callers: tuple[tuple[str, str], ...] = ()  # Each caller's ID and CA.
+    master_key: str = ""  # The fingerprint of a node's master key, if it has one.
 
     def __str__(self) -> str:
         return f"{self.service} on {self.host}"
@@ -81,6 +83,7 @@ def _of_process(plan: Plan, host: str, service: str, role: str) -> KeysInUse:
         {labels["key"]: is_set for labels, is_set in _samples(text, PIN_KEY_METRIC)},
         tuple(labels["setting"] for labels, is_set in _samples(text, "kibubu_file_refused") if is_set),
         tuple((labels["caller"], labels["authority"]) for labels, _ in _samples(text, "kibubu_caller_info")),
+        next((labels["key"] for labels, _ in _samples(text, MASTER_KEY_METRIC)), ""),
     )  # fmt: skip
 
 

@@ -22,7 +22,7 @@ ALL = "all"  # Used instead of a service's name, for settings of all services.
 NODE_COUNTS = (3, 5)
 _FROM_THE_PLAN = (
     "node_id", "cluster_id", "data_dir", "peers", "nodes", "tls", "pin.key_file", "sessions.key_file", "analysts_file",
-    "people_file", "authority_dir", "book_file", "standby",
+    "people_file", "authority_dir", "book_file", "standby", "master_key_file",
 )  # fmt: skip
 _FOR_DEVELOPMENT = ("development", "sandbox")
 _Machine = Annotated[
@@ -65,6 +65,10 @@ class Plan:
     @property
     def pin_key_file(self) -> Path:
         return self.folder / "keys" / "pin.key"
+
+    @property
+    def master_key_file(self) -> Path:
+        return self.folder / "keys" / "master.key"
 
     @property
     def session_key_file(self) -> Path:

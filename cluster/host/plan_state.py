@@ -24,6 +24,7 @@ class PlanState(msgspec.Struct):
     has_begun: bool = False
     has_safe_defaults: bool = False  # Created after release 0.2.0, so no program relies on that release's defaults.
     uses_connectors: bool = False  # Created with airtime through connectors; older clusters keep `instant`.
+    master_key: str = ""  # The master key's fingerprint; empty until the cluster has a master key.
 
 
 def read_record(folder: Path) -> PlanState:

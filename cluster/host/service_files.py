@@ -12,7 +12,7 @@ from cluster.host.settings import Values, explained, is_within, setting_for
 from kibubu_admin.access.certificates import tls_paths
 from kibubu_admin.layout import LOOPBACK
 
-PIN_KEY, CA, CERT, KEY = "pin.key", "ca.crt", "tls.crt", "tls.key"
+PIN_KEY, MASTER_KEY, CA, CERT, KEY = "pin.key", "master.key", "ca.crt", "tls.crt", "tls.key"
 _SESSION_KEY, _ANALYSTS, _PEOPLE = "session.key", "analysts.json", "people.json"
 
 
@@ -102,6 +102,8 @@ def _of_node(plan: Plan, host: str) -> Values:
     values: Values = {"node_id": host, "cluster_id": plan.file.cluster_id, "pin.key_file": PIN_KEY, "peers": peers}
     if (record := read_record(plan.folder)).has_safe_defaults:
         values["vouchers.needs_number"] = True
+    if record.master_key:
+        values["master_key_file"] = MASTER_KEY
     if record.uses_connectors:
         values["airtime.provider"] = "connectors"
     if sidecars:
@@ -116,6 +118,8 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
     match service.name:
         case "node":
             sources[PIN_KEY] = plan.pin_key_file
+            if read_record(plan.folder).master_key:
+                sources[MASTER_KEY] = plan.master_key_file
         case "edge":
             sources[_SESSION_KEY] = plan.session_key_file
         case "fraud":

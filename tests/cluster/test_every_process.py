@@ -172,9 +172,13 @@ def digits(text: str) -> re.Pattern[bytes]:
 
 
 def secrets_of(layout: Layout) -> dict[str, re.Pattern[bytes]]:
-    key = layout.pin_key_file.read_bytes()
-    forms = {"raw": key, "hex": key.hex().encode(), "base64": base64.b64encode(key)}
-    hidden = {f"PIN key, {form}": re.compile(re.escape(content)) for form, content in forms.items()}
+    hidden = {}
+    for name, key in (
+        ("PIN key", layout.pin_key_file.read_bytes()),
+        ("master key", layout.master_key_file.read_bytes()),
+    ):
+        forms = {"raw": key, "hex": key.hex().encode(), "base64": base64.b64encode(key)}
+        hidden |= {f"{name}, {form}": re.compile(re.escape(content)) for form, content in forms.items()}
     for path in layout.certificates.glob("*.key"):
         line = path.read_bytes().splitlines()[1]
         hidden[path.name] = re.compile(re.escape(line))

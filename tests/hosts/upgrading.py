@@ -73,6 +73,8 @@ def upgrade(site: Site) -> None:
             site.await_edges()
             page.follow("Upgrade the configuration and the other services")
             site.await_edges()
+            page.follow("Add the master key")
+            assert site.workstation.run("kibubu host keys ~/kibubu/plan.toml").count("master key") == len(site.hosts)
             page.follow("From 0.1.0 only: verify server roles")
             until(lambda: all(site.metric(host, 7153, "kibubu_checks_server_role") for host in site.hosts), "the roles")
             assert "the only way back is to restore" in page.follow()

@@ -6,8 +6,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from prometheus_client import CollectorRegistry, Gauge
+
 from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_key_in
-from kibubu_process.pin_key_file import keys_in
+from kibubu_process.pin_key_file import fingerprint_of, keys_in
 from node.service.config import NodeConfig
 
 _Keys = TypeVar("_Keys")
@@ -27,6 +29,13 @@ def read_master_key(config: NodeConfig) -> bytes | None:
     if config.master_key_file is None:
         return None
     return _read(MASTER_KEY_SETTING, config.master_key_file, master_key_in)
+
+
+def note_master_key(key: bytes | None, registry: CollectorRegistry) -> None:
+    """Export the master key's fingerprint, which `kibubu host keys` compares with the plan's."""
+    held = Gauge("kibubu_master_key_info", "The master key that this node has loaded", ["key"], registry=registry)
+    if key is not None:
+        held.labels(fingerprint_of(key)).set(1)
 
 
 def _read(setting: str, path: Path, parse: Callable[[bytes], _Keys]) -> _Keys:

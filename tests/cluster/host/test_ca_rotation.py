@@ -23,6 +23,8 @@ from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, issu
 from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_process.certificates import note_certificate
 from kibubu_process.reloading import Reloader
+from node.service.config import load_config
+from node.service.settings.key_files import note_master_key, read_master_key
 from node.service.settings.pin_key import KeyFile, PinKeyCheck
 from tests.service.one_node import OneNode
 from tests.service.settings.test_key_ring import bring_into_force
@@ -58,6 +60,7 @@ class Site:
         (tls, keys), registry = self.nodes[host], CollectorRegistry()
         note_certificate(tls, registry)
         registry.register(Reloader(tls=tls))
+        note_master_key(read_master_key(load_config(self.folder / host / "etc/kibubu/node/config.toml")), registry)
         registry.register(PinKeyCheck(self.ledger.store, keys, self.plan.pin_key_file))
         return generate_latest(registry).decode()
 

@@ -66,7 +66,7 @@ def test_a_plan_that_was_copied_without_its_folder_gets_no_keys(tmp_path: Path) 
     assert len(state_of(tmp_path)) == 2
 
 
-@pytest.mark.parametrize("lost", ["keys/pin.key", "certificates/ca.crt"])
+@pytest.mark.parametrize("lost", ["keys/pin.key", "keys/master.key", "certificates/ca.crt"])
 def test_a_lost_key_is_never_made_again(tmp_path: Path, lost: str) -> None:
     plan = made(tmp_path)
     (tmp_path / lost).unlink()
@@ -85,7 +85,7 @@ def test_a_host_gets_only_the_secrets_that_it_needs(tmp_path: Path) -> None:
         bundle = (tmp_path / "bundles" / f"{host}.tar").read_bytes()
         return {name for name, content in secrets.items() if content in bundle}
 
-    assert held_by("b") == {"node-b.key", "pin.key"}
+    assert held_by("b") == {"node-b.key", "pin.key", "master.key"}
     assert held_by("front") == {"edge-front.key", "session.key", "gateway.secret"}
     assert held_by("a") & {"ca.key", "operator-amina.key", "zawadi.key", "zuri.key"} == {"zawadi.key", "zuri.key"}
     assert [path.name for path in (tmp_path / "staff/baraka").glob("*.key")] == ["operator-baraka.key"]
@@ -129,6 +129,7 @@ MISTAKES = {
     "browser_phone: is for development": PLAN + "edge.development.browser_phone = true",
     "sandbox: is for development": PLAN + "api.development.sandbox = true",
     "key_file: is derived from the plan": PLAN + 'node.pin.key_file = "other"',
+    "master_key_file: is derived from the plan": PLAN + 'node.master_key_file = "other"',
     "there is storage.reserve_mib": PLAN + "node.storage.reserve_mb = 1",
     "listen.api: must be host:port": PLAN + "node.listen.api = 7000",
     "settings.nodes: unknown": PLAN + "nodes.x = 1",

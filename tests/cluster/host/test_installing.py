@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from cluster.host.bundle import Bundle, digests_of, pack, unpack
 from cluster.host.models import offer
+from cluster.host.plan_state import read_record, write_record
 from cluster.host.services import under
 from kibubu_admin.layout import PROJECT_ROOT
 from tests.cluster.host.plans import PLAN, install, made, run, state_of, written
@@ -52,7 +53,9 @@ def test_a_host_that_was_set_up_by_hand_is_taken_over_only_with_its_own_keys(tmp
     shutil.copytree(first.parent / "certificates", second.parent / "certificates")
     run("host", "make", second, "--new")
     assert "another pin.key" in install(second, "b", root, "--overwrite", fails=True)
-    (first.parent / "keys/pin.key").replace(second.parent / "keys/pin.key")
+    for name in ("keys/pin.key", "keys/master.key"):
+        (first.parent / name).replace(second.parent / name)
+    write_record(second.parent, replace(read_record(second.parent), master_key=""))
     run("host", "make", second)
     assert "kibubu-node.service was written by hand" in install(second, "b", root, fails=True)
     assert "1 of its files changed" in install(second, "b", root, "--overwrite")
