@@ -53,6 +53,7 @@ class Feed:
         shard: feed_pb2.Shard | None = None,
         in_columns: bool = False,
         spares_leader: bool = False,
+        screening: bool = False,
     ) -> None:
         """Start at `position` and `offset`. With `spares_leader`, use the leader only while no follower serves."""
         self._channels = channels
@@ -61,7 +62,7 @@ class Feed:
         self._stubs = (feed_pb2_grpc.FeedServiceStub(channels[turn % len(channels)]) for turn in turns)
         self.position, self.offset = max(position, 1), offset
         self._payments, self._transfers = payments, transfers
-        self._notices, self._brief = notices, brief
+        self._notices, self._brief, self._screening = notices, brief, screening
         self._shard, self._in_columns = shard, in_columns
         self._only_stored = only_stored
         self._reload_at_s = 0.0
@@ -125,7 +126,7 @@ class Feed:
         request = feed_pb2.FollowRequest(
             from_position=self.position, from_offset=self.offset, payments=self._payments, transfers=self._transfers,
             notices=self._notices, only_stored=self._only_stored, brief=self._brief, shard=self._shard,
-            in_columns=self._in_columns,
+            in_columns=self._in_columns, screening=self._screening,
         )  # fmt: skip
         call = stub.Follow(request)
         try:

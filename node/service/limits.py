@@ -36,6 +36,7 @@ DOCUMENTS_PAGE_DEFAULT = 100
 PROPOSALS_SHOWN_MAX = 500  # in one response
 REPORT_S_MAX = 0.5  # how long one call works on a report; the next call resumes it
 REPORT_THREADS = 2
+HOLDERS_PAGE_DEFAULT, HOLDERS_PAGE_MAX = 1_000, 5_000  # accounts in one call of ListAccountHolders
 REPORTS_WAITING_MAX = 8  # beyond this, report calls fail at once with RESOURCE_EXHAUSTED
 EXPORT_PAGE_BYTES_MAX = 1 << 20  # per ExportLog message; its last entry may exceed the limit
 BULK_ROWS_MAX = 10_000  # per call

@@ -8,9 +8,11 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, Column
+from node.service.accounts.blocks import account_of
 from node.service.accounts.customer_records import SUSPENSION
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
+from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import BUSINESS, CARE
 from node.storage.books.ledger_store import LedgerStore
 
@@ -24,13 +26,45 @@ class Freeze(JsonRecord, frozen=True):
     reason: str
 
 
+class LegalFreeze(JsonRecord, frozen=True):
+    """A freeze that the law demands, keyed by account number. Only ComplianceService sets or lifts it."""
+
+    is_set: bool = False
+    was_frozen: bool = False  # whether somebody else had frozen the account before
+    freeze_version: int = 0  # the version of FREEZE at that time; a later one means that somebody has frozen it since
+
+
 FREEZE = RecordType("account_freeze", NUMBER_KEY, versioned_json(Freeze))
+LEGAL_FREEZE = RecordType("account_freeze_lock", NUMBER_KEY, versioned_json(LegalFreeze))
+
+
+def has_legal_freeze(store: LedgerStore, account: int) -> bool:
+    return LEGAL_FREEZE.read_or_empty(store, account).is_set
+
+
+def check_legal_freezes(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> None:
+    """Raise InvalidRequestError if a command would lift a legal freeze, or close an account that has one.
+
+    The message gives no reason, because neither staff nor the customer may learn of a compliance case.
+    """
+    for command in commands:
+        change, replaced = command.change_flags, command.set_flags
+        unfreezes = change.remove & _FROZEN or (command.HasField("set_flags") and not replaced.flags & _FROZEN)
+        closes = (change.add | replaced.flags) & AccountFlag.CLOSED
+        is_new = (unfreezes or closes) and store.remembered(command.request_id) is None
+        if is_new and has_legal_freeze(store, account := account_of(command)):
+            raise InvalidRequestError(f"account_number: account {account} cannot be unfrozen or closed at present")
 
 
 def freeze_of(store: LedgerStore, account: int) -> ledger_pb2.Freeze | None:
-    """Return the account's freeze, or None if it is not frozen. It is empty if an older release froze the account."""
+    """Return the account's freeze, or None if it is not frozen. It is empty if an older release froze the account.
+
+    A legal freeze is shown as an operator's freeze without a reason.
+    """
     if not 0 < account <= store.accounts_total or not store.columns[account, Column.FLAGS] & _FROZEN:
         return None
+    if (legal := LEGAL_FREEZE.newest(store, account)) is not None and legal.value.is_set:
+        return ledger_pb2.Freeze(role="operator", time_ns=legal.timestamp_ns)
     suspension, record = SUSPENSION.newest(store, account), FREEZE.newest(store, account)
     if suspension is not None and (business := suspension.value.business):
         return ledger_pb2.Freeze(role=BUSINESS, person=business, time_ns=suspension.timestamp_ns)

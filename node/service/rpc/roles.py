@@ -9,7 +9,7 @@ from collections.abc import Mapping, Set
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = "care", "analyst", "finance", "operations", "business"
 AUDITOR = "auditor"  # only reads
-CONSOLE = "review"  # the console's own process, which only reads, and anchors its audit log
+CONSOLE = "review"  # the console's own process, which reads, anchors its audit log and sets legal freezes
 CONNECTOR = "connector"  # the process that calls outside partners
 STAFF = frozenset({CARE, ANALYST, FINANCE, OPERATIONS})
 APPROVERS = frozenset({FINANCE, OPERATIONS})

@@ -19,6 +19,7 @@ from node.ledger.tiers import KIND as TIERS
 from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
+from node.service.accounts.freezes import check_legal_freezes
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import counted_approvals, find_approval, pending_approvals
 from node.service.approvals.maker_checker import Decision, Policy
@@ -221,7 +222,8 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             return _list_changed((await self._admission.submit(commands=[command])).commands[0].status)
 
     async def _check_approval(self, proposed: raft_pb2.Proposed) -> None:
-        """Refuse float or interest that another proposal has paid while this one was pending."""
+        """Refuse float or interest that another proposal has paid meanwhile, and the lifting of a legal freeze."""
+        check_legal_freezes(self._store, proposed.commands)
         check_interest_approval(self._store, proposed)
         await self._bank_references.check_approval(proposed.transfers)
 

@@ -24,6 +24,7 @@ from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
 from node.service.outputs.feed import brief_events, full_events
 from node.service.outputs.feed.notices import notices_in
 from node.service.outputs.feed.remaining_limit import can_send_minor
+from node.service.outputs.feed.screening import add_screening
 from node.service.outputs.feed.shards import WHOLE, Shard
 from node.service.payments import manual_debits
 from node.service.payments.history import id_of
@@ -50,6 +51,11 @@ class Page:
     offset: int
     events: list[feed_pb2.Event] = field(default_factory=list)
     rows: list[full_events.Row] = field(default_factory=list)
+    screening: feed_pb2.Screening | None = None
+
+    @property
+    def has_content(self) -> bool:
+        return bool(self.events or self.rows or (self.screening is not None and self.screening.ListFields()))
 
     @property
     def room(self) -> int:
@@ -79,15 +85,17 @@ class FeedReader:
 
     def read(
         self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False,
-        brief: bool = False, in_columns: bool = False, shard: Shard = WHOLE,
+        brief: bool = False, in_columns: bool = False, shard: Shard = WHOLE, screening: bool = False,
     ) -> Page:  # fmt: skip
         """Return one page of events, starting at event `offset` of `position` and ending no later than position
         `last`.
         """
-        page = Page(position, offset)
+        page = Page(position, offset, screening=feed_pb2.Screening() if screening else None)
         for batch in self._store.export(position, last, EXPORT_PAGE_BYTES_MAX):
             if batch.entry:
                 opened = open_batch(batch)
+                if page.screening is not None and not page.offset:
+                    add_screening(page.screening, self._store, opened)
                 if payments and in_columns:
                     self._add_rows(page, opened, shard)
                 elif payments:

@@ -76,7 +76,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         position, offset = max(request.from_position, 1), request.from_offset
         shard = shard_of(request.shard)
         await self._check_place(position, offset)
-        both = request.payments == request.transfers
+        both = not (request.payments or request.transfers or request.screening)
         payments, transfers = request.payments or both, request.transfers or both
         end = self._store.applied_position
         sent_at, led_at = -math.inf, time.monotonic()  # so that a new subscriber gets a first page at once
@@ -86,6 +86,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 read = partial(
                     self._reader.read, position, offset, last, payments=payments, transfers=transfers,
                     notices=request.notices, brief=request.brief, in_columns=request.in_columns, shard=shard,
+                    screening=request.screening,
                 )  # fmt: skip
                 page = await asyncio.get_running_loop().run_in_executor(self._threads, read)
                 position, offset = page.position, page.offset
@@ -95,8 +96,8 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 led_at = self._check_leader(led_at)
                 if time.monotonic() - sent_at < FEED_HEARTBEAT_S:
                     await self._signal.wait(position, FEED_HEARTBEAT_S / 2)
-                page = Page(position, offset)
-            if page.events or page.rows or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
+                page = Page(position, offset, screening=feed_pb2.Screening() if request.screening else None)
+            if page.has_content or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
                 sent_at = time.monotonic()
                 yield self._response(page)
         raise NotAppliedError("this node is shutting down; subscribe at another node")
@@ -138,6 +139,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         return feed_pb2.FollowResponse(
             events=page.events,
             plain=as_columns(page.rows) if page.rows else None,
+            screening=page.screening,
             next_position=page.position,
             next_offset=page.offset,
             applied_position=self._store.applied_position,

@@ -26,6 +26,7 @@ from node.ledger.statuses import PaymentStatus, TransferCode
 from node.ledger.tiers import NS
 from node.payments.kinds import KindTerms
 from node.payments.plan import Leg, content_hash, derived_id
+from node.service.accounts.freezes import has_legal_freeze
 from node.service.accounts.notices import notice_command
 from node.service.limits import VOUCHERS_SHOWN_MAX
 from node.service.payments import plain_orders
@@ -156,6 +157,8 @@ def _order(
     if int(view.store.columns[int(record["payer_account"]), Column.FLAGS]) & AccountFlag.FROZEN:
         # A frozen sender's vouchers cannot be redeemed. Their money stays reserved or returns to the sender.
         order = order.refused(PaymentStatus.PAYER_FROZEN)
+    if has_legal_freeze(view.store, view.parties.account(order.ledger, "msisdn", reference_text(voucher))):
+        order = order.refused(PaymentStatus.PAYER_FROZEN)  # The recipient has registered since, and may get no cash.
     return order.refused(_ENDED.get(view.past.end(voucher), OK))
 
 

@@ -140,6 +140,7 @@ async def customers(bank: Watched) -> None:
     await bank.write("Cancel", **own())
     identity = {"id_number": "87651234", "birth_date": "1980-01-31"}
     await bank.write("RecordId", request_id=bank.new_id(), account_number=bank.me.account, identity=identity)
+    await bank.write("SetLegalFreeze", account_number=bank.me.account, is_frozen=True)
 
 
 async def batches(bank: Watched) -> None:

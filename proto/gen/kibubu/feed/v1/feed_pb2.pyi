@@ -312,6 +312,7 @@ class FollowRequest(_message.Message):
     BRIEF_FIELD_NUMBER: _builtins.int
     SHARD_FIELD_NUMBER: _builtins.int
     IN_COLUMNS_FIELD_NUMBER: _builtins.int
+    SCREENING_FIELD_NUMBER: _builtins.int
     from_position: _builtins.int
     """the first log position to return; 0 = 1"""
     from_offset: _builtins.int
@@ -332,6 +333,8 @@ class FollowRequest(_message.Message):
     """Return payments that completed immediately in `plain` instead of as events, and omit `payer_can_send_today_minor`
     from all events. This is much cheaper for both sides. An older node sends events.
     """
+    screening: _builtins.bool
+    """also return FollowResponse.screening; without `payments` and `transfers`, return neither"""
     @_builtins.property
     def shard(self) -> Global___Shard:
         """Allows the node to omit payments that have neither account in this shard. An older node returns all payments."""
@@ -348,10 +351,11 @@ class FollowRequest(_message.Message):
         brief: _builtins.bool = ...,
         shard: Global___Shard | None = ...,
         in_columns: _builtins.bool = ...,
+        screening: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "from_offset", b"from_offset", "from_position", b"from_position", "in_columns", b"in_columns", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "shard", b"shard", "transfers", b"transfers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "from_offset", b"from_offset", "from_position", b"from_position", "in_columns", b"in_columns", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "screening", b"screening", "shard", b"shard", "transfers", b"transfers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -368,6 +372,7 @@ class FollowResponse(_message.Message):
     APPLIED_TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
     PLAIN_FIELD_NUMBER: _builtins.int
     IS_LEADER_FIELD_NUMBER: _builtins.int
+    SCREENING_FIELD_NUMBER: _builtins.int
     next_position: _builtins.int
     """the position at which to resume after processing this response"""
     next_offset: _builtins.int
@@ -385,6 +390,10 @@ class FollowResponse(_message.Message):
     def plain(self) -> Global___PlainPayments:
         """in order; merge them with `events` by position and offset"""
 
+    @_builtins.property
+    def screening(self) -> Global___Screening:
+        """set in every response if it was requested, but never by an older node"""
+
     def __init__(
         self,
         *,
@@ -395,14 +404,98 @@ class FollowResponse(_message.Message):
         applied_timestamp_ns: _builtins.int = ...,
         plain: Global___PlainPayments | None = ...,
         is_leader: _builtins.bool = ...,
+        screening: Global___Screening | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["plain", b"plain"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plain", b"plain", "screening", b"screening"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "events", b"events", "is_leader", b"is_leader", "next_offset", b"next_offset", "next_position", b"next_position", "plain", b"plain"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "events", b"events", "is_leader", b"is_leader", "next_offset", b"next_offset", "next_position", b"next_position", "plain", b"plain", "screening", b"screening"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FollowResponse: _TypeAlias = FollowResponse  # noqa: Y015
+
+@_typing.final
+class Screening(_message.Message):
+    """What sanctions screening must look at in the log entries that begin in one response. These items have no offsets, so
+    they do not change those of events. Processing an item twice must be harmless.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CHANGED_ACCOUNTS_FIELD_NUMBER: _builtins.int
+    OUTSIDE_PAYMENTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def changed_accounts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Accounts that were opened, or for which a change of name, identity document or flags was requested. Read their
+        current state with ComplianceService.ListAccountHolders.
+        """
+
+    @_builtins.property
+    def outside_payments(self) -> _containers.RepeatedCompositeFieldContainer[Global___OutsidePayment]: ...
+    def __init__(
+        self,
+        *,
+        changed_accounts: _abc.Iterable[_builtins.int] | None = ...,
+        outside_payments: _abc.Iterable[Global___OutsidePayment] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed_accounts", b"changed_accounts", "outside_payments", b"outside_payments"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Screening: _TypeAlias = Screening  # noqa: Y015
+
+@_typing.final
+class OutsidePayment(_message.Message):
+    """A payment or an attempt to pay, to or from a party at a bank, a biller or another provider."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    IS_INCOMING_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    INSTITUTION_FIELD_NUMBER: _builtins.int
+    payment_id: _builtins.bytes
+    receipt: _builtins.str
+    timestamp_ns: _builtins.int
+    account_number: _builtins.int
+    """the party in this ledger; 0 if an incoming payment names no account"""
+    is_incoming: _builtins.bool
+    amount_minor: _builtins.int
+    currency: _builtins.str
+    name: _builtins.str
+    """the outside party's name; empty if the partner gave none"""
+    number: _builtins.str
+    """the outside party's phone, meter or account number"""
+    institution: _builtins.str
+    def __init__(
+        self,
+        *,
+        payment_id: _builtins.bytes = ...,
+        receipt: _builtins.str = ...,
+        timestamp_ns: _builtins.int = ...,
+        account_number: _builtins.int = ...,
+        is_incoming: _builtins.bool = ...,
+        amount_minor: _builtins.int = ...,
+        currency: _builtins.str = ...,
+        name: _builtins.str = ...,
+        number: _builtins.str = ...,
+        institution: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "currency", b"currency", "institution", b"institution", "is_incoming", b"is_incoming", "name", b"name", "number", b"number", "payment_id", b"payment_id", "receipt", b"receipt", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OutsidePayment: _TypeAlias = OutsidePayment  # noqa: Y015
 
 @_typing.final
 class PlainPayments(_message.Message):

@@ -1,0 +1,1 @@
+"""Listing account holders, and legal freezes. Screening and monitoring themselves run outside the nodes."""

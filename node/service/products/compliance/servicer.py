@@ -1,0 +1,116 @@
+"""Implements ComplianceService."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Sequence
+from typing import Any
+
+from kibubu.compliance.v1 import compliance_pb2 as pb
+from kibubu.compliance.v1 import compliance_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.usage import TIER_MASK
+from node.service.accounts.customer_records import CUSTOMER
+from node.service.accounts.freezes import FREEZE, LEGAL_FREEZE, LegalFreeze, has_legal_freeze
+from node.service.accounts.suspensions import takeovers
+from node.service.approvals.staff_rules import HOLDERS, kind_of
+from node.service.limits import HOLDERS_PAGE_DEFAULT, HOLDERS_PAGE_MAX
+from node.service.payments.outside_payments import outside_payment
+from node.service.product import NodeParts
+from node.service.products.customers.public import CustomerStates
+from node.service.rpc.codec import check_count, id_from_bytes, page_size
+from node.service.rpc.errors import InvalidRequestError
+
+_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.FLAGS, Column.TIER, Column.CREATED_NS)]
+_HOLDERS, _FROZEN = frozenset(map(int, HOLDERS)), int(AccountFlag.FROZEN)
+_ROWS_AT_ONCE = 256  # Copying rows delays the applying of entries.
+
+
+class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
+    def __init__(self, parts: NodeParts) -> None:
+        self._store, self._states = parts.view.store, CustomerStates(parts.view)
+        self._guard, self._barrier, self._admission = parts.guard, parts.barrier, parts.admission
+        self._freezing = asyncio.Lock()
+
+    async def ListAccountHolders(
+        self, request: pb.ListAccountHoldersRequest, context: Any
+    ) -> pb.ListAccountHoldersResponse:
+        async with self._guard.call("ListAccountHolders", context):
+            size = page_size(request.page_size, HOLDERS_PAGE_DEFAULT, HOLDERS_PAGE_MAX)
+            check_count("account_numbers", len(request.account_numbers), HOLDERS_PAGE_MAX)
+            if sum(map(bool, (request.after_account, request.account_numbers, request.id_number))) > 1:
+                raise InvalidRequestError("after_account: give only one of it, account_numbers and id_number")
+            if not 0 < request.position_min <= self._store.applied_position:
+                await self._barrier()
+            position, total = self._store.applied_position, self._store.accounts_total
+            response = pb.ListAccountHoldersResponse(accounts_total=total, as_of_position=position)
+            numbers: Sequence[int] = sorted(set(request.account_numbers))
+            if request.id_number:
+                numbers = self._states.holders_of(request.id_number)
+            elif not numbers:
+                last = min(request.after_account + size, total)
+                numbers = range(request.after_account + 1, last + 1)
+                response.next_after_account = last if last < total else 0
+            response.holders.extend(await asyncio.to_thread(self._holders, numbers))
+            return response
+
+    async def GetOutsidePayment(
+        self, request: pb.GetOutsidePaymentRequest, context: Any
+    ) -> pb.GetOutsidePaymentResponse:
+        async with self._guard.call("GetOutsidePayment", context):
+            payment_id = id_from_bytes(request.payment_id, "payment_id")
+            await self._barrier()
+            stored = await asyncio.to_thread(self._store.lookup_payment, payment_id)
+            return pb.GetOutsidePaymentResponse(payment=outside_payment(self._store, stored) if stored else None)
+
+    async def SetLegalFreeze(self, request: pb.SetLegalFreezeRequest, context: Any) -> pb.SetLegalFreezeResponse:
+        async with self._guard.call("SetLegalFreeze", context, leader_only=True), self._freezing:
+            await self._barrier()
+            account = request.account_number
+            if kind_of(self._store, account) not in _HOLDERS:
+                raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
+            if commands := self._freeze_commands(account, is_frozen=request.is_frozen):
+                await self._admission.submit(commands=[*commands, *takeovers(self._store, commands)])
+            return pb.SetLegalFreezeResponse(holder=self._holders([account])[0])
+
+    def _freeze_commands(self, account: int, *, is_frozen: bool) -> list[raft_pb2.Command]:
+        """Return the commands that set or lift the legal freeze, or none if the account is already in that state."""
+        store = self._store
+        flags, before = store.columns.item(account, Column.FLAGS), LEGAL_FREEZE.read_or_empty(store, account)
+        is_done = before.is_set and flags & _FROZEN if is_frozen else not before.is_set
+        if is_done or flags & AccountFlag.CLOSED:
+            return []
+        others = FREEZE.version(store, account)
+        if is_frozen:
+            record = before if before.is_set else LegalFreeze(True, bool(flags & _FROZEN), others)
+            change = raft_pb2.ChangeFlags(account_number=account, add=_FROZEN)
+        else:
+            record, change = LegalFreeze(), raft_pb2.ChangeFlags(account_number=account, remove=_FROZEN)
+            if before.was_frozen or others != before.freeze_version:
+                return [LEGAL_FREEZE.put(account, record)]
+        return [LEGAL_FREEZE.put(account, record), raft_pb2.Command(request_id=os.urandom(16), change_flags=change)]
+
+    def _holders(self, numbers: Sequence[int]) -> list[pb.AccountHolder]:
+        store, holders = self._store, []
+        for first in range(0, len(numbers), _ROWS_AT_ONCE):
+            for number, row in store.applied_rows(numbers[first : first + _ROWS_AT_ONCE]).items():
+                ledger, kind, flags, tier, created_ns = row.take(_COLUMNS).tolist()
+                if kind not in _HOLDERS:
+                    continue
+                profile, customer = store.profile(number), CUSTOMER.read(store, number)
+                holder = pb.AccountHolder(
+                    account_number=number, ledger=ledger, kind=kind, flags=flags, name=profile.name if profile else "",
+                    tier=tier & TIER_MASK, create_time_ns=created_ns,
+                    has_legal_freeze=bool(flags & _FROZEN) and has_legal_freeze(store, number),
+                )  # fmt: skip
+                if customer is not None:
+                    identity = customer.identity
+                    holder.id_kind, holder.id_number = identity.id_kind, identity.id_number
+                    holder.birth_date, holder.agent_account = identity.birth_date, customer.agent_account
+                    if customer.name != holder.name:
+                        holder.registered_name = customer.name
+                holders.append(holder)
+        return holders
