@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from kibubu.business.v1.operations_pb2 import Operation
 
+from node.service.operations.party_names import N, without_names
 from node.service.operations.stored import ID_BYTES, OPERATION
+from node.service.records.record_type import K, RecordType
 from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore
 
@@ -24,6 +26,14 @@ class Draft(Transaction):
 
     def operation(self, operation_id: bytes) -> Operation | None:
         return self.read(OPERATION, operation_id) if len(operation_id) == ID_BYTES else None
+
+    def put_operation(self, operation: Operation, *, if_changed: bool = False) -> None:
+        put = self.put_if_changed if if_changed else self.put
+        put(OPERATION, operation.operation_id, without_names(self._store, operation))
+
+    def append_unnamed(self, record_type: RecordType[K, N], key: K, value: N) -> None:
+        """Write a new version of a record, without the names of the customers in it."""
+        self.append(record_type, key, without_names(self._store, value))
 
     def may_be_open(self, operation_id: bytes) -> bool:
         """Return False if the operation is known to have ended, without reading it."""

@@ -16,7 +16,6 @@ from node.service.operations import approvals, parties, spending, stored
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError
-from node.service.operations.stored import OPERATION
 from node.storage.books.ledger_store import LedgerStore
 
 _NOTHING = Next()
@@ -67,7 +66,7 @@ class Lifecycle:
         operation_id, is_final = operation.operation_id, stored.is_final(operation)
         if is_final:
             operation.ended_at_once, operation.end_time_ns, operation.wait = True, draft.now_ns, pb.WAIT_UNSPECIFIED
-        draft.put(OPERATION, operation_id, operation)
+        draft.put_operation(operation)
         draft.created.setdefault((key.business, operation.account_number), []).append(operation_id)
         if not is_final:
             draft.opened[operation_id] = None
@@ -144,7 +143,7 @@ def _save(draft: OperationBatch, operation: Operation, step: Next, counted_minor
         spending.give_back(draft, operation, unspent_minor)
     if is_final:
         operation.end_time_ns, operation.wait = draft.now_ns, pb.WAIT_UNSPECIFIED
-    draft.put_if_changed(OPERATION, operation_id, operation)
+    draft.put_operation(operation, if_changed=True)
     if is_final:
         draft.claim(stored.number_of(operation_id))  # Prevent any payment of it while its ending is being logged.
         draft.ended.add(operation_id)

@@ -21,6 +21,7 @@ from node.service.operations.kinds import OrderKind
 from node.service.operations.lifecycle import Lifecycle, OperationBatch
 from node.service.operations.operation_ids import OperationIds, has_secret
 from node.service.operations.parties import shown_to
+from node.service.operations.party_names import add_names
 from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import OPERATION
 from node.service.operations.writer import OperationWriter
@@ -52,7 +53,7 @@ class Operations:
         self.kinds: dict[str, OrderKind] = {}  # by the name of their field in Order
         self._lifecycle = Lifecycle(self.kinds)
         self.rounds = OperationWriter(view, self._lifecycle, claims, admission, barrier, guard)
-        self._store, self._keys = view.store, keys
+        self._view, self._store, self._keys = view, view.store, keys
         self._key_ring, self._ids = view.key_ring, OperationIds(view.store)
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
 
@@ -69,7 +70,7 @@ class Operations:
 
     def show(self, operation: Operation, key: Key | None = None) -> Operation:
         """Prepare a stored operation for its business, removing internal fields and whatever the key may not see."""
-        operation.ClearField("content_hash")
+        add_names(self._view, operation).ClearField("content_hash")
         if key is not None and operation.transaction.HasField("balance_minor") and RIGHT_READ not in key.rights:
             operation.transaction.ClearField("balance_minor")
         if (kind := self.kinds.get(operation.order.WhichOneof("kind") or "")) is not None:

@@ -111,6 +111,7 @@ class Causes:
         if (sender := outside_party(self._store, stored)) is not None:
             # The record's reference is the partner's own, which a biller must not take for a customer's account number.
             incoming.payer, incoming.payer_name, incoming.reference = sender.number, sender.name, ""
+            incoming.payer_account = 0
         incoming.payee_reference = VERDICT.read_or_empty(self._store, incoming.payment_id).payee_reference
         return incoming
 

@@ -12,6 +12,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.operations import stored as operations
+from node.service.operations.party_names import add_payer_name
 from node.service.outputs.callbacks import records
 from node.service.outputs.callbacks.causes import Cause, Causes
 from node.service.outputs.callbacks.draft import DeliveryDraft, is_skipped, is_success, waits_for
@@ -128,6 +129,7 @@ class Dispatcher:
         parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=ATTEMPT_S * 1_000)
         parcel.ticket.CopyFrom(ticket)  # Passing these to the constructor would serialise and parse them.
         parcel.event.CopyFrom(event)
+        add_payer_name(self._view, parcel.event)
         if event.HasField("operation") and (operation := operations.read(self._store, event.operation.operation_id)):
             self._shared.show(operation)
             parcel.event.operation.CopyFrom(operation)

@@ -13,6 +13,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.tiers import NS
+from node.service.operations.party_names import remove_payer_name
 from node.service.outputs.callbacks import limits, records
 from node.service.outputs.callbacks.queues import Item, Outbox, Queue
 from node.service.records.transaction import Transaction
@@ -61,6 +62,7 @@ class DeliveryDraft(Transaction):
 
     def add(self, outbox: Outbox, delivery: pb.Delivery) -> None:
         """Number and store a delivery, and queue it. One that already has a state has ended, and is only stored."""
+        remove_payer_name(self._store, delivery.event)
         outbox.deliveries = delivery.number = outbox.deliveries + 1
         outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, self.now_ns)
         if not delivery.state:

@@ -16,6 +16,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.service.api_keys.keys import Keys
 from node.service.api_keys.limits import BUSINESS_FORM
 from node.service.operations import parties
+from node.service.operations.party_names import add_payer_name
 from node.service.operations.refusals import RefusedError
 from node.service.outputs.callbacks import limits, records
 from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
@@ -56,12 +57,15 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             else:
                 deliveries, response.next_after_number = history.page(request, size)
             response.deliveries.extend(deliveries)
+            for delivery in response.deliveries:
+                add_payer_name(self._view, delivery.event)
         return response
 
     async def GetDelivery(self, request: pb.GetDeliveryRequest, context: Any) -> pb.GetDeliveryResponse:
         async with self._answering(response := pb.GetDeliveryResponse(), context):
             history = self._history(self._caller(request, context))
             response.delivery.CopyFrom(history.one(request.number))
+            add_payer_name(self._view, response.delivery.event)
             response.attempts.extend(history.attempts(request.number))
         return response
 

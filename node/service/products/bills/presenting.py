@@ -32,7 +32,7 @@ class PresentBillKind(OrderKind):
         elif before.bill.customer.account_number != bill.customer.account_number:
             raise RefusedError(REASON_WRONG_STATE, "reference", "another customer's bill already uses this reference")
         bill.create_time_ns, bill.update_time_ns = before.bill.create_time_ns if before else draft.now_ns, draft.now_ns
-        draft.append(BILL, name, StoredBill(bill=bill))
+        draft.append_unnamed(BILL, name, StoredBill(bill=bill))
         operation.state, operation.account_number = STATE_COMPLETED, bill.biller.account_number
         operation.bill.CopyFrom(bill)
 

@@ -18,6 +18,7 @@ from node.ledger.columns import AccountKind, Column
 from node.service.accounts.blocks import SHUT
 from node.service.operations import account_lookup, paging, parties
 from node.service.operations.checks import with_plain_spaces
+from node.service.operations.party_names import add_names
 from node.service.operations.refusals import RefusedError
 from node.service.operations.statement_entries import Statement, list_entries, moves_of
 from node.service.payments.history import id_of
@@ -76,6 +77,7 @@ class Bills:
         parties.require(key, RIGHT_READ, RIGHT_COLLECT)
         bills, count = await paging.page_of(self._bills(key, request, request.window), request.window)
         async for bill in paging.paced(bills):
+            add_names(self._view, bill)
             async for payment in paging.paced(self._payments(bill, _EVER)):
                 if self._view.past.moved(payment):
                     returned_minor = self._view.past.returned_minor(id_of(payment))

@@ -65,7 +65,7 @@ class SubmitBatchKind(OrderKind):
         part = api_rows.read_part(draft, operation, number)
         if part is None:
             part = api_rows.validated_part(self._view, key, submitted, operation.account_number, repeated)
-            draft.append(API_BATCH_PART, api_rows.part_key(operation, number), part)
+            draft.append_unnamed(API_BATCH_PART, api_rows.part_key(operation, number), part)
         return part
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:

@@ -96,5 +96,5 @@ def _finish(operation: Operation, number: int, part: StoredBatchPart, accepted: 
     progress.paid_rows += len(paid)
     progress.rejected_rows += accepted - len(paid)
     progress.paid_minor += sum(row.amount_minor for row in paid)
-    draft.append(API_BATCH_PART, part_key(operation, number), part)
+    draft.append_unnamed(API_BATCH_PART, part_key(operation, number), part)
     draft.append(API_BATCH, operation.operation_id, progress)

@@ -11,6 +11,7 @@ from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_FAILED, Ope
 
 from node.service.operations import paging, parties
 from node.service.operations.draft import Draft
+from node.service.operations.party_names import add_names
 from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import id_in
 from node.service.payments.view import LedgerView
@@ -51,6 +52,7 @@ async def get_batch(view: LedgerView, key: Key, request: pb.GetPayoutBatchReques
     if request.with_paid or request.with_rejected or request.with_waiting:
         wanted = (row if _is_wanted(request, row) else None for row in rows_of(draft, operation))
         rows, count = await paging.page_of(wanted, request.window, counted_max=operation.batch.rows)
+        rows = [add_names(view, row) async for row in paging.paced(rows)]
         response.MergeFrom(pb.GetPayoutBatchResponse(rows=rows, **count))
     if request.with_repeats and response.batch.state == pb.PAYOUT_BATCH_STATE_SUBMITTED:
         for one in await asyncio.to_thread(repeats_of, view, Batches(view.store, view), operation):

@@ -100,6 +100,8 @@ def validated_part(
     part = StoredBatchPart(rows=rows)
     for index, row in enumerate(part.rows):
         row.repeats_row = 0
+        if row.payee.account_number:  # A rejected row would otherwise be shown with the name of any account.
+            row.payee.account_number = 0
         if not row.HasField("refusal"):
             try:
                 payer = _accept(view, key, row, payer)

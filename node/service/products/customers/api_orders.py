@@ -68,6 +68,7 @@ class _AccountKind(OrderKind):
             subject = self._holders.find(key, party)
         except RefusedError:  # The order cancelled a pending registration.
             operation.account.CopyFrom(Account(party=party, status=ACCOUNT_STATUS_CLOSED))
+            operation.account.party.account_number = 0  # It is the caller's own value, and would reveal a name.
             return
         operation.account.CopyFrom(self._holders.described(subject))
         if subject.is_looked_after_by(key):

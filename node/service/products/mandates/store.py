@@ -20,6 +20,7 @@ from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.operations.draft import Draft
 from node.service.operations.parties import own_account
+from node.service.operations.party_names import add_names
 from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import id_in
 from node.service.payments.view import LedgerView
@@ -143,14 +144,14 @@ class ConsentStore:
         return consent
 
     def reveal(self, stored: StoredConsent, consent: Consent) -> Consent:
-        """Add the one-time code, dialect and context to a consent.
+        """Add the one-time code, names, dialect and context to a consent.
 
         Only its business may see them; do not store them.
         """
         consent.code = self.code_of(stored)
         if (asking := self.draft.operation(id_in(consent.consent_id))) is not None:
             consent.dialect, consent.context = asking.dialect, asking.context
-        return consent
+        return add_names(self._view, consent)
 
     def for_phone(self, stored: StoredConsent, *, is_request: bool = False) -> pb.PhoneConsent:
         consent = stored.consent
@@ -228,7 +229,7 @@ class ConsentStore:
         if notice is not None:
             stored.notice.CopyFrom(notice)
         stored.consent.update_time_ns = self.draft.now_ns
-        self.draft.append(CONSENT, stored.consent.consent_id, stored)
+        self.draft.append_unnamed(CONSENT, stored.consent.consent_id, stored)
 
 
 def _code(stored: StoredConsent, pin_key: bytes) -> str:

@@ -18,6 +18,7 @@ from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import derived_id
+from node.service.operations.party_names import is_looked_up
 from node.service.payments.challenges import OLD_NS
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.stages.intake import order_of
@@ -94,7 +95,16 @@ def _obstacle(view: LedgerView, stored: pb.StoredOrder, is_too_late: bool) -> Pa
 def _not_paid(view: LedgerView, stored: pb.StoredOrder, day: int, status: PaymentStatus) -> raft_pb2.Command:
     event = event_of(view, stored, pb.OCCASION_NOT_PAID, stored.state, day)
     event.status_name = status.name.lower()
-    return NOTICE.put(stored.account_number, event, request_id=id_of(stored, "not paid", day))
+    return notice_command(view, stored, event, id_of(stored, "not paid", day))
+
+
+def notice_command(
+    view: LedgerView, stored: pb.StoredOrder, event: pb.StandingOrderEvent, request_id: bytes | int
+) -> raft_pb2.Command:
+    """Return the command that publishes an event. The change feed adds the name of a payee who is a customer."""
+    if is_looked_up(view.store, stored.payee_account):
+        event.order.payee_name = ""
+    return NOTICE.put(stored.account_number, event, request_id=request_id)
 
 
 def payee_name(view: LedgerView, stored: pb.StoredOrder) -> str:

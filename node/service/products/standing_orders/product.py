@@ -11,11 +11,11 @@ from node.service.payments.view import LedgerView
 from node.service.product import Notification, Product, Service, Setting
 from node.service.products.standing_orders import schedule
 from node.service.products.standing_orders.api_orders import AskStandingOrderKind
-from node.service.products.standing_orders.instalments import NOTICE, event_of
+from node.service.products.standing_orders.instalments import NOTICE, event_of, payee_name
 from node.service.products.standing_orders.run import OrderRun
 from node.service.products.standing_orders.servicer import StandingOrdersServicer
 from node.service.products.standing_orders.settings import SETTINGS, settings_now
-from node.service.products.standing_orders.store import ORDER
+from node.service.products.standing_orders.store import ORDER, key_of
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, STAFF
 
 
@@ -24,6 +24,14 @@ def _addressed(view: LedgerView, event: pb.StandingOrderEvent) -> feed_pb2.Event
     event.msisdn = view.parties.handle_of(event.account_number, "msisdn")
     event.language = view.parties.language_of(event.account_number)
     return feed_pb2.Event(standing_order=event)
+
+
+def _noticed(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
+    event = NOTICE.decode(put.body)
+    place = pb.StoredOrder(account_number=event.account_number, number=event.order.number, terms=event.order.terms)
+    if (stored := ORDER.read(view.store, key_of(place))) is not None:
+        event.order.payee_name = payee_name(view, stored)
+    return _addressed(view, event)
 
 
 def _state_changed(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
@@ -36,7 +44,7 @@ PRODUCT = Product(
     settings=[Setting(SETTINGS.record.name, SETTINGS.check_document)],
     notifications=[
         Notification(ORDER.name, _state_changed),
-        Notification(NOTICE.name, lambda view, put: _addressed(view, NOTICE.decode(put.body))),
+        Notification(NOTICE.name, _noticed),
     ],
     services=[Service(add_StandingOrdersServiceServicer_to_server, StandingOrdersServicer)],
     permissions={

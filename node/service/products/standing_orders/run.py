@@ -181,7 +181,7 @@ class OrderRun:
         except Exception as error:  # One bad order must not stop the others.
             _log.error("a reminder for account %d failed: %s", stored.account_number, type(error).__name__)
             return None
-        return instalments.NOTICE.put(stored.account_number, event, request_id=notice_id)
+        return instalments.notice_command(view, stored, event, notice_id)
 
 
 def _count(run: pb.Run, outcome: Outcome) -> None:

@@ -31,7 +31,7 @@ async def test_a_payment_is_confirmed_and_a_refusal_a_retry_or_an_earlier_one_is
             payment_id=(1).to_bytes(16, "big"), receipt=paid.receipt, amount_minor=50_000, currency="KES",
             account_key="paybill", short_code=office.paybill.number, reference="A-17", payer=office.customer.phone,
             payer_name=f"Customer {office.customer.account}", time_ns=paid.timestamp_ns,
-            balance_minor=office.town.balance(office.paybill.account),
+            balance_minor=office.town.balance(office.paybill.account), payer_account=office.customer.account,
         )
     ]  # fmt: skip
 

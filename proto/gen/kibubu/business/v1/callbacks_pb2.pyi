@@ -124,6 +124,7 @@ class Incoming(_message.Message):
     BALANCE_MINOR_FIELD_NUMBER: _builtins.int
     TIME_NS_FIELD_NUMBER: _builtins.int
     PAYEE_REFERENCE_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     receipt: _builtins.str
     """empty in a validation"""
@@ -142,6 +143,8 @@ class Incoming(_message.Message):
     time_ns: _builtins.int
     payee_reference: _builtins.str
     """the reference that the business gave in its Verdict"""
+    payer_account: _builtins.int
+    """0 for a sender at a partner, and in callbacks that earlier releases stored"""
     def __init__(
         self,
         *,
@@ -157,10 +160,11 @@ class Incoming(_message.Message):
         balance_minor: _builtins.int = ...,
         time_ns: _builtins.int = ...,
         payee_reference: _builtins.str = ...,
+        payer_account: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_key", b"account_key", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "payee_reference", b"payee_reference", "payer", b"payer", "payer_name", b"payer_name", "payment_id", b"payment_id", "receipt", b"receipt", "reference", b"reference", "short_code", b"short_code", "time_ns", b"time_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_key", b"account_key", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "payee_reference", b"payee_reference", "payer", b"payer", "payer_account", b"payer_account", "payer_name", b"payer_name", "payment_id", b"payment_id", "receipt", b"receipt", "reference", b"reference", "short_code", b"short_code", "time_ns", b"time_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
