@@ -15,8 +15,9 @@ from pathlib import Path
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import loss_of
 from node.ledger.generation import Generation, parse_generation
-from node.service.config import NodeConfig, load_config
+from node.service.config import NodeConfig, erasure_lists, load_config
 from node.storage.backup import restore, take
+from node.storage.erasure_list import ERASURES, read_erasures
 from node.storage.ledger_end import LedgerEnd, end_of
 from node.storage.manifest import BackupError, check_backup
 
@@ -33,6 +34,13 @@ def main() -> int:
         type=int,
         default=0,
         help="for take: the cluster's current log position, which is recorded in the backup",
+    )
+    parser.add_argument(
+        "--erasures",
+        type=Path,
+        action="append",
+        default=[],
+        help="for restore: a list of erasures, or a newer backup, whose erasures are repeated",
     )
     parser.add_argument("action", choices=("take", "restore", "check", "loss"))
     parser.add_argument("folder", type=Path, help="the folder of the backup")
@@ -63,8 +71,20 @@ def _run(arguments: argparse.Namespace) -> str:
     if arguments.action == "loss":
         return _loss(arguments.folder, {f"The ledger of {config.node_id}": own} if own else {})
     begun = parse_generation(arguments.generation) if arguments.generation else None
-    generation = restore(arguments.folder, arguments.into or config.data_dir, store, begun, known=[own] if own else [])
+    lists = [*erasure_lists(config), *map(_named_list, arguments.erasures)]
+    erasures = [erasure for path in lists for erasure in read_erasures(path)]
+    generation = restore(
+        arguments.folder, arguments.into or config.data_dir, store, begun, known=[own] if own else [], erasures=erasures
+    )
     return f"{config.node_id}: the ledger up to position {generation.behind}{_for_others(config, generation, begun)}"
+
+
+def _named_list(path: Path) -> Path:
+    """Return the list of erasures that is this file or is in this folder. Raise BackupError if it has no erasures."""
+    listed = path / ERASURES if path.is_dir() else path
+    if not read_erasures(listed):
+        raise BackupError(f"--erasures: {listed} does not exist or lists no erasures")
+    return listed
 
 
 def _loss(folder: Path, others: dict[str, LedgerEnd]) -> str:

@@ -29,6 +29,7 @@ from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
 from kibubu_process.logs import log_refusal
+from kibubu_process.master_key_file import MASTER_KEY_SETTING
 from kibubu_process.metrics_page import MetricsPage
 from kibubu_process.reloading import Reloader
 from kibubu_process.settings import host_and_port
@@ -43,7 +44,7 @@ from node.payments.tariffs import TariffError
 from node.replica import build_engine, die
 from node.service import background
 from node.service.business_wiring import BusinessApi
-from node.service.config import NodeConfig
+from node.service.config import NodeConfig, erasure_lists
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import rules_in_force
@@ -51,6 +52,7 @@ from node.service.fraud.thresholds import Thresholds, thresholds_in_force
 from node.service.installed import APPROVAL_POLICIES, PRODUCTS
 from node.service.jobs.archiving import Archiver
 from node.service.jobs.expiry import Expiry
+from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
 from node.service.jobs.rules import RulesRunner
 from node.service.jobs.scrubbing import ScrubThread
 from node.service.limits import (
@@ -74,6 +76,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, server_options
 from node.service.rpc.edge_limits import EdgeLimiter
+from node.service.rpc.encrypting import CommandEncryption
 from node.service.rpc.guard import Guard
 from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
@@ -90,6 +93,7 @@ from node.service.servicers.screens.servicer import ScreenReadsServicer
 from node.service.servicers.staff import StaffServicer
 from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
 from node.service.settings.key_files import KeyFileError, note_master_key, read_master_key
+from node.service.settings.master_key import MasterKeyCheck, MasterKeyRunner
 from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
@@ -129,7 +133,7 @@ class Node:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._pin_key = KeyFile(config.pin_key_file, self._announce_key)
-        self._master_key = read_master_key(config)
+        master_key = read_master_key(config)
         files = load_tariffs(config.tariff_path)
         store_config = StoreConfig(
             cluster_id=config.cluster_id,
@@ -139,12 +143,17 @@ class Node:
             checkpoint_interval_s=config.checkpoint_interval_s,
             checkpoint_turn=turn_of(config.node_id, (peer.node_id for peer in config.peers)),
             rows_held_percent=config.rows_in_memory_percent,
+            master_key=master_key,
         )
         data = open_data_folder(config.data_dir, store_config, alone=not config.peers)
         self._store, self._journal, self._snapshots = data.store, data.log, data.snapshots
         self._key_watch = PinKeyCheck(data.store, self._pin_key, config.pin_key_file)
         self._key_watch.check()
+        self._master_key = MasterKeyCheck(data.store, config.master_key_file)
+        self._master_key.check()
+        keep_erasure_lists(data.store, erasure_lists(config))
         self._settings = PeerSettings(settings_of(config, files, self._key_watch.own))
+        self._settings.own[MASTER_KEY_SETTING] = data.store.personal.own_fingerprint
         self._tariffs = TariffsInForce(self._store, files)
         self._store.on_failure = self._die
         self._scrubber = Scrubber(data.store.database, data.log)
@@ -152,7 +161,7 @@ class Node:
         self._registry = CollectorRegistry()
         self._tls = source_of(config.tls)
         note_certificate(self._tls, self._registry)
-        note_master_key(self._master_key, self._registry)
+        note_master_key(master_key, self._registry)
         self._metrics = NodeMetrics(self._registry)
         rules = Gauge("kibubu_rules_version", "Version of the active ledger rules", registry=self._registry)
         rules.set_function(lambda: self._store.rules)
@@ -176,6 +185,7 @@ class Node:
 
     def _on_applied(self) -> None:
         self._key_watch.check()
+        self._master_key.check()
         self._applied.notify()
 
     def _die(self, error: BaseException) -> None:
@@ -237,7 +247,7 @@ class Node:
         guard.on_storage_failure = self._die
         admission = Admission(
             self._engine, metrics, leader_address=self._leader_address, time_ns=time_ns,
-            shortage=lambda: self._room.shortage,
+            shortage=lambda: self._room.shortage, encryption=CommandEncryption(self._store),
         )  # fmt: skip
         barrier = ReadBarrier(self._engine, self._leader_address)
         thresholds = thresholds_in_force(self._store)
@@ -300,7 +310,11 @@ class Node:
         self, view: LedgerView, pipeline: PaymentPipeline, admission: Admission
     ) -> list[Coroutine[Any, Any, None]]:
         engine, store = self._engine, self._store
+        personal_data = PersonalDataJob(store, admission)
+        self._registry.register(personal_data)
         return [
+            MasterKeyRunner(engine, store, admission, lambda: self._all_have(MASTER_KEY_SETTING)).run(),
+            personal_data.run(),
             RulesRunner(engine, store, admission, engine.rules_known, lambda: view.pin_key).run(),
             StopWindowJob(engine, store, admission, engine.time_ns).run(),
             PinKeyRunner(
@@ -334,9 +348,12 @@ class Node:
         self._settings.own[PIN_KEY] = self._key_watch.own
 
     def _all_have_the_key(self, fingerprint: str) -> bool:
+        return self._settings.own[PIN_KEY] == fingerprint and self._all_have(PIN_KEY)
+
+    def _all_have(self, setting: str) -> bool:
+        """Return whether every node is connected and has the same value for this setting."""
         peers = [peer.node_id for peer in self._config.peers]
-        is_announced = self._settings.own[PIN_KEY] == fingerprint
-        return is_announced and self._engine.rules_known() > 0 and self._settings.all_have(PIN_KEY, peers)
+        return self._engine.rules_known() > 0 and self._settings.all_have(setting, peers)
 
     def _collect(self, admission: Admission, transfers: TransferPipeline, pipeline: PaymentPipeline) -> None:
         """Register the collectors whose metrics are read at each Prometheus scrape."""

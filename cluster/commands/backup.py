@@ -73,8 +73,14 @@ def _cluster_position(layout: Layout) -> int:
 
 @click.command(short_help="Restore the local cluster from a backup folder.")
 @_FOLDER
+@click.option(
+    "--erasures",
+    type=click.Path(exists=True, path_type=Path),
+    multiple=True,
+    help="A list of erasures, or a newer backup, whose erasures are repeated. The cluster's own list always is.",
+)
 @confirmation.YES
-def restore(folder: Path, *, yes: bool) -> None:
+def restore(folder: Path, erasures: tuple[Path, ...], *, yes: bool) -> None:
     """Restore every node from the backup in FOLDER, ready for the next `kibubu up`.
 
     The nodes' present data is moved aside, but only once all restored copies are ready. If the command is interrupted,
@@ -91,11 +97,12 @@ def restore(folder: Path, *, yes: bool) -> None:
     click.echo(loss)
     confirmation.confirm(f"This replaces the ledger of {', '.join(NODE_IDS)}.", yes=yes, scripts_go_on=True)
     ready = {node: layout.data_dir(node).with_name(f"{node}.restored") for node in NODE_IDS}
+    lists = [f"--erasures={path.absolute()}" for path in erasures]
     try:
         generation: list[str] = []  # The first node starts a new generation, and the others join it.
         for node, made in progress.counted("restoring", ready.items(), len(ready)):
             shutil.rmtree(made, ignore_errors=True)
-            lines = _of_node(layout, node, "restore", folder, "--into", str(made), *generation)
+            lines = _of_node(layout, node, "restore", folder, "--into", str(made), *generation, *lists)
             generation = generation or _GENERATION.findall(lines)[0].split()
             click.echo(lines.partition("\n")[0])
         kept = _take_places(layout, ready)

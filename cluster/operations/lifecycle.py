@@ -21,6 +21,7 @@ from cluster.setup import (
     system_accounts,
 )
 from cluster.setup.config_files import prepare
+from cluster.setup.encryption import wait_until_encrypting
 from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
 from kibubu_admin.access.certificates import renew_authority, require_server_roles, tls_paths
@@ -60,12 +61,13 @@ def up(
     """
     if advice := extras.lacking(*extras.OF_LOCAL_CLUSTER):
         raise ClusterError(advice)
+    is_new = not any(layout.data_dir(node_id).exists() for node_id in NODE_IDS)
     is_new_demo = seed and not empty and not layout.data_dir(NODE_IDS[0]).exists()
     if not running(layout):
         with contextlib.suppress(CertificateError):  # There is no CA yet, or its key is kept elsewhere.
             renew_authority(layout.certificates)
     # Only a cluster without any data changes its provider. A single node may just have lost its disk.
-    if not any(layout.data_dir(node_id).exists() for node_id in NODE_IDS):
+    if is_new:
         layout.simulator_secret_file.unlink(missing_ok=True)
         if is_new_demo and with_simulator:
             simulator.switch_on(layout)
@@ -86,6 +88,8 @@ def up(
         raise ClusterError(f"{node_id} is paused: `{command_name()} resume {node_id}`")
     with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
         _wait(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
+        if is_new and not wait_until_encrypting(caller):
+            say("personal data is not encrypted yet, because the nodes do not all have the same master key")
         if seed:
             begin_ledger(caller, empty=empty)
         if seed and REVIEW in names and demo.is_there(caller):

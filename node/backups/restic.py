@@ -62,6 +62,11 @@ class Restic:
     def download(self, snapshot_id: str, folder: Path) -> None:
         _run_in_turn("restore", snapshot_id, "--target", str(folder))
 
+    def text_of(self, snapshot_id: str, name: str) -> str:
+        """Return the content of one small file in a snapshot, or "" if the snapshot has no such file."""
+        is_there = f"/{name}" in _run_in_turn("ls", snapshot_id, "/").splitlines()
+        return _run_in_turn("dump", snapshot_id, f"/{name}") if is_there else ""
+
     def remove(self, snapshot_ids: Sequence[str]) -> None:
         """Delete these snapshots and prune their data. Raise StoreLockedError instead of waiting long for a lock."""
         _run_in_turn("forget", "--prune", *snapshot_ids, tries=2)

@@ -14,11 +14,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.backups.catalog import Catalog, Copy, Restore, tag_of
+from node.backups.restic import ResticError
 from node.backups.storing import BackupSite
 from node.ledger.generation import Generation
+from node.ledger.history import Erasure
 from node.storage.backup import is_running, restore
 from node.storage.data_folder import RESTORING
 from node.storage.disk.files import sync_path
+from node.storage.erasure_list import ERASURES, erasures_in, read_erasures
 from node.storage.ledger_end import LedgerEnd, end_of
 from node.storage.manifest import BackupError
 
@@ -32,6 +35,7 @@ class RestorePlan:
     begun: Generation | None  # the generation that another node began, if this node joins it
     known: tuple[LedgerEnd, ...]  # the furthest known ends of this cluster's logs
     loss: str
+    erasures: frozenset[Erasure] = frozenset()  # those that this node or a newer copy knows
 
 
 def plan_restore(site: BackupSite, copy_id: str, *, joins: bool) -> RestorePlan:
@@ -55,7 +59,13 @@ def plan_restore(site: BackupSite, copy_id: str, *, joins: bool) -> RestorePlan:
             "payments made since that restore."
         )
     beginnings = [LedgerEnd(one.position, one.restored_at_s * 10**9) for one in catalog.generations if one != begun]
-    return RestorePlan(copy, begun, (*others.values(), *beginnings), loss)
+    erasures = read_erasures(site.data_folder / ERASURES)
+    for newer in {catalog.copies[0].id, catalog.youngest().id} - {copy.id}:
+        try:
+            erasures |= erasures_in(site.store.text_of(newer, ERASURES))
+        except ResticError:
+            loss += f"\nCopy {newer} cannot be read, so customers who were erased since the backup may return."
+    return RestorePlan(copy, begun, (*others.values(), *beginnings), loss, frozenset(erasures))
 
 
 def _open_restore(catalog: Catalog, node: str) -> tuple[str, Generation]:
@@ -82,7 +92,7 @@ def restore_copy(site: BackupSite, plan: RestorePlan) -> tuple[Generation, Path]
         shutil.rmtree(prepared, ignore_errors=True)
         try:
             site.store.download(plan.copy.id, scratch / "fetched")
-            begun = restore(scratch / "fetched", prepared, config, plan.begun, known=plan.known)
+            begun = restore(scratch / "fetched", prepared, config, plan.begun, known=plan.known, erasures=plan.erasures)
             _refuse_running(site)
             site.store.note(tag_of(Restore(config.cluster_id, config.node_id, plan.copy.id, str(begun), begun.behind)))
             return begun, _take_place(prepared, site.data_folder)

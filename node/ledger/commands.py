@@ -1,7 +1,7 @@
 """Applies the ledger commands other than transfers. All functions here are deterministic and do no I/O.
 
-The commands create accounts, change their handles, flags, limits, PIN verifiers, names and languages, and store
-documents.
+The commands create accounts, change their handles, flags, limits, PIN verifiers, names and languages, erase their
+personal data, and store documents.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from node.ledger import encrypted_text
 from node.ledger.columns import HANDLE_KEYS, OWNER_COLUMN, SUB_ACCOUNT_KINDS, AccountFlag, AccountKind, Column
 from node.ledger.documents import put_document
-from node.ledger.history import CommandOutcome, Facts, History, Profile, StoredCommand
+from node.ledger.history import CommandOutcome, Erasure, Facts, History, Profile, StoredCommand
 from node.ledger.ruleset import RETURNS_AND_NUMBERS, SAFEGUARDS, UnknownRulesError
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.tiers import Tiers
@@ -33,6 +34,7 @@ ACCOUNTS_MAX = 100_000_000
 LEDGER_MAX = 999  # ISO 4217 numbers
 _LANGUAGE = re.compile(r"[a-z]{2,3}", re.ASCII)
 PIN_VERIFIER_BYTES = 16
+_ALSO_WHEN_CLOSED = frozenset({"remove_handle", "encrypt_name", "erase_account"})
 _CHECKED_TOGETHER_MIN = 4  # with fewer commands, it is cheaper to look up each request ID
 _HANDLE_VALUE = re.compile(r"[0-9A-Za-z/_.-]{1,32}", re.ASCII)
 # A plain int, because the complement of an IntFlag contains only known members and would hide unknown flags.
@@ -124,6 +126,9 @@ def _apply(
         return _create(accounts, history, facts, command.create_account, timestamp_ns)
     if kind in ("note_wrong_secret", "note_declined"):
         return C.OK, 0  # their only effect is that the request ID is stored
+    if kind == "destroy_key":
+        facts.destroy_key(Erasure(command.destroy_key.key_id))
+        return C.OK, 0
     if kind is None:
         if len(UnknownFieldSet(command)):
             raise UnknownRulesError("the log has a command that this release does not support: install a newer release")
@@ -132,7 +137,7 @@ def _apply(
     number = action.account_number
     if not 0 < number <= accounts.accounts_total:
         return C.ACCOUNT_NOT_FOUND, 0
-    if kind != "remove_handle" and int(accounts.row(number)[Column.FLAGS]) & AccountFlag.CLOSED:
+    if kind not in _ALSO_WHEN_CLOSED and int(accounts.row(number)[Column.FLAGS]) & AccountFlag.CLOSED:
         return C.ACCOUNT_CLOSED, number
     status = CHANGES[kind](accounts, history, facts, action, timestamp_ns)
     if status is C.OK:
@@ -155,7 +160,7 @@ def _create(
         return C.OVERDRAFT_LIMIT_MUST_NOT_BE_NEGATIVE, 0
     if len(handles) > HANDLES_MAX:
         return C.HANDLES_TOO_MANY, 0
-    if len(name.encode()) > NAME_BYTES_MAX:
+    if _is_too_long(accounts, name):
         return C.NAME_TOO_LONG, 0
     if len(verifier) not in (0, PIN_VERIFIER_BYTES):
         return C.PIN_VERIFIER_MALFORMED, 0
@@ -187,6 +192,12 @@ def _create(
         facts.set_handle(ledger, key, value, number)
     facts.set_profile(number, Profile(name, handles))
     return _OK, number
+
+
+def _is_too_long(accounts: Accounts, name: str) -> bool:
+    if len(name.encode()) <= NAME_BYTES_MAX:
+        return False
+    return accounts.tiers.rules < SAFEGUARDS or encrypted_text.plain_bytes(name) > NAME_BYTES_MAX
 
 
 def _owner_handle(owner: int, kind: int) -> str:
@@ -351,11 +362,27 @@ def _block_account(accounts: Accounts, _h: History, _f: Facts, action: raft_pb2.
     return C.OK
 
 
-def _set_name(_a: Accounts, history: History, facts: Facts, action: raft_pb2.SetName, _: int) -> C:
-    if len(action.name.encode()) > NAME_BYTES_MAX:
+def _set_name(accounts: Accounts, history: History, facts: Facts, action: raft_pb2.SetName, _: int) -> C:
+    if _is_too_long(accounts, action.name):
         return C.NAME_TOO_LONG
     profile = history.profile(action.account_number) or Profile("", ())
     facts.set_profile(action.account_number, replace(profile, name=action.name))
+    return C.OK
+
+
+def _encrypt_name(_a: Accounts, history: History, facts: Facts, action: raft_pb2.EncryptName, _: int) -> C:
+    """Replace a plain name. An encrypted name stays, because it was set after this command was built."""
+    profile = history.profile(action.account_number)
+    if profile is not None and encrypted_text.unpack(profile.name) is None:
+        facts.set_profile(action.account_number, replace(profile, name=action.name))
+    return C.OK
+
+
+def _erase_account(accounts: Accounts, history: History, facts: Facts, action: raft_pb2.EraseAccount, _: int) -> C:
+    number = action.account_number
+    profile = history.profile(number) or Profile("", ())
+    facts.set_profile(number, replace(profile, name=encrypted_text.pack(action.key_id)))
+    facts.destroy_key(Erasure(action.key_id, number, int(accounts.row(number)[_CREATED_NS])))
     return C.OK
 
 
@@ -382,6 +409,8 @@ CHANGES: dict[str, Any] = {
     "set_overdraft_limit": _set_overdraft_limit,
     "set_pin_verifier": _set_pin_verifier,
     "set_name": _set_name,
+    "encrypt_name": _encrypt_name,
+    "erase_account": _erase_account,
     "set_language": _set_language,
     "set_tier": _set_tier,
     "set_sim_swap_time": _set_sim_swap_time,

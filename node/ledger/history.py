@@ -28,6 +28,18 @@ class Profile(Struct, frozen=True, gc=False):
     name: str
     handles: tuple[tuple[str, str], ...]
     language: str = ""  # the owner's language as an ISO 639 code; empty if none was chosen
+    is_erased: bool = False  # set only by readers that decrypt the name; it is not stored
+
+
+class Erasure(NamedTuple):
+    """The destruction of a customer key.
+
+    A restore can give an account number to somebody else, so the account's creation time is part of its identity.
+    """
+
+    key_id: bytes
+    account_number: int = 0  # 0 for a registration that opened no account
+    created_ns: int = 0
 
 
 class Document(Struct, frozen=True, gc=False):
@@ -133,6 +145,8 @@ class Facts(Protocol):
     def set_profile(self, account_number: int, profile: Profile) -> None: ...
 
     def set_document(self, document: Document) -> None: ...
+
+    def destroy_key(self, erasure: Erasure) -> None: ...
 
     def remember(self, request_id: bytes, remembered: StoredCommand) -> None: ...
 

@@ -23,7 +23,7 @@ from node.ledger.compiled import inlined, njit
 from node.ledger.documents import tiers_after
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.features import is_bookkeeping, note_payee, note_payer, relate_payee, relate_payer
-from node.ledger.history import AppliedBatch, BrokenHistoryError, Int64s, Profile, Reservation, StoredCommand
+from node.ledger.history import AppliedBatch, BrokenHistoryError, Erasure, Int64s, Profile, Reservation, StoredCommand
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.rows import Rows
@@ -263,6 +263,8 @@ class _NothingElse:
     def drop_handle(self, ledger: int, key: str, value: str) -> None: ...
 
     def set_profile(self, account_number: int, profile: Profile) -> None: ...
+
+    def destroy_key(self, erasure: Erasure) -> None: ...
 
 
 _NOTHING_ELSE = _NothingElse()

@@ -24,7 +24,8 @@ SAFEGUARDS = 4
 """Rules version 4, of release 0.3.0.
 
 Each payment gets its own tick of ledger time (see `entry.timestamp_of`). Leaders give new API operations keyed IDs (see
-node/service/operations/operation_ids.py). A wallet can have sub-accounts for savings and debt.
+node/service/operations/operation_ids.py). A wallet can have sub-accounts for savings and debt. Names can be
+encrypted and erased (see encrypted_text.py).
 """
 NEWEST = SAFEGUARDS
 

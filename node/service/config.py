@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from kibubu_process.settings import TlsPaths
 from node.service.config_file import Airtime, Fraud, Ledger, NodeFile, Peer, Rules, Storage
 from node.service.fraud.rules import NO_LISTS, FraudRules, RulesError, rules_from
 from node.service.rpc.edge_limits import EdgeLimits
+from node.storage.erasure_list import ERASURES
 
 _AIRTIME, _FRAUD, _LEDGER, _STORAGE = Airtime(), Fraud(), Ledger(), Storage()  # the default values
 
@@ -90,6 +92,19 @@ def load_config(path: Path) -> NodeConfig:
             edge_limits=EdgeLimits(**asdict(file.edge_limits)),
             raft=asdict(file.raft),
         )
+
+
+def erasure_lists(config: NodeConfig) -> list[Path]:
+    """Return the files in which a node lists erasures.
+
+    One is in the data folder. Another is beside the master key if the node may write there, so that it outlives the
+    data folder and is copied with the key.
+    """
+    folders = [config.data_dir]
+    if config.master_key_file is not None:
+        beside = config.master_key_file.parent
+        folders += [beside] if os.access(beside, os.W_OK) or (beside / ERASURES).exists() else []
+    return [folder / ERASURES for folder in dict.fromkeys(folders)]
 
 
 def _check_members(file: NodeFile) -> None:

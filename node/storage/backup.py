@@ -11,13 +11,14 @@ import hashlib
 import os
 import shutil
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 from node.ledger.generation import Generation, entry_of, first_second_behind
+from node.ledger.history import Erasure
 from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
@@ -26,6 +27,7 @@ from node.storage.damage import FOLDERS, MARK
 from node.storage.data_folder import NEW_CLUSTER, RESTORING
 from node.storage.disk.divergence import divergence_reason
 from node.storage.disk.files import make_parents, sync_path
+from node.storage.erasure_list import ERASURES, append_erasures, read_erasures
 from node.storage.journal.raft_log import RaftLog
 from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, LedgerEnd, write_mark
 from node.storage.manifest import (
@@ -83,6 +85,7 @@ def take(
         manifest = Manifest(
             cluster, node, state.position, state.timestamp_ns, size, digest, int(time.time()), cluster_position
         )
+        append_erasures(partial / ERASURES, read_erasures(data_folder / ERASURES))
         write_manifest(partial, manifest)
     if not (is_passed_on or has_stopped):  # never write to a stopped node's disk, which may be the last good one
         write_mark(data_folder / LAST_BACKUP, LedgerEnd(manifest.position, manifest.timestamp_ns))
@@ -182,12 +185,13 @@ def restore(
     begun: Generation | None = None,
     *,
     known: Sequence[LedgerEnd] = (),
+    erasures: Iterable[Erasure] = (),
 ) -> Generation:
     """Prepare a node's data folder to start from this backup, and return the new generation.
 
     Restore every node before starting any of them, and pass the generation that the first restore returns to the others
     as `begun`. An interrupted restore must be repeated, and the node does not start until then. `known` lists how far
-    other logs of this cluster have reached.
+    other logs of this cluster have reached. The restored node repeats the `erasures` that the backup lacks.
     """
     found = check_backup(backup)
     if found.cluster != config.cluster_id:
@@ -213,6 +217,7 @@ def restore(
             _check_is_later(generation, end)
         for name in (LAST_BACKUP, LAST_CHECKED_BACKUP):
             (data_folder / name).unlink(missing_ok=True)
+        append_erasures(data_folder / ERASURES, read_erasures(backup / ERASURES).union(erasures))
         making.rename(data_folder / "snapshots")  # this rename commits the restore
     except BaseException:
         shutil.rmtree(making, ignore_errors=True)

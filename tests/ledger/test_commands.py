@@ -42,6 +42,9 @@ ACTIONS = {
     "note_wrong_secret": raft_pb2.NoteWrongSecret(payment_id=b"p" * 16, number=2),
     "note_declined": raft_pb2.NoteDeclined(pay_request_id=b"q" * 16),
     "set_language": raft_pb2.SetLanguage(account_number=7, language="sw"),
+    "encrypt_name": raft_pb2.EncryptName(account_number=7, name="x"),
+    "erase_account": raft_pb2.EraseAccount(account_number=7, key_id=b"k"),
+    "destroy_key": raft_pb2.DestroyKey(key_id=b"k"),
 }
 WRITTEN = {  # in hexadecimal, behind the request id
     "create_account": (
@@ -63,6 +66,9 @@ WRITTEN = {  # in hexadecimal, behind the request id
     "note_wrong_secret": "a201140a10707070707070707070707070707070701002",
     "note_declined": "aa01120a1071717171717171717171717171717171",
     "set_language": "f20106080712027377",
+    "encrypt_name": "fa01050807120178",
+    "erase_account": "820205080712016b",
+    "destroy_key": "8a02030a016b",
 }
 REQUEST_ID = b"r" * 16
 

@@ -31,6 +31,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import RoleChecks, server_options
 from node.service.rpc.edge_limits import EdgeLimiter
+from node.service.rpc.encrypting import CommandEncryption
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
@@ -66,7 +67,13 @@ class Books:
         self.authority = authority
         metrics = NodeMetrics(CollectorRegistry())
         self.view = LedgerView(node.store, load_tariffs(), PIN_KEY, lambda: self.now_ns)
-        self.admission = admission = Admission(node, metrics, leader_address=lambda: "", time_ns=lambda: self.now_ns)
+        self.admission = admission = Admission(
+            node,
+            metrics,
+            leader_address=lambda: "",
+            time_ns=lambda: self.now_ns,
+            encryption=CommandEncryption(node.store),
+        )
         self.pipeline = PaymentPipeline(self.view, admission, None, metrics, unscored_allow_max_minor=10**9)
         transfers = TransferPipeline(node.store, admission, None, metrics, ScoringPolicy())
         guard, barrier = Guard(node, metrics, lambda: ""), ReadBarrier(node, lambda: "")

@@ -19,6 +19,7 @@ from node.service.payments.stages.intake import order_of
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
+from node.service.rpc.encrypting import CommandEncryption
 from node.service.rpc.metrics import NodeMetrics
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
@@ -61,7 +62,13 @@ class Leader:
         self.view = LedgerView(
             node.store, tariffs or tariffs_with_stop(stop_s), PIN_KEY, lambda: self.now_ns, airtime_waits=airtime_waits
         )
-        self.admission = Admission(node, self.metrics, leader_address=lambda: "", time_ns=lambda: self.now_ns)
+        self.admission = Admission(
+            node,
+            self.metrics,
+            leader_address=lambda: "",
+            time_ns=lambda: self.now_ns,
+            encryption=CommandEncryption(node.store),
+        )
         self.pipeline = PaymentPipeline(
             self.view, self.admission, fraud, self.metrics, unscored_allow_max_minor=100_000,
         )  # fmt: skip

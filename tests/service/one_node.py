@@ -23,9 +23,13 @@ from node.ledger.records import TRANSFER
 from node.payments import keyed_receipts
 from node.payments import pin as pin_rules
 from node.service.jobs.rules import receipt_key_command
+from node.service.settings.master_key import MASTER_KEY_IN_USE
+from node.storage.books import personal_data
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig
+from node.storage.books.personal_data import MasterKeyInUse
 
 PIN_KEY = b"k" * 32
+MASTER_KEY = b"m" * 32
 PIN = "2468"
 START_NS = 1_795_500_000_000_000_000
 
@@ -39,7 +43,7 @@ class OneNode:
     """Implements contract.Consensus. `immediate`: entries are applied as they are proposed."""
 
     def __init__(self, folder: Path, *, immediate: bool = True, map_bytes: int = 1 << 28) -> None:
-        self.store = LedgerStore(folder, StoreConfig("test", "n1", map_bytes=map_bytes))
+        self.store = LedgerStore(folder, StoreConfig("test", "n1", map_bytes=map_bytes, master_key=MASTER_KEY))
         self.immediate = immediate
         self.waiting: list[tuple[bytes, ProposalCallback]] = []
         self.is_leader, self.term = True, 1
@@ -122,6 +126,11 @@ class OneNode:
         outcome = self.write(data).commands[0]
         assert outcome.status == 0, outcome
         return outcome.account_number
+
+    def encrypt(self) -> None:
+        """Start encrypting the personal data that a `Leader` admits. The newest rules must be in force."""
+        used = MasterKeyInUse(self.store.personal.own_fingerprint, b"s" * 16)
+        self.command(put_document=MASTER_KEY_IN_USE.command(personal_data.MASTER_KEY, used).put_document)
 
     def assert_balanced(self) -> None:
         """Trial balance per ledger, nothing overdrawn that must not be, everything that waits is reserved."""

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.service.records.codecs import BYTES_KEY, NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
+from node.storage.books.personal_data import Fields
 
 
 class Identity(Struct, frozen=True):
@@ -20,6 +25,7 @@ class Identity(Struct, frozen=True):
         return self.birth_date[:4]
 
     def key(self, currency: str) -> str:
+        """Return the document's key in ID_CLAIMS from before encryption. Later keys are keyed hashes of it."""
         return f"{currency}/{self.id_kind}/{self.id_number}"
 
 
@@ -43,6 +49,15 @@ class Customer(JsonRecord, frozen=True):
     @property
     def id_was_seen(self) -> bool:
         return bool(self.agent_account or self.operator)
+
+    @property
+    def is_erased(self) -> bool:
+        return not self.identity.id_number
+
+    def converted(self, convert: Callable[[str], str]) -> Customer:
+        """Return this record with each personal field encrypted or decrypted."""
+        identity = Identity(self.identity.id_kind, convert(self.identity.id_number), convert(self.identity.birth_date))
+        return replace(self, name=convert(self.name), identity=identity)
 
 
 class Registration(JsonRecord, frozen=True):
@@ -138,8 +153,23 @@ class Answer(JsonRecord, frozen=True):
     answer_time_ns: int = 0
 
 
-CUSTOMER = RecordType("customer", NUMBER_KEY, versioned_json(Customer, indented=True))
-REGISTRATION = RecordType("customer_registration", TEXT_KEY, versioned_json(Registration))
+def _of_customer(fields: Fields, account: str, customer: Customer) -> Customer:
+    return customer.converted(partial(fields.of_account, int(account)))
+
+
+def _of_registration(fields: Fields, _: str, waiting: Registration) -> Registration:
+    convert = partial(fields.of_registration, waiting.customer.registration_id)
+    return replace(waiting, customer=waiting.customer.converted(convert))
+
+
+CUSTOMER = RecordType(
+    "customer", NUMBER_KEY, versioned_json(Customer, indented=True), personal=_of_customer,
+    is_erased=lambda customer: customer.is_erased,
+)  # fmt: skip
+REGISTRATION = RecordType(
+    "customer_registration", TEXT_KEY, versioned_json(Registration), personal=_of_registration,
+    is_erased=lambda waiting: waiting.customer.is_erased,
+)  # fmt: skip
 ID_CLAIMS = RecordType("customer_id", TEXT_KEY, versioned_json(IdClaims))
 PIN_RESET = RecordType("customer_pin_reset", NUMBER_KEY, versioned_json(PinReset))
 PIN_CHANGE = RecordType("customer_pin_change", NUMBER_KEY, versioned_json(PinChange))

@@ -47,11 +47,26 @@ from node.service.records.record_type import RecordType, RecordVersion
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import is_same_person
 from node.service.rpc.codec import reply_status, status_name
+from node.service.rpc.encrypting import convert_command, has_personal_fields
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS, CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.personal_data import COMPRESSED, Fields
 
-PROPOSAL = RecordType("proposal", TEXT_KEY, BYTES)
+
+def _personal(fields: Fields, key: str, body: bytes) -> bytes:
+    """Convert the personal fields of the commands that a proposal holds."""
+    if key.endswith("/decision"):
+        return body
+    proposed = raft_pb2.Proposed.FromString(zlib.decompress(body))
+    personal = [command for command in proposed.commands if has_personal_fields(command)]
+    for command in personal:
+        convert_command(fields, command)
+    return zlib.compress(proposed.SerializeToString(deterministic=True)) if personal else body
+
+
+PROPOSAL = RecordType("proposal", TEXT_KEY, BYTES, personal=_personal)
+COMPRESSED.add(PROPOSAL.name)
 EXPIRY_DAYS = 7
 _DAY_NS = 86_400 * 10**9
 _ID = re.compile(r"[0-9]{8}-[0-9a-f]{10}", re.ASCII)
@@ -148,6 +163,8 @@ class Proposals:
     ) -> tuple[str, raft_pb2.Command]:
         """Return the proposal's ID and the command that stores it. A retry until the next day gets the same ID."""
         content = b"\x1f".join([maker.encode(), *(one.SerializeToString(deterministic=True) for one in commands)])
+        if (keys := self._store.personal.keys) is not None and any(map(has_personal_fields, commands)):
+            content = keys.hash("proposal", content)  # Otherwise the ID would confirm a guessed name.
         own = hashlib.blake2b(content + transfers + policy.encode(), digest_size=5).hexdigest()
         days = [f"{_day(self._time_ns() - ago * _DAY_NS)}-{own}" for ago in (0, 1)]
         proposal_id = next((one for one in days if PROPOSAL.version(self._store, one)), days[0])

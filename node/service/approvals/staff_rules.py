@@ -14,7 +14,7 @@ from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import RELATIONS
 from node.ledger.usage import SIM_SHIFT
-from node.service.accounts.customer_records import CUSTOMER
+from node.service.accounts.customer_records import CUSTOMER, ID_CLAIMS
 from node.service.accounts.freezes import is_above_care
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
@@ -42,6 +42,8 @@ def kind_of(store: LedgerStore, account: int) -> int:
 
 
 def check_document(role: str, kind: str) -> None:
+    if kind == ID_CLAIMS.name:  # Keys from before encryption are ID numbers, also those of erased people.
+        raise InvalidRequestError(f"kind: {kind} cannot be read; use CustomersService.LookupIdNumber")
     allowed = (LABEL,) if role == ANALYST else DOCUMENTS
     if role in STAFF and kind not in allowed:
         raise InvalidRequestError(f"kind: the role {role} may use only {', '.join(allowed)}")

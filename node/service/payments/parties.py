@@ -97,7 +97,7 @@ class PaymentParties:
         return found
 
     def _find_bearer(self, account: int) -> str:
-        profile = self._store.profile(account) if account else None
+        profile = self._store.stored_profile(account) if account else None
         currency = self._tariffs.currency_of(int(self._store.columns[account, Column.LEDGER]))
         for handle, number in profile.handles if profile is not None else ():
             if handle in billers.HANDLES:
@@ -123,18 +123,25 @@ class PaymentParties:
         return int(self._store.columns.item(account, Column.KIND))
 
     def profile_of(self, account: int) -> Profile | None:
-        """Return an account's profile. Safe on any thread: a read from before a change goes into the old cache."""
+        stored = self._stored_profile_of(account)
+        return self._store.personal.profile(account, stored) if stored is not None else None
+
+    def _stored_profile_of(self, account: int) -> Profile | None:
+        """Return an account's profile with its name still encrypted.
+
+        Safe on any thread: a read from before a change goes into the old cache.
+        """
         version = self._store.profiles_version
         if self._profiles_version != version or len(self._profiles) >= NAMES_REMEMBERED_MAX:
             self._profiles, self._profiles_version = {}, version
         known = self._profiles
         if account not in known:
-            known[account] = self._store.profile(account) if account else None
+            known[account] = self._store.stored_profile(account) if account else None
         return known[account]
 
     def name_of(self, account: int) -> str:
-        profile = self.profile_of(account)
-        return profile.name if profile is not None else ""
+        profile = self._stored_profile_of(account)
+        return self._store.personal.name(account, profile.name) if profile is not None else ""
 
     def shown(self, account: int) -> tuple[str, str]:
         """Return the name and number to show a customer. A business's phone and the operator's accounts stay hidden."""
@@ -144,12 +151,12 @@ class PaymentParties:
         return self.name_of(account) or number, number
 
     def language_of(self, account: int) -> str:
-        profile = self.profile_of(account)
+        profile = self._stored_profile_of(account)
         return profile.language if profile is not None else ""
 
     def handle_of(self, account: int, *keys: str) -> str:
         """Return the account's first handle with one of these keys, or an empty string."""
-        profile = self.profile_of(account)
+        profile = self._stored_profile_of(account)
         for name, value in profile.handles if profile is not None else ():
             if name in keys:
                 return value

@@ -7,6 +7,14 @@
 
 Versions of a record count from 1, and all of them are kept. Declare each type at the top level of a module, and add its
 name to tests/architecture/record_names.txt.
+
+A type whose records contain personal data declares those fields. They are then encrypted in the log, decrypted by every
+read, and empty once the person is erased:
+
+    def _personal(fields: Fields, key: str, note: Note) -> Note:
+        return replace(note, text=fields.of_account(int(key), note.text))
+
+    NOTE = RecordType("note", NUMBER_KEY, versioned_json(Note), personal=_personal)
 """
 
 from __future__ import annotations
@@ -23,6 +31,7 @@ from node.ledger.documents import KIND_FORM
 from node.ledger.history import Document
 from node.service.records.codecs import Codec
 from node.storage.books.ledger_reader import DOCUMENTS_PAGE_MAX, LedgerReader
+from node.storage.books.personal_data import CONVERTERS, Fields
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -47,16 +56,28 @@ class RecordVersion(Struct, Generic[V], frozen=True, gc=False):
 class RecordType(Generic[K, V]):
     """A stored name with the encoding of its keys and bodies. The codec holds the format version."""
 
-    def __init__(self, name: str, key: Callable[[K], str], codec: Codec[V], author: str = "kibubu") -> None:
+    def __init__(
+        self, name: str, key: Callable[[K], str], codec: Codec[V], author: str = "kibubu", *,
+        personal: Callable[[Fields, str, V], V] | None = None, is_erased: Callable[[V], bool] | None = None,
+    ) -> None:  # fmt: skip
+        """`personal` converts a value's personal fields. `read` returns None for a value that `is_erased` accepts."""
         if not KIND_FORM.fullmatch(name):
             raise ValueError(f"name: must match {KIND_FORM.pattern}, is {name!r}")
         self.name, self.key, self.codec, self.author = name, key, codec, author
         self.encode, self.decode = codec.encode, codec.decode
+        self._is_erased = is_erased
+        if personal is not None:
+            CONVERTERS[name] = lambda fields, key, body: codec.encode(personal(fields, key, codec.decode(body)))
 
     def read(self, store: LedgerReader, key: K) -> V | None:
         """Return the current value, or None if the record does not exist."""
         document = store.document(self.name, self.key(key))
-        return None if document is None else self.decode(document.body)
+        return None if document is None else self.value_in(document.body)
+
+    def value_in(self, body: bytes) -> V | None:
+        """Decode a body, and return None if its person was erased."""
+        value = self.decode(body)
+        return None if self._is_erased is not None and self._is_erased(value) else value
 
     def read_or_empty(self, store: LedgerReader, key: K) -> V:
         """Return the current value, or the codec's empty value if the record does not exist."""
@@ -65,7 +86,7 @@ class RecordType(Generic[K, V]):
 
     def version(self, store: LedgerReader, key: K) -> int:
         """Return the current version number, or 0 if the record does not exist."""
-        document = store.document(self.name, self.key(key))
+        document = store.stored_document(self.name, self.key(key))
         return 0 if document is None else document.version
 
     def newest(self, store: LedgerReader, key: K) -> RecordVersion[V] | None:
@@ -122,6 +143,10 @@ class RecordType(Generic[K, V]):
         """Return the command of `put` without a request ID, which the caller must then assign."""
         author = self.author if author is None else author
         return put_command(self.name, self.key(key), self.encode(value), author, replaces_version)
+
+    def written_again(self, current: Document) -> raft_pb2.Command:
+        """Return a command without a request ID that repeats a record's current version, unless it has changed."""
+        return put_command(self.name, current.key, current.body, current.author, current.version)
 
     def written_by(self, command: raft_pb2.Command) -> V | None:
         """Return the value that a command writes, or None if it writes no record of this type."""

@@ -36,7 +36,7 @@ class Transaction:
 
     def read(self, record_type: RecordType[K, V], key: K) -> V | None:
         body = self._current((record_type.name, record_type.key(key)))[1]
-        return None if body is None else record_type.decode(body)
+        return None if body is None else record_type.value_in(body)
 
     def read_or_empty(self, record_type: RecordType[K, V], key: K) -> V:
         body = self._current((record_type.name, record_type.key(key)))[1]

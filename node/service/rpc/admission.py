@@ -40,9 +40,11 @@ from node.service.limits import (
 )
 from node.service.rpc.actors import Authors, authors_of
 from node.service.rpc.audit_records import AuditWriter, bytes_max
+from node.service.rpc.encrypting import CommandEncryption, NewKey
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Revocations
+from node.storage.books.customer_keys import ENVELOPE_BYTES_PER_KEY, with_keys
 
 _LINKED = int(TransferFlag.LINKED)
 _LAST_FLAGS_AT = 90 - TRANSFER.itemsize  # the offset of the last transfer's low flags byte, from the batch's end
@@ -90,7 +92,7 @@ class Applied:
 @dataclass(slots=True)
 class _Item:
     commands: Sequence[raft_pb2.Command]
-    written: list[bytes]  # the same commands, serialised
+    written: list[bytes]  # the same commands, encrypted and serialised
     command_bytes: int
     payments: bytes | bytearray
     transfers: bytes
@@ -103,6 +105,7 @@ class _Item:
     thresholds_version: int
     term: int | None
     authors: Authors  # the people who requested it
+    new_keys: Sequence[NewKey] = ()
     revokes: bool = False  # see revocations.py
 
     @property
@@ -132,12 +135,14 @@ class Admission:
         leader_address: Callable[[], str],
         time_ns: Callable[[], int] = time.time_ns,
         shortage: Callable[[], str] = lambda: "its disk is nearly full",
+        encryption: CommandEncryption | None = None,
     ) -> None:
         """`shortage` returns a phrase that says which storage is full, for error messages."""
         self._consensus = consensus
         self._metrics = metrics
         self._leader_address = leader_address
         self._time_ns, self._shortage = time_ns, shortage
+        self._encryption = encryption
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Item] = deque()
         self._proposed: dict[int, list[_Item]] = {}  # entries whose outcome is not known yet, by object identity
@@ -208,8 +213,11 @@ class Admission:
         large for one entry.
         """
         future: asyncio.Future[Applied] = self._loop.create_future()
-        written = [command.SerializeToString() for command in commands]
-        command_bytes = sum(map(len, written)) + 8 * len(written)
+        logged, new_keys = self._encryption.encrypted(commands) if commands and self._encryption else (commands, [])
+        if new_keys and term is None:
+            term = self.ready_term  # Otherwise an earlier leader's entry could still bring another key with this ID.
+        written = [command.SerializeToString() for command in logged]
+        command_bytes = sum(map(len, written)) + 8 * len(written) + ENVELOPE_BYTES_PER_KEY * len(new_keys)
         if authors := authors_of(payments):
             command_bytes += bytes_max(authors)
         if command_bytes > COMMANDS_BYTES_MAX:
@@ -221,7 +229,7 @@ class Admission:
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
             commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
-            scored, model_version, thresholds_version, term, authors,
+            scored, model_version, thresholds_version, term, authors, new_keys,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
@@ -319,6 +327,8 @@ class Admission:
             model_version=model,
             thresholds_version=thresholds,
         )
+        if commands:
+            data = with_keys(data, {key.key_id: key.wrapped for item in items for key in item.new_keys})
         proposed_at, proposed_s = time.perf_counter(), self._loop.time()
         self._in_flight += 1
         self._callers_in_flight += len(items)

@@ -16,6 +16,7 @@ The environment has these databases (key sizes are in bytes):
 - `pending`: reference (8) -> ID words and fields of an active pending transfer.
 - `ended`: reference (8) -> the final state of a pending transfer, and what it had reserved.
 - `days`: the closing balances of each local day (see closings.py). Older releases ignore it.
+- `customer_keys`: the keys of personal data, and the erasures (see customer_keys.py). They are not part of the history.
 
 Every value has a checksum (see checksums.py). id_runs.py adds its own.
 """
@@ -40,6 +41,7 @@ from node.ledger.history import (
     AppliedBatch,
     BrokenHistoryError,
     Document,
+    Erasure,
     Int64s,
     Profile,
     Reservation,
@@ -50,7 +52,7 @@ from node.storage.archive.catalog import FOLDER, Catalog, Segment
 from node.storage.archive.copies import ImageWithArchive
 from node.storage.archive.reader import ArchiveReader
 from node.storage.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
-from node.storage.books import closings, documents, id_runs, row_chunks
+from node.storage.books import closings, customer_keys, documents, id_runs, row_chunks
 from node.storage.books.copies import check_copy
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in, reservation_in
 from node.storage.books.gaps import Gaps
@@ -68,9 +70,11 @@ LATER_RULES = b"kibubu-ledger-7"
 It is used once a cluster has newer rules (node/ledger/ruleset.py) or has been restored (generation.py).
 """
 WITH_ARCHIVE = b"kibubu-ledger-8"  # the same layout, once old batches have been archived
+WITH_CUSTOMER_KEYS = b"kibubu-ledger-9"  # once personal data is encrypted, with or without an archive
 WITH_PAYMENT_KEYS = b"kibubu-ledger-5"  # an older format, with one LMDB key for each payment
 WITH_ROW_KEYS = b"kibubu-ledger-4"  # still older, also with one LMDB value for each account row
-FORMATS = (FORMAT, WITH_PAYMENT_KEYS, WITH_ROW_KEYS, LATER_RULES, WITH_ARCHIVE)
+FORMATS = (FORMAT, WITH_PAYMENT_KEYS, WITH_ROW_KEYS, LATER_RULES, WITH_ARCHIVE, WITH_CUSTOMER_KEYS)
+_RAISED_FORMATS = (LATER_RULES, WITH_ARCHIVE, WITH_CUSTOMER_KEYS)  # in ascending order
 DATABASES = (
     b"meta",
     b"batches",
@@ -86,12 +90,15 @@ DATABASES = (
     b"pending",
     b"ended",
     b"days",
+    b"customer_keys",
 )
 _INDEXES = {"transfers": ("ids", "runs"), "payments": ("payment_ids", "payment_runs")}
 _PAYMENT_KEYS = b"payments"
-_WITHOUT_DAYS = tuple(name for name in DATABASES if name != b"days")
+_WITHOUT_CUSTOMER_KEYS = tuple(name for name in DATABASES if name != b"customer_keys")
+_WITHOUT_DAYS = tuple(name for name in _WITHOUT_CUSTOMER_KEYS if name != b"days")
 _COPIED = (
     DATABASES,
+    _WITHOUT_CUSTOMER_KEYS,
     _WITHOUT_DAYS,
     (*(name for name in _WITHOUT_DAYS if not name.startswith(b"payment_")), _PAYMENT_KEYS),
 )
@@ -257,7 +264,7 @@ class LedgerDb:
         with self._env.begin(write=True, db=self._db["meta"]) as txn:
             for key, value in wanted.items():
                 found = txn.get(key)
-                if key == b"format" and found in (add_checksum(key, LATER_RULES), add_checksum(key, WITH_ARCHIVE)):
+                if key == b"format" and found in [add_checksum(key, raised) for raised in _RAISED_FORMATS]:
                     continue
                 if key == b"format" and found in [
                     add_checksum(key, before) for before in (WITH_PAYMENT_KEYS, WITH_ROW_KEYS)
@@ -461,6 +468,13 @@ class LedgerDb:
         value = self._get("profiles", number_key(account_number))
         return profile_in(value) if value is not None else None
 
+    def customer_key(self, key_id: bytes) -> bytes | None:
+        return self._get(customer_keys.NAME, key_id)
+
+    def erasures(self) -> list[Erasure]:
+        with self._env.begin() as txn:
+            return customer_keys.erasures_in(txn, self._db[customer_keys.NAME])
+
     def remembered(self, request_id: bytes) -> StoredCommand | None:
         found = self._gaps.first_with(self._db["requests"], "", request_id)
         return (
@@ -519,7 +533,7 @@ class LedgerDb:
         """Add a segment to the archive's catalogue. Its files must already be durable and verified."""
         with self._env.begin(write=True) as txn:
             self._catalog(txn).add(segment)
-            txn.put(b"format", add_checksum(b"format", WITH_ARCHIVE), db=self._db["meta"])
+            self._raise_format(txn, WITH_ARCHIVE)
         self.archived_position = segment.last
 
     def check_archived(self, positions: Iterable[int]) -> None:
@@ -577,14 +591,21 @@ class LedgerDb:
                 txn.delete(number_key(reference), db=self._db["pending"])
             for handle in (handle for handle, number in memtable.handles.items() if not number):
                 txn.delete(handle_key(*handle), db=self._db["handles"])
-            if checkpoint.has_later_rules and self._catalog(txn).newest() is None:
-                txn.put(b"format", add_checksum(b"format", LATER_RULES), db=self._db["meta"])
+            put_all(customer_keys.NAME, customer_keys.items(memtable))
+            if memtable.customer_keys or checkpoint.has_later_rules:
+                self._raise_format(txn, WITH_CUSTOMER_KEYS if memtable.customer_keys else LATER_RULES)
             state = checkpoint.state
             numbers = (state.position, state.timestamp_ns, state.accounts_total, state.transfers_total)
             packed = _STATE.pack(*numbers, state.chain_hash, state.commands_hash)
             txn.put(b"state", add_checksum(b"state", packed), db=self._db["meta"])
             put_all("meta", [(_DIGEST_KEY, _DIGEST.pack(state.position, checkpoint.state_hash))])
         self._runs, self._gaps = runs, Gaps(self._env)
+
+    def _raise_format(self, txn: Any, wanted: bytes) -> None:
+        """Label the database with this format, unless it has a later one."""
+        labels = [add_checksum(b"format", one) for one in _RAISED_FORMATS[_RAISED_FORMATS.index(wanted) :]]
+        if txn.get(b"format", db=self._db["meta"]) not in labels:
+            txn.put(b"format", labels[0], db=self._db["meta"])
 
     def replace_chunks(self, chunks: Iterable[tuple[int, bytes]]) -> None:
         """Store rebuilt chunks of rows in one transaction. This invalidates the row store's addresses."""

@@ -16,7 +16,16 @@ from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.generation import Generation
-from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, StoredCommand
+from node.ledger.history import (
+    AppliedBatch,
+    BrokenHistoryError,
+    Document,
+    Erasure,
+    FirstSeen,
+    Int64s,
+    Profile,
+    StoredCommand,
+)
 from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, reference_of, split_id
 from node.ledger.state import LedgerState
@@ -32,6 +41,7 @@ from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key
 from node.storage.books.payments_made import Batches, PaymentMade, payments_made
+from node.storage.books.personal_data import PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
 from node.storage.books.row_bound import RowBound
@@ -50,6 +60,7 @@ class UnknownReferenceError(Exception):
 class LedgerReader:
     """The read-only half of `LedgerStore`."""
 
+    personal: PersonalData
     _db: LedgerDb
     _state: LedgerState
     _bound: RowBound
@@ -158,7 +169,28 @@ class LedgerReader:
             found = flushing.requests.get(request_id)
         return found if found is not None else self._db.remembered(request_id)
 
+    def customer_key(self, key_id: bytes) -> bytes | None:
+        """Return a wrapped customer key, b"" if it was destroyed, or None if it never existed."""
+        for memtable in self._memtables():
+            if (found := memtable.customer_keys.get(key_id)) is not None:
+                return found
+        return self._db.customer_key(key_id)
+
+    def erasures(self) -> set[Erasure]:
+        return {one for memtable in self._memtables() for one in memtable.erasures[:]}.union(self._db.erasures())
+
+    def created_ns(self, account_number: int) -> int:
+        """Return the time at which an account was created, or 0 if it does not exist."""
+        exists = 0 < account_number <= self._state.accounts_total
+        return int(self._state.columns.item(account_number, Column.CREATED_NS)) if exists else 0
+
+    # Methods whose names begin with `stored_` return personal data in its encrypted form. The others decrypt it.
+
     def profile(self, account_number: int) -> Profile | None:
+        stored = self.stored_profile(account_number)
+        return self.personal.profile(account_number, stored) if stored is not None else None
+
+    def stored_profile(self, account_number: int) -> Profile | None:
         for memtable in self._memtables():
             found = memtable.profiles.get(account_number)
             if found is not None:
@@ -166,6 +198,10 @@ class LedgerReader:
         return self._db.profile(account_number)
 
     def document(self, kind: str, key: str) -> Document | None:
+        stored = self.stored_document(kind, key)
+        return self.personal.document(stored) if stored is not None else None
+
+    def stored_document(self, kind: str, key: str) -> Document | None:
         versions = self._active.documents.get((kind, key))  # same order as `_memtables`, at a third of its cost
         if not versions and (flushing := self._flushing) is not None:
             versions = flushing.documents.get((kind, key))
@@ -176,6 +212,9 @@ class LedgerReader:
 
         Pass the last key as `after_key` for the next page.
         """
+        return [*map(self.personal.document, self.stored_documents(kind, after_key, limit))]
+
+    def stored_documents(self, kind: str, after_key: str, limit: int) -> list[Document]:
         memtables = self._memtables()
         found = {document.key: document for document in self._db.documents(kind, after_key, limit)}
         for memtable in reversed(memtables):
@@ -195,7 +234,7 @@ class LedgerReader:
                 bisect_left(versions, before_version, key=lambda one: one.version) if before_version else len(versions)
             )
             found.update((one.version, one) for one in versions[max(end - limit, 0) : end])
-        return [found[version] for version in sorted(found, reverse=True)[:limit]]
+        return [self.personal.document(found[version]) for version in sorted(found, reverse=True)[:limit]]
 
     def references(self, ids: Int64s) -> Int64s:
         """Return the reference of each transfer ID's first use, or 0. Each row of `ids` is a low and a high word."""

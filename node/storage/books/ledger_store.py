@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
@@ -22,13 +22,14 @@ from node.ledger import generation, ruleset
 from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
 from node.ledger.entry import HEADER, timestamp_of
-from node.ledger.history import CommandOutcome
+from node.ledger.history import CommandOutcome, Erasure
 from node.ledger.records import Records, reference_of
 from node.ledger.row_reader import RowReader
 from node.ledger.state import STATE_HASH_EVERY
 from node.ledger.tiers import Tiers
-from node.storage.books import closings
+from node.storage.books import closings, personal_data
 from node.storage.books.checkpoint_times import BUSY_TIMES, CheckpointSlots
+from node.storage.books.customer_keys import split_keys
 from node.storage.books.ledger_db import Checkpoint, DurableState, LedgerDb
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.memtable import Memtable
@@ -57,6 +58,7 @@ class StoreConfig:
     rows_held_min: int = HELD_ROWS_MIN
     # in positions; must be equal on all nodes for their hashes to be comparable
     state_hash_every: int = STATE_HASH_EVERY
+    master_key: bytes | None = field(default=None, repr=False)  # without it, encrypted personal data reads as empty
 
 
 class LogEntryLike(Protocol):
@@ -79,6 +81,16 @@ class EntryResult:
     commands: list[CommandOutcome]
     replies: Records  # one REPLY record for each transfer
     pin_tries: list[int]
+
+
+class _StoredHistory:
+    """The `History` with which entries are applied. It does not decrypt, so no result depends on a key."""
+
+    def __init__(self, store: LedgerReader) -> None:
+        self.find_ids, self.first_seen, self.pending_end = store.find_ids, store.first_seen, store.pending_end
+        self.remembered, self.may_remember_any = store.remembered, store.may_remember_any
+        self.account_by_handle = store.account_by_handle
+        self.profile, self.document = store.stored_profile, store.stored_document
 
 
 class LedgerStore(LedgerReader):
@@ -119,6 +131,10 @@ class LedgerStore(LedgerReader):
         self._handles_version = 0
         self._last_checkpoint_at = self._host.monotonic()
         self._busy_moments = CheckpointSlots(config.checkpoint_interval_s, config.checkpoint_turn)
+        self._history = _StoredHistory(self)
+        self.on_erasures: Callable[[Sequence[Erasure]], None] = lambda erasures: None  # called on the engine's thread
+        self.personal = personal_data.PersonalData(self, config.master_key)
+        self.personal.load()
         self._note_generations()
 
     def _note_generations(self) -> None:
@@ -202,23 +218,33 @@ class LedgerStore(LedgerReader):
     def _apply_one(self, position: int, term: int, data: bytes) -> EntryResult:
         if self._share_full() >= 1.0 or self._has_too_many_rows():
             self.checkpoint(wait=False, block=True)
+        data, new_keys = split_keys(bytes(data))
+        for key_id, wrapped in new_keys:
+            if self.customer_key(key_id) is None:  # A key is never replaced, and never returns once it is destroyed.
+                self._active.customer_keys[key_id] = wrapped
         if len(data) >= HEADER.size:  # a shorter entry is a no-op, or is rejected below
             timestamp_ns = timestamp_of(data, self._state.timestamp_ns, self.rules)
             if timestamp_ns >= self._day_ends_ns:
                 self._close_days(timestamp_ns)
         documents_set, handles_dropped = self._active.documents_set, self._active.handles_dropped
-        profiles_set = self._active.profiles_set
+        profiles_set, erased = self._active.profiles_set, len(self._active.erasures)
         leaves_out = position != self._applied_position + 1
         with self._applying:
-            batch = self._state.apply(position, bytes(data), self, self._active)
+            batch = self._state.apply(position, data, self._history, self._active)
             self._active.add(batch)
             self._applied_position = position
             if batch.command_outcomes:
+                for erasure in self._active.erasures[erased:]:
+                    self.personal.note_applied(erasure)
+                if personal_data.KIND in self._active.kinds_set:
+                    self.personal.load()
                 self._profiles_version += self._active.profiles_set - profiles_set
                 self._documents_version += self._active.documents_set - documents_set
                 while self._active.kinds_set:
                     self._kind_versions[self._active.kinds_set.pop()] = self._documents_version
                 self._handles_version += self._active.handles_dropped - handles_dropped
+        if len(self._active.erasures) > erased:
+            self.on_erasures(self._active.erasures[erased:])
         if leaves_out:
             self._note_generations()
         self._transfers_total += len(batch.outcomes)

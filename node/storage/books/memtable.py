@@ -13,7 +13,7 @@ from itertools import count
 import numpy as np
 
 from node.ledger.entry import decode_entry, payments_in
-from node.ledger.history import AppliedBatch, Document, Int64s, Profile, Reservation, StoredCommand
+from node.ledger.history import AppliedBatch, Document, Erasure, Int64s, Profile, Reservation, StoredCommand
 from node.ledger.records import PAYMENT, reference_of
 from node.ledger.tables import IdTable
 
@@ -33,6 +33,9 @@ class Memtable:
     requests: dict[bytes, StoredCommand] = field(default_factory=dict)
     documents: dict[tuple[str, str], list[Document]] = field(default_factory=dict)  # versions, oldest first
     document_keys: dict[str, list[str]] = field(default_factory=dict)  # by kind
+    # key ID -> wrapped customer key, or b"" once it is destroyed; see customer_keys.py
+    customer_keys: dict[bytes, bytes] = field(default_factory=dict)
+    erasures: list[Erasure] = field(default_factory=list)
     kinds_set: set[str] = field(default_factory=set)  # document kinds written since the store last checked
     documents_set: int = 0
     profiles_set: int = 0
@@ -67,6 +70,10 @@ class Memtable:
             versions.append(document)
         self.kinds_set.add(kind)
         self.documents_set += 1
+
+    def destroy_key(self, erasure: Erasure) -> None:
+        self.customer_keys[erasure.key_id] = b""
+        self.erasures.append(erasure)
 
     def remember(self, request_id: bytes, remembered: StoredCommand) -> None:
         self.requests[request_id] = remembered

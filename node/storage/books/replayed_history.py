@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import numpy as np
 
+from node.ledger import encrypted_text
 from node.ledger.entry import decode_entry
 from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, StoredCommand
 from node.ledger.layout import ID_HI
@@ -25,6 +26,7 @@ from node.ledger.records import OFFSET_BITS
 from node.ledger.state import LedgerState
 from node.ledger.tables import IdTable
 from node.storage.batch_codec import decode_batch, first_seen_in, open_batch
+from node.storage.books import customer_keys, personal_data
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in
 from node.storage.books.ledger_db import Snapshot
 from node.storage.books.memtable import Memtable, payment_ids
@@ -56,6 +58,9 @@ class ReplayedHistory:
     def __init__(self, snapshot: Snapshot, state: LedgerState, problem: Callable[[str], None]) -> None:
         self._snapshot, self._problem = snapshot, problem
         self.state = state
+        self._has_keys = (
+            next(snapshot.document_versions(personal_data.KIND, personal_data.MASTER_KEY), None) is not None
+        )
         self.memtable = Memtable(state.ids)
         self.totals: Counter[str] = Counter()  # database -> number of items that the replay produced
         self.unlike_stored: dict[int, Profile] = {}  # account -> replayed profile, if the stored one differs
@@ -101,6 +106,12 @@ class ReplayedHistory:
                 self.unlike_stored.pop(number, None)
                 if self._snapshot.get(db, key) != value:
                     self.unlike_stored[number] = memtable.profiles[number]
+                self._compare_key(number, memtable.profiles[number].name)
+        for erasure in memtable.erasures:
+            if self._snapshot.get(customer_keys.NAME, erasure.key_id) != b"":
+                self._problem(f"customer key {erasure.key_id.hex()}: it is stored, although it was destroyed")
+        memtable.erasures.clear()
+        memtable.customer_keys.clear()
         memtable.profiles.clear()
         memtable.handles.clear()
         memtable.payments.clear()
@@ -118,6 +129,12 @@ class ReplayedHistory:
         else:
             found = stored.hex() if stored is not None else "nothing"
             self._problem(f"{db} {key.hex()}: {found} is stored, but replaying the history gives {value.hex()}")
+
+    def _compare_key(self, number: int, name: str) -> None:
+        """Check that an encrypted name has a key, or the mark of its destruction. Keys are not in the history."""
+        parts = encrypted_text.unpack(name) if self._has_keys else None
+        if parts is not None and self._snapshot.get(customer_keys.NAME, parts[0]) is None:
+            self._problem(f"account {number}: the key of its personal data is missing")
 
     def _compare_handles(self) -> None:
         self.totals["handles"] += self.memtable.handles_more

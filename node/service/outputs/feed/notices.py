@@ -22,6 +22,7 @@ from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.personal_data import CONVERTERS
 
 TEXT_COPY = RecordType("text_copy", TEXT_KEY, BYTES)  # empty; the key is the SMS message's ID, position.offset.party
 Notice = StoredPayment | ManualDebit | feed_pb2.Event
@@ -35,6 +36,8 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
     commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
     # Notifications that older nodes do not publish come last, so that all nodes give the others the same offsets.
     for command in sorted(commands, key=lambda one: _RANKS.get(one.put_document.kind, 0)):
+        if (put := command.put_document).kind in CONVERTERS and put.kind in _NOTIFICATIONS:
+            put.body = store.personal.body(put.kind, put.key, put.body, position)
         notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
         if notice is not None:
             remembered = store.remembered(command.request_id)

@@ -164,10 +164,16 @@ class CustomerStates:
         """Return the command that makes this customer findable by their ID."""
         claim = Claim(customer.registration_id, customer.id_was_seen, account)
         claims = IdClaims((*self._claims(currency, customer.identity), claim))
-        return ID_CLAIMS.command(customer.identity.key(currency), claims)
+        return ID_CLAIMS.command(self._claims_keys(currency, customer.identity)[0], claims)
 
     def _claims(self, currency: str, identity: Identity) -> tuple[Claim, ...]:
-        return ID_CLAIMS.read_or_empty(self.store, identity.key(currency)).claims
+        found = (ID_CLAIMS.read(self.store, key) for key in self._claims_keys(currency, identity))
+        return next((one.claims for one in found if one is not None), ())
+
+    def _claims_keys(self, currency: str, identity: Identity) -> list[str]:
+        """Return the key under which an ID's claims are written, and then the key from before encryption."""
+        plain, keys = identity.key(currency), self.store.personal.keys
+        return [plain] if keys is None else [keys.hash("identity", plain.encode()).hex(), plain]
 
     def _holder(self, claim: Claim) -> int:
         """Return the claim's account, or 0 if it is closed, was never opened, or now has another KYC record."""

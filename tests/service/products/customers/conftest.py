@@ -11,8 +11,10 @@ from tests.service.products.customers.counter import Counter
 from tests.service.town import Town
 
 
-@pytest.fixture
-async def counter(tmp_path: Path) -> AsyncIterator[Counter]:
+@pytest.fixture(params=["plain", "encrypted"])
+async def counter(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Counter]:
     town = Town(tmp_path / "town")
+    if request.param == "encrypted":
+        town.node.encrypt()
     yield Counter(town)
     town.node.store.close()

@@ -161,6 +161,9 @@ class Command(_message.Message):
     NOTE_WRONG_SECRET_FIELD_NUMBER: _builtins.int
     NOTE_DECLINED_FIELD_NUMBER: _builtins.int
     SET_LANGUAGE_FIELD_NUMBER: _builtins.int
+    ENCRYPT_NAME_FIELD_NUMBER: _builtins.int
+    ERASE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    DESTROY_KEY_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """16 bytes big-endian; with the content, the idempotency key"""
     @_builtins.property
@@ -193,6 +196,12 @@ class Command(_message.Message):
     def note_declined(self) -> Global___NoteDeclined: ...
     @_builtins.property
     def set_language(self) -> Global___SetLanguage: ...
+    @_builtins.property
+    def encrypt_name(self) -> Global___EncryptName: ...
+    @_builtins.property
+    def erase_account(self) -> Global___EraseAccount: ...
+    @_builtins.property
+    def destroy_key(self) -> Global___DestroyKey: ...
     def __init__(
         self,
         *,
@@ -212,12 +221,15 @@ class Command(_message.Message):
         note_wrong_secret: Global___NoteWrongSecret | None = ...,
         note_declined: Global___NoteDeclined | None = ...,
         set_language: Global___SetLanguage | None = ...,
+        encrypt_name: Global___EncryptName | None = ...,
+        erase_account: Global___EraseAccount | None = ...,
+        destroy_key: Global___DestroyKey | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "remove_handle", b"remove_handle", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "destroy_key", b"destroy_key", "encrypt_name", b"encrypt_name", "erase_account", b"erase_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "remove_handle", b"remove_handle", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "remove_handle", b"remove_handle", "request_id", b"request_id", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "destroy_key", b"destroy_key", "encrypt_name", b"encrypt_name", "erase_account", b"erase_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "remove_handle", b"remove_handle", "request_id", b"request_id", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["create_account", "add_handle", "set_flags", "set_overdraft_limit", "set_pin_verifier", "set_name", "put_document", "set_tier", "set_sim_swap_time", "block_account", "remove_handle", "change_flags", "note_wrong_secret", "note_declined", "set_language"]  # noqa: Y015
+    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["create_account", "add_handle", "set_flags", "set_overdraft_limit", "set_pin_verifier", "set_name", "put_document", "set_tier", "set_sim_swap_time", "block_account", "remove_handle", "change_flags", "note_wrong_secret", "note_declined", "set_language", "encrypt_name", "erase_account", "destroy_key"]  # noqa: Y015
     _WhichOneofArgType_action: _TypeAlias = _typing.Literal["action", b"action"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_action) -> _WhichOneofReturnType_action | None: ...
 
@@ -686,3 +698,73 @@ class NoteDeclined(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NoteDeclined: _TypeAlias = NoteDeclined  # noqa: Y015
+
+@_typing.final
+class EncryptName(_message.Message):
+    """Replaces an account's plain name with its encrypted form, even if the account is closed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EncryptName: _TypeAlias = EncryptName  # noqa: Y015
+
+@_typing.final
+class EraseAccount(_message.Message):
+    """Destroys the key of an account's personal data, and removes its name, even if the account is closed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    KEY_ID_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    key_id: _builtins.bytes
+    """set by the leader when it admits the command"""
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        key_id: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "key_id", b"key_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EraseAccount: _TypeAlias = EraseAccount  # noqa: Y015
+
+@_typing.final
+class DestroyKey(_message.Message):
+    """Destroys the key of a registration that opened no account."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_ID_FIELD_NUMBER: _builtins.int
+    key_id: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        key_id: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key_id", b"key_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DestroyKey: _TypeAlias = DestroyKey  # noqa: Y015

@@ -1,0 +1,218 @@
+"""Decrypts customers' personal data for the readers of the ledger store.
+
+HKDF derives two keys from the master key and the ledger's salt. One wraps the customer keys (AES key wrap, RFC 3394),
+and the other makes key IDs and look-up hashes (HMAC-SHA256). A text is encrypted under its customer's key with
+AES-GCM-SIV (RFC 8452) and a fixed nonce. That is deterministic, so a retried command has the same bytes in the log.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCMSIV
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap, aes_key_wrap
+from msgspec.structs import replace
+
+from kibubu_process.pin_key_file import fingerprint_of
+from node.ledger import encrypted_text
+from node.ledger.history import Document, Erasure, Profile, StoredCommand
+
+KIND = "encryption"  # the kind of the two documents below
+MASTER_KEY = "master-key"  # its body is a `MasterKeyInUse`; personal data is encrypted once it exists
+MIGRATION = "migration"  # its first version follows the last plain text in the log
+KEY_BYTES = 32
+NAMES_CACHED_MAX = 65_536
+_NONCE = bytes(12)
+_PREFIX = encrypted_text.PREFIX.encode()
+
+
+class MasterKeyInUse(msgspec.Struct, frozen=True):
+    """Identifies the master key that wraps this ledger's customer keys."""
+
+    fingerprint: str
+    salt: bytes
+    format: int = 1
+
+
+class Fields(Protocol):
+    """Encrypts or decrypts one personal field of a record. A field of an erased person becomes empty."""
+
+    def of_account(self, account_number: int, text: str) -> str: ...
+
+    def of_registration(self, request_id: bytes, text: str) -> str:
+        """Convert a field of the person whose account is, or will be, opened by the command with this request ID."""
+        ...
+
+
+Converter = Callable[[Fields, str, bytes], bytes]  # takes a document's key and body, and returns the converted body
+CONVERTERS: dict[str, Converter] = {}  # by document kind; a record type with personal fields adds its own
+COMPRESSED: set[str] = set()  # the kinds whose bodies do not show whether they contain an encrypted text
+
+
+class StoredData(Protocol):
+    """The look-ups of the ledger store that return data as it is stored."""
+
+    def stored_profile(self, account_number: int) -> Profile | None: ...
+
+    def stored_document(self, kind: str, key: str) -> Document | None: ...
+
+    def document_versions(self, kind: str, key: str, before_version: int, limit: int) -> list[Document]: ...
+
+    def remembered(self, request_id: bytes) -> StoredCommand | None: ...
+
+    def customer_key(self, key_id: bytes) -> bytes | None: ...
+
+    def created_ns(self, account_number: int) -> int: ...
+
+
+class LedgerKeys:
+    """The keys that are derived from the master key for one ledger."""
+
+    def __init__(self, master_key: bytes, salt: bytes) -> None:
+        derived = HKDF(SHA256(), 2 * KEY_BYTES, salt, b"kibubu personal data").derive(master_key)
+        self._wrapping, self._hashing = derived[:KEY_BYTES], derived[KEY_BYTES:]
+
+    def wrap(self, key: bytes) -> bytes:
+        return aes_key_wrap(self._wrapping, key)
+
+    def unwrap(self, wrapped: bytes) -> bytes | None:
+        """Return a customer key, or None if it was destroyed or was wrapped by a master key that is lost."""
+        try:
+            return aes_key_unwrap(self._wrapping, wrapped) if wrapped else None
+        except InvalidUnwrap:
+            return None
+
+    def hash(self, purpose: str, value: bytes) -> bytes:
+        return hmac.digest(self._hashing, purpose.encode() + b"\0" + value, "sha256")[: encrypted_text.KEY_ID_BYTES]
+
+
+def encrypt(key_id: bytes, key: bytes, text: str) -> str:
+    return encrypted_text.pack(key_id, AESGCMSIV(key).encrypt(_NONCE, text.encode(), key_id))
+
+
+class PersonalData:
+    """Decrypts profiles and documents, and finds the key of an account or a registration. It is thread-safe."""
+
+    def __init__(self, stored: StoredData, master_key: bytes | None) -> None:
+        self._stored, self._master_key = stored, master_key
+        self.own_fingerprint = fingerprint_of(master_key) if master_key is not None else ""
+        self.ledger_fingerprint = ""  # empty until the ledger encrypts personal data
+        self.keys: LedgerKeys | None = None  # set if the ledger encrypts with this node's master key
+        self._plain_until: int | None = None  # the last position that may hold plain text, once it is known
+        self._names: dict[str, str] = {}  # by their encrypted form
+        # Erasures that a restore has undone. They apply to every read until they are in the log again.
+        self._undone_accounts: dict[int, Erasure] = {}
+        self._undone_keys: dict[bytes, Erasure] = {}
+
+    def load(self) -> None:
+        """Read the ledger's encryption documents. Call this at start-up and whenever one of them is written."""
+        if (document := self._stored.stored_document(KIND, MASTER_KEY)) is not None:
+            used = msgspec.json.decode(document.body, type=MasterKeyInUse)
+            master_key = self._master_key if used.fingerprint == self.own_fingerprint else None
+            self.keys = LedgerKeys(master_key, used.salt) if master_key is not None else None
+            self.ledger_fingerprint = used.fingerprint
+        if first := self._stored.document_versions(KIND, MIGRATION, 2, 1):
+            self._plain_until = first[0].position
+
+    # --- keys ---
+
+    def key_id_of_account(self, keys: LedgerKeys, account_number: int) -> bytes:
+        """Return the ID of the key that encrypts the account's name, or of the key that it will get."""
+        profile = self._stored.stored_profile(account_number)
+        if profile is not None and (parts := encrypted_text.unpack(profile.name)) is not None:
+            wrapped = self._stored.customer_key(parts[0])
+            if wrapped == b"" or (wrapped and keys.unwrap(wrapped)):
+                return parts[0]
+        return keys.hash("account", b"%d/%d" % (account_number, self._stored.created_ns(account_number)))
+
+    def key_id_of_registration(self, keys: LedgerKeys, request_id: bytes) -> bytes:
+        """Return the ID of the key that a registration has until it opens an account, which then keeps that key."""
+        return keys.hash("registration", request_id)
+
+    def account_opened_by(self, request_id: bytes) -> int:
+        opened = self._stored.remembered(request_id)
+        return opened.outcome.account_number if opened is not None and not opened.outcome.status else 0
+
+    def wrapped_key(self, key_id: bytes) -> bytes | None:
+        """Return a stored key, b"" if it was destroyed, or None if it never existed."""
+        return b"" if key_id in self._undone_keys else self._stored.customer_key(key_id)
+
+    # --- erasures ---
+
+    def is_erased(self, account_number: int) -> bool:
+        profile = self._stored.stored_profile(account_number) if account_number else None
+        parts = encrypted_text.unpack(profile.name) if profile is not None else None
+        return (parts is not None and not parts[1]) or account_number in self._undone_accounts
+
+    def note_earlier(self, erasures: Iterable[Erasure]) -> None:
+        """Hide the data that these erasures removed, if this ledger has it because an older backup was restored."""
+        for one in erasures:
+            if one.account_number and self._stored.created_ns(one.account_number) == one.created_ns:
+                if not self.is_erased(one.account_number):
+                    self._undone_accounts[one.account_number] = one
+            elif self._stored.customer_key(one.key_id):
+                self._undone_keys[one.key_id] = one
+        self._names = {}
+
+    def note_applied(self, erasure: Erasure) -> None:
+        self._undone_accounts.pop(erasure.account_number, None)
+        self._undone_keys.pop(erasure.key_id, None)
+        self._names = {}
+
+    @property
+    def undone(self) -> tuple[list[int], list[bytes]]:
+        """The accounts and the keys that must be erased again."""
+        return list(self._undone_accounts), list(self._undone_keys)
+
+    # --- decrypting ---
+
+    def decrypt(self, text: str) -> str:
+        """Return a text in plain form. It is empty if its key is destroyed or unavailable."""
+        if (parts := encrypted_text.unpack(text)) is None:
+            return text
+        key_id, ciphertext = parts
+        key = self.keys.unwrap(self.wrapped_key(key_id) or b"") if self.keys is not None and ciphertext else None
+        try:
+            return AESGCMSIV(key).decrypt(_NONCE, ciphertext, key_id).decode() if key is not None else ""
+        except InvalidTag:
+            return ""
+
+    def of_account(self, account_number: int, text: str) -> str:
+        return "" if not text or self.is_erased(account_number) else self.decrypt(text)
+
+    def of_registration(self, request_id: bytes, text: str) -> str:
+        return self.of_account(self.account_opened_by(request_id), text)
+
+    def name(self, account_number: int, stored_name: str) -> str:
+        """Return the plain form of the name in a stored profile."""
+        if account_number in self._undone_accounts:
+            return ""
+        names = self._names  # A name that is read during an erasure goes into the discarded cache.
+        if (name := names.get(stored_name)) is None:
+            if len(names) >= NAMES_CACHED_MAX:
+                names.clear()
+            name = names[stored_name] = self.decrypt(stored_name)
+        return name
+
+    def profile(self, account_number: int, stored: Profile) -> Profile:
+        name = self.name(account_number, stored.name)
+        is_erased = not name and self.is_erased(account_number)
+        return Profile(name, stored.handles, stored.language, is_erased)
+
+    def body(self, kind: str, key: str, body: bytes, position: int) -> bytes:
+        """Return a document's body with its personal fields decrypted, and those of erased people empty."""
+        if (convert := CONVERTERS.get(kind)) is None or not (self.ledger_fingerprint or self._undone_accounts):
+            return body
+        may_be_plain = self._plain_until is None or position <= self._plain_until
+        return convert(self, key, body) if may_be_plain or kind in COMPRESSED or _PREFIX in body else body
+
+    def document(self, stored: Document) -> Document:
+        if stored.kind not in CONVERTERS:
+            return stored
+        return replace(stored, body=self.body(stored.kind, stored.key, stored.body, stored.position))
