@@ -18,7 +18,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 ROLES = {
     "care": N_("Customer care"), "analyst": N_("Fraud analyst"), "finance": N_("Finance"),
     "operations": N_("Operations"), "business": N_("Business"), "auditor": N_("Auditor"),
-    "operator": N_("Operator"),
+    "compliance": N_("Compliance"), "operator": N_("Operator"),
 }  # fmt: skip
 _BY_OPERATOR = ("", "Transfer in", "Transfer out", "Money paid in", "Money taken out")
 _KINDS: dict[int, str] = {

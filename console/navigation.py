@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from console.languages import N_
-from kibubu_admin.access.console_users import ANALYST, AUDITOR, BUSINESS, CARE, FINANCE, OPERATIONS
+from kibubu_admin.access.console_users import ANALYST, AUDITOR, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS
 
 STAFF = (CARE, ANALYST, FINANCE, OPERATIONS)
-READERS = (*STAFF, AUDITOR)  # may look at any account and payment
+READ_ONLY = (AUDITOR, COMPLIANCE)  # change nothing in the ledger
+READERS = (*STAFF, *READ_ONLY)  # may look at any account and payment
 EVERYBODY = (*READERS, BUSINESS)
 BY_TOKEN = "analyst by token"  # has no second factor, so it may see only held payments
 _SEARCH, _HELD = ("/search", N_("Search")), ("/payments", N_("Held payments"))
@@ -20,6 +21,10 @@ MENUS = {
         _HELD, ("/decisions", N_("Past decisions")), ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH,
     ),
     AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
+    COMPLIANCE: (
+        _PAYMENTS, _SEARCH,
+        ("/compliance/log", N_("Compliance log")),
+    ),
     BY_TOKEN: (_HELD,),
     FINANCE: (
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),

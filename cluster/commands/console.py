@@ -19,7 +19,7 @@ from kibubu_admin.vocabulary import CONSOLE_ROLES, INVITATION_DAYS, RIGHT_NAMES
 def console() -> None:
     """Manage the users and the records of the web console.
 
-    Users are customer care, analysts, finance, operations, auditors and the staff of businesses.
+    Users are customer care, analysts, finance, operations, auditors, compliance officers and the staff of businesses.
     """
 
 

@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import grpc
+import sqlalchemy as sa
 from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
 from sqlalchemy.exc import SQLAlchemyError
 
@@ -22,7 +23,9 @@ from console.access.audit_log import AuditLog
 from console.database.audit_chain import hash_of
 from console.database.engine import Database
 from console.database.tables.access import trail
+from console.database.tables.cases import compliance_trail
 from console.limits import AUDIT_ANCHOR_EVERY_S, LEDGER_DEADLINE_S
+from kibubu_admin.access.console_users import COMPLIANCE
 from kibubu_client import KibubuError
 from kibubu_client.leader import LeaderCaller
 
@@ -89,10 +92,24 @@ def verify(records: Database, anchors: Iterable[staff_pb2.AuditLogAnchor]) -> Ve
                 else:
                     found.add_problem(f"The log up to entry {number} differs from the anchor of {_time(time_ns)}.")
             last, previous, found.entries = number, entry["hash"] or b"", found.entries + 1
+        if not _is_compliance_log_intact(db):
+            found.add_problem("The compliance log has been changed, or some of its entries are missing.")
     if (newest := max(by_number, default=0)) > last:
         time_ns = by_number[newest][0][1]
         found.add_problem(f"The log ends at entry {last}, but it had {newest} entries at {_time(time_ns)}.")
     return found
+
+
+def _is_compliance_log_intact(db: sa.Connection) -> bool:
+    """Check the compliance log's chain and its hashes in the audit log. The result does not reveal the log's size."""
+    expected = set(db.scalars(sa.select(trail.c.detail).where(trail.c.role == COMPLIANCE, trail.c.detail != "")))
+    previous, in_order = b"", compliance_trail.select().order_by(compliance_trail.c.number)
+    with db.execute(in_order.execution_options(yield_per=1_000)) as entries:
+        for entry in entries.mappings():
+            if entry["hash"] != (previous := hash_of(previous, entry)):
+                return False
+            expected.discard(previous.hex())
+    return not expected
 
 
 def _time(time_ns: int) -> str:

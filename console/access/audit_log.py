@@ -1,6 +1,10 @@
 """This module keeps the audit log of what each user viewed and did. An entry is on disk before its page is sent.
 
 The database refuses to change or delete an entry, and each entry's hash covers all earlier entries.
+
+What compliance officers do would reveal their cases, so it goes into a second log of the same form, the compliance log,
+which only they can read. The audit log has only their logins. Each of those entries holds the compliance log's newest
+hash, so the anchors in the ledger cover both logs.
 """
 
 from __future__ import annotations
@@ -16,11 +20,14 @@ from console.database.audit_chain import hash_of
 from console.database.columns import storable
 from console.database.engine import is_postgres
 from console.database.tables.access import trail
+from console.database.tables.cases import compliance_trail
 from console.limits import LONG_LIST_MAX
 from console.records import Records
+from kibubu_admin.access.console_users import COMPLIANCE
 
 _STALLED_S = 10  # every page of every console waits for the log's lock, so a stalled console loses it early
 _INTEGER_MAX = (1 << 63) - 1
+_OF_LOGINS = ("logged_in", "logged_out", "wrong_password", "wrong_second_factor", "changed_password", "added_passkey")
 _log = logging.getLogger("kibubu.console")
 
 
@@ -42,8 +49,12 @@ def usual_outcome(action: str) -> Outcome:
 
 
 class AuditLog:
-    def __init__(self, records: Records, time_ns: Callable[[], int]) -> None:
-        self._records, self._time_ns = records, time_ns
+    def __init__(self, records: Records, time_ns: Callable[[], int], table: sa.Table = trail) -> None:
+        self._records, self._time_ns, self._table = records, time_ns, table
+
+    @property
+    def of_compliance(self) -> AuditLog:
+        return AuditLog(self._records, self._time_ns, compliance_trail)
 
     def add(
         self, person: str, role: str, action: str, subject: str = "", detail: str = "", outcome: Outcome | None = None
@@ -54,6 +65,15 @@ class AuditLog:
         which may be a customer's name or number.
         """
         outcome = outcome or usual_outcome(action)
+        if role == COMPLIANCE and action not in _OF_LOGINS:
+            self.of_compliance._append(person, role, action, subject, detail, outcome)
+            return
+        if role == COMPLIANCE:
+            detail = self.of_compliance.head()[1].hex()
+        self._append(person, role, action, subject, detail, outcome)
+        _log.info("%s/%s %s %s", role, person, action, subject if subject.isprintable() else repr(subject))
+
+    def _append(self, person: str, role: str, action: str, subject: str, detail: str, outcome: Outcome) -> None:
         texts = {"person": person, "role": role, "action": action, "subject": subject, "detail": detail}
         entry: dict[str, Any] = {name: storable(text) for name, text in texts.items()}
         with self._records.transaction("audit log") as db:
@@ -61,13 +81,13 @@ class AuditLog:
                 db.exec_driver_sql(f"SET LOCAL idle_in_transaction_session_timeout = '{_STALLED_S}s'")
             number, previous = self.head()
             entry |= {"number": number + 1, "time_ns": self._time_ns(), "outcome": outcome.value}
-            db.execute(trail.insert(), entry | {"hash": hash_of(previous, entry)})
-        _log.info("%s/%s %s %s", role, person, action, subject if subject.isprintable() else repr(subject))
+            db.execute(self._table.insert(), entry | {"hash": hash_of(previous, entry)})
 
     def head(self) -> tuple[int, bytes]:
         """Return the number and hash of the newest entry, or 0 and an empty hash."""
+        log = self._table
         with self._records.reading() as db:
-            row = db.execute(sa.select(trail.c.number, trail.c.hash).order_by(trail.c.number.desc()).limit(1)).first()
+            row = db.execute(sa.select(log.c.number, log.c.hash).order_by(log.c.number.desc()).limit(1)).first()
         return (row.number, row.hash or b"") if row is not None else (0, b"")
 
     def newest(
@@ -75,13 +95,12 @@ class AuditLog:
         to_ns: int = 0, before: int = 0, count: int = LONG_LIST_MAX, role: str = "", actions: Sequence[str] = (),
     ) -> list[sa.RowMapping]:  # fmt: skip
         """Return the matching entries, newest first. `before` is an entry's number, and `to_ns` is exclusive."""
+        log = self._table
         equal = {"subject": subject, "person": person, "action": action, "outcome": outcome, "role": role}
-        wanted = [trail.c[name] == str(value) for name, value in equal.items() if value]
-        wanted += [trail.c.action.in_(actions)] if actions else []
-        wanted += [trail.c.time_ns >= min(from_ns, _INTEGER_MAX)] if from_ns > 0 else []
-        wanted += [trail.c.time_ns < min(max(to_ns, 0), _INTEGER_MAX)] if to_ns else []
-        wanted += [trail.c.number < min(before, _INTEGER_MAX)] if before else []
+        wanted = [log.c[name] == str(value) for name, value in equal.items() if value]
+        wanted += [log.c.action.in_(actions)] if actions else []
+        wanted += [log.c.time_ns >= min(from_ns, _INTEGER_MAX)] if from_ns > 0 else []
+        wanted += [log.c.time_ns < min(max(to_ns, 0), _INTEGER_MAX)] if to_ns else []
+        wanted += [log.c.number < min(before, _INTEGER_MAX)] if before else []
         with self._records.reading() as db:
-            return list(
-                db.execute(trail.select().where(*wanted).order_by(trail.c.number.desc()).limit(count)).mappings()
-            )
+            return list(db.execute(log.select().where(*wanted).order_by(log.c.number.desc()).limit(count)).mappings())

@@ -16,7 +16,7 @@ from console.web.context import RequestContext
 from console.web.downloads import Cell, Sheet, download
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import ANALYST, AUDITOR, OPERATIONS
+from kibubu_admin.access.console_users import ANALYST, AUDITOR, COMPLIANCE, OPERATIONS
 
 pages = Pages()
 _DECISIONS = ("approved", "refused", "marked_fraud", "marked_honest", "changed_list")
@@ -47,16 +47,18 @@ def _link_of(ctx: RequestContext, subject: str) -> str:
 
 
 @pages.get("/trail", (OPERATIONS, AUDITOR), back=_form)
+@pages.get("/compliance/log", (COMPLIANCE,), back=_form)
 @pages.get("/decisions", (ANALYST,), back=_form)
 def _log(ctx: RequestContext) -> Response:
-    """List the log's entries. Analysts see only the decisions of analysts."""
+    """List the log's entries. Analysts see only the decisions of analysts, and compliance officers their own log."""
+    log = ctx.parts.audit_log.of_compliance if ctx.role == COMPLIANCE else ctx.parts.audit_log
     clock, (first, last), here = ctx.currency.clock, ctx.period(ctx.today, days=_DAYS), ctx.request.url.path
     actions: Sequence[str] = _DECISIONS if ctx.role == ANALYST else ()
     if ctx.text("action"):
         actions = (ctx.choice("action", actions or labels.ACTIONS),)
     person, outcome = ctx.short("person").lower(), ctx.choice("outcome", ("", *_OUTCOMES))
     newest = partial(
-        ctx.parts.audit_log.newest, person=person, actions=actions, from_ns=clock.start_ns(first),
+        log.newest, person=person, actions=actions, from_ns=clock.start_ns(first),
         to_ns=clock.end_ns(last), outcome=outcome, role=ANALYST if ctx.role == ANALYST else "",
     )  # fmt: skip
     filters = ", ".join(filter(None, (f"{first} / {last}", person, ctx.text("action"), outcome)))

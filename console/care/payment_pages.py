@@ -25,10 +25,10 @@ from console.index.writer import PAID, RETURNS
 from console.languages import N_, catalogue
 from console.limits import DELIVERY_PAGES_MAX
 from console.monitoring.meters import fetch_all
-from console.navigation import READERS
+from console.navigation import READ_ONLY, READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import AUDITOR, CARE
+from kibubu_admin.access.console_users import CARE
 from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
 from kibubu_client.errors import InvalidRequestError
@@ -51,7 +51,7 @@ def _story(ctx: RequestContext) -> Response:
         with suppress(InvalidRequestError):  # The simulated airtime provider is no partner.
             facts.outgoing = ctx.ask(rails_pb2.GetOutgoingPaymentRequest(payment_id=payment.payment_id))
     is_through_partner = facts.outgoing is not None or bool(outcome.institution_name)
-    if last is not None and outcome.receipt and ctx.role != AUDITOR:
+    if last is not None and outcome.receipt and ctx.role not in READ_ONLY:
         facts.deliveries += _deliveries(ctx, facts, {last["payer"], last["payee"]})
     ctx.record(
         "looked", f"/stories/{payment.payment_id.hex()}", f"{outcome.receipt} {facts.payer} → {facts.payee}".strip()

@@ -20,7 +20,8 @@ _ROWS_AT_ONCE = 1_000
 _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
 _TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads)
 _REPLACED = (access.secret, monitoring.compliance_cursor)  # a console fills these before anybody has used it
-Counts = dict[str, int]  # rows, by table
+_SECRET = ("case", "compliance", "goaml", "monitor", "sanction")  # the tables whose sizes would reveal cases
+Counts = dict[str, int]  # rows, by table, without the secret tables
 
 
 def export_file(records: Database, path: Path) -> Counts:
@@ -101,4 +102,4 @@ def _copy(source: sa.Connection, target: sa.Connection) -> Counts:
         if is_postgres(target) and (numbered := table.autoincrement_column) is not None and copied:
             sequence = sa.func.pg_get_serial_sequence(table.name, numbered.name)
             target.execute(sa.select(sa.func.setval(sequence, sa.func.max(numbered))))
-    return counts
+    return {name: count for name, count in counts.items() if not name.startswith(_SECRET)}

@@ -17,11 +17,14 @@ from console.operations import user_requests
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import AUDITOR, BUSINESS, FINANCE, OPERATIONS
+from kibubu_admin.access.console_users import AUDITOR, BUSINESS, COMPLIANCE, FINANCE, OPERATIONS
 from kibubu_admin.vocabulary import CONSOLE_ROLES
 
 pages = Pages()
-_STAFF_ROLES = {role: labels.ROLES[role] for role in CONSOLE_ROLES if role != BUSINESS}
+# Only the holder of the certificate authority invites compliance officers. Otherwise two members of staff could make
+# themselves a login that reads the cases, which may be about them.
+_REQUESTED_ROLES = [role for role in CONSOLE_ROLES if role != COMPLIANCE]
+_STAFF_ROLES = {role: labels.ROLES[role] for role in _REQUESTED_ROLES if role != BUSINESS}
 _REQUEST_STATES = {
     user_requests.PENDING: (N_("Pending approval"), "wait"),
     user_requests.APPROVED: (N_("Approved"), "good"),
@@ -78,7 +81,7 @@ def _request(ctx: RequestContext) -> Response:
         own = _managing_key(ctx)
         granted = sorted(rights & set(own.rights))
         key = Key(business=own.business, accounts=own.accounts, rights=granted, daily_max_minor=own.daily_max_minor)
-    elif (role := ctx.choice("role", CONSOLE_ROLES)) == BUSINESS:
+    elif (role := ctx.choice("role", _REQUESTED_ROLES)) == BUSINESS:
         business, kind = ctx.needed("business", 32).lower(), ctx.choice("kind", OUTLETS)
         outlet_in_form(ctx, kind)
         account = KeyAccount(kind=kind, number=ctx.text("number").replace(" ", ""), currency=ctx.currency.letters)

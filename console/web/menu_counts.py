@@ -18,8 +18,9 @@ from console.database.tables.bank import bank_adjustments
 from console.database.tables.care import account_notes, user_requests
 from console.errors import RefusedError
 from console.limits import ADJUSTMENT_DAYS_MAX, COUNT_DEADLINE_S, COUNT_FRESH_S, USER_REQUEST_DAYS
+from console.navigation import READ_ONLY
 from console.web.context import RequestContext
-from kibubu_admin.access.console_users import AUDITOR, BUSINESS, CARE, FINANCE, OPERATIONS, secret_of
+from kibubu_admin.access.console_users import BUSINESS, CARE, FINANCE, OPERATIONS, secret_of
 from kibubu_admin.calls import method_for
 from kibubu_client.errors import KibubuError
 
@@ -28,7 +29,7 @@ _PAGES = {"fraud": "/payments"}  # by approval policy; the others are listed und
 
 def menu_counts(ctx: RequestContext) -> dict[str, int]:
     """Return the counts by the path of their menu item. Those of the ledger are missing if it does not respond."""
-    if ctx.role in ("", AUDITOR):
+    if ctx.role in ("", *READ_ONLY):
         return {}
     cache, key = ctx.parts.menu_counts, f"{ctx.role} {ctx.login.member.person.key_id}"
     until_s, counts = cache.get(key, (0.0, {}))

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import hmac
 import logging
+import traceback
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from sqlalchemy.exc import SQLAlchemyError
 from starlette.concurrency import run_in_threadpool
@@ -26,7 +29,7 @@ from console.state import AppState
 from console.web import guards
 from console.web.context import ConfirmationRequiredError, RequestContext
 from console.web.menu_counts import menu_counts
-from kibubu_admin.access.console_users import ConsoleUserError
+from kibubu_admin.access.console_users import COMPLIANCE, ConsoleUserError
 from kibubu_client import reason
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_tables.problems import TableError
@@ -37,6 +40,7 @@ _ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 _EXPECTED = (RefusedError, KibubuError, TableError, ConsoleUserError, SQLAlchemyError)
 _UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
 _MAY_BE_DONE = "may_be_done"  # marks a form that was sent before with an unknown outcome
+_FRAMES_LOGGED = 8
 _log = logging.getLogger("kibubu.console")
 
 
@@ -102,8 +106,11 @@ class PageRoute:
             status = _note(ctx, error)
             is_unknown = isinstance(error, UnknownOutcomeError)
             is_ledger_away = is_unknown or isinstance(error, NotAppliedError)
-        except Exception:
-            _log.exception("a page failed: %s %s", self.method, self.path)
+        except Exception as error:
+            if ctx.role == COMPLIANCE:
+                _log_secretly(ctx, error)
+            else:
+                _log.exception("a page failed: %s %s", self.method, self.path)
             ctx.problem = ctx.say(
                 N_("The console had an internal error. Check whether your change was applied before you try again.")
             )
@@ -175,7 +182,10 @@ def _note(ctx: RequestContext, error: Exception) -> int:
         rule = str(error).removeprefix("invalid argument: ")
         ctx.problem = ctx.say(N_("The ledger rejected the request: {rule}."), rule=rule)
         return 400
-    _log.warning("a page failed: %s: %s", type(error).__name__, error)
+    if ctx.role == COMPLIANCE:
+        _log_secretly(ctx, error)
+    else:
+        _log.warning("a page failed: %s: %s", type(error).__name__, error)
     if isinstance(error, UnknownOutcomeError):
         ctx.problem = ctx.say(_UNKNOWN)
     elif isinstance(error, NotAppliedError):
@@ -189,6 +199,19 @@ def _note(ctx: RequestContext, error: Exception) -> int:
         )
         return 500
     return 503
+
+
+def _log_secretly(ctx: RequestContext, error: Exception) -> None:
+    """Log a failure of a compliance officer's page. Only the compliance log says where, which could reveal a case."""
+    _log.log(
+        logging.WARNING if isinstance(error, _EXPECTED) else logging.ERROR, "a page failed: %s", type(error).__name__
+    )
+    frames = traceback.extract_tb(error.__traceback__)[-_FRAMES_LOGGED:]
+    where = ", ".join(f"{Path(frame.filename).name}:{frame.lineno}" for frame in frames)
+    with suppress(SQLAlchemyError):
+        ctx.record(
+            "asked_for", ctx.request.url.path[:NOTE_BYTES_MAX], f"{type(error).__name__}: {where}", Outcome.UNKNOWN
+        )
 
 
 def _error_page(ctx: RequestContext, status: int) -> Response:

@@ -20,7 +20,7 @@ from kibubu_admin.access.certificate_authority import folder_lock, write_atomica
 from kibubu_admin.access.certificates import TlsPaths, issue_with_password
 from kibubu_admin.vocabulary import CONSOLE_ROLES
 
-CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS, AUDITOR = CONSOLE_ROLES
+CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS, AUDITOR, COMPLIANCE = CONSOLE_ROLES
 PEOPLE_MAX = 100_000
 TOKEN_BYTES = 32
 NAME_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)  # A name must fit into a verdict record in the ledger.

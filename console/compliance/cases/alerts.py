@@ -56,7 +56,8 @@ def open_case(db: sa.Connection, alert: Alert, now_ns: int) -> int:
         number = db.scalar(cases.insert().values(**subject, opened_ns=now_ns).returning(cases.c.number))
     row = {"key": alert.key, "case_number": number, "time_ns": now_ns, "evidence": msgspec.to_builtins(alert)}
     db.execute(case_alerts.insert(), row)
-    upsert(db, case_accounts, [{"account": one, "case_number": number} for one in {alert.account, *alert.accounts}])
+    subjects = sorted({alert.account, *alert.accounts})
+    upsert(db, case_accounts, [{"account": one, "case_number": number, "is_subject": True} for one in subjects])
     return int(number)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Set
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = "care", "analyst", "finance", "operations", "business"
 AUDITOR = "auditor"  # only reads
+COMPLIANCE = "compliance"  # only reads, so that the ledger never records that a compliance officer has acted
 CONSOLE = "review"  # the console's own process, which reads, anchors its audit log and sets legal freezes
 CONNECTOR = "connector"  # the process that calls outside partners
 STAFF = frozenset({CARE, ANALYST, FINANCE, OPERATIONS})
@@ -41,13 +42,15 @@ def roles_allowed(path: str) -> frozenset[str]:
 grant({
     "kibubu.ledger.v1.LedgerService": {
         ALL_METHODS: {"operator"},
-        "LookupAccounts": STAFF | {CONSOLE, AUDITOR},
-        "GetCustomerStatement": STAFF | {AUDITOR},
+        "LookupAccounts": STAFF | {CONSOLE, AUDITOR, COMPLIANCE},
+        "GetCustomerStatement": STAFF | {AUDITOR, COMPLIANCE},
         "GetTrialBalance": {FINANCE},
         "UpdateAccounts": {CARE, ANALYST},
         "CreateAccounts": {OPERATIONS},
     },
-    "kibubu.payments.v1.PaymentsService": {ALL_METHODS: {"operator", "edge"}, "LookupPayment": STAFF | {AUDITOR}},
+    "kibubu.payments.v1.PaymentsService": {
+        ALL_METHODS: {"operator", "edge"}, "LookupPayment": STAFF | {AUDITOR, COMPLIANCE},
+    },
     "kibubu.screens.v1.ScreenReadsService": {ALL_METHODS: {"operator", "edge"}},
     "kibubu.feed.v1.FeedService": {ALL_METHODS: {"operator", "auditor", "outbox"}, "Follow": {CONSOLE}},
     "kibubu.feed.v1.OutboxService": {ALL_METHODS: {"outbox"}},

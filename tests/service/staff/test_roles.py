@@ -39,6 +39,7 @@ RIGHTS = {
     "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
     "PutDocument GetFraudLists ChangeFraudList",
     "auditor": "LookupAccounts GetCustomerStatement LookupPayment Follow GetOverdraft ListAuditRecords",
+    "compliance": "LookupAccounts GetCustomerStatement LookupPayment GetOverdraft ListAccountHolders GetOutsidePayment",
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest ListOverdrafts",
     "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys GetQrCode",
     "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
@@ -91,7 +92,7 @@ async def test_no_other_process_calls_what_is_for_staff(role: str, methods: list
 
 
 def test_the_command_uses_the_same_words() -> None:
-    assert set(vocabulary.CONSOLE_ROLES) == roles.STAFF | {roles.BUSINESS, roles.AUDITOR}
+    assert set(vocabulary.CONSOLE_ROLES) == roles.STAFF | {roles.BUSINESS, roles.AUDITOR, roles.COMPLIANCE}
     assert (
         set().union(*roles.ROLES_BY_METHOD.values()) - {"edge", "api"}
         == {*vocabulary.CONSOLE_ROLES, roles.CONSOLE}

@@ -7,7 +7,7 @@ from kibubu.compliance.v1 import compliance_pb2_grpc
 from node.service.product import Product, Service
 from node.service.products.compliance import reversals
 from node.service.products.compliance.servicer import ComplianceServicer
-from node.service.rpc.roles import ALL_METHODS, CONSOLE
+from node.service.rpc.roles import ALL_METHODS, COMPLIANCE, CONSOLE
 
 PRODUCT = Product(
     payment_rules=[reversals.RULE],
@@ -17,6 +17,7 @@ PRODUCT = Product(
             ALL_METHODS: {"operator"},
             # The console calls in its own name, so that the ledger's audit log names no compliance officer.
             "ListAccountHolders GetOutsidePayment SetLegalFreeze": {CONSOLE},
+            "ListAccountHolders GetOutsidePayment": {COMPLIANCE},
         }
     },
 )

@@ -10,7 +10,7 @@ from node.service.products.overdraft import drawing, notices, terms
 from node.service.products.overdraft.collecting import REPAYMENT, Collector
 from node.service.products.overdraft.customers import CONSENT
 from node.service.products.overdraft.servicer import OverdraftServicer
-from node.service.rpc.roles import ALL_METHODS, AUDITOR, BUSINESS, FINANCE, STAFF
+from node.service.rpc.roles import ALL_METHODS, AUDITOR, BUSINESS, COMPLIANCE, FINANCE, STAFF
 
 PRODUCT = Product(
     payment_types=[PaymentType(REPAYMENT, ("Overdraft repaid", "Overdraft repayment"))],
@@ -25,7 +25,7 @@ PRODUCT = Product(
         "kibubu.overdraft.v1.OverdraftService": {
             ALL_METHODS: {"operator"},
             "ManageOverdraft": {"edge"},
-            "GetOverdraft": STAFF | {AUDITOR},
+            "GetOverdraft": STAFF | {AUDITOR, COMPLIANCE},
             "SetOverdraftLimits": {"api", BUSINESS},
             "ListOverdrafts": {"api", BUSINESS, FINANCE},
         }
