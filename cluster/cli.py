@@ -34,6 +34,7 @@ COMMANDS = {
     "feed": ".feed:feed",
     "fraud": ".fraud:fraud",
     "host": ".host:host",
+    "hsm": ".hsm:hsm",
     "kill": ".local:kill",
     "overdraft": ".overdraft:overdraft",
     "pause": ".local:pause",
@@ -63,7 +64,7 @@ SECTIONS = {
     "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
     "Wallet services": ("savings", "overdraft"),
     "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
-    "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate"),
+    "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate", "hsm"),
     "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive", "connector"),
     "Testing and measuring": ("bench", "chaos", "simulate"),
 }

@@ -29,6 +29,7 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "restic": "restic",
     "scp": "openssh-client",
     "openssl": "openssl",
+    "softhsm2-util": "softhsm2",  # A PKCS#11 token in software.
     "strace": "strace",
     "systemd-analyze": "systemd",
     **EDGE_TEST_PACKAGES,

@@ -1,11 +1,13 @@
 """Defines the format of the master key file, which commands write and nodes read: the key's 32 raw bytes.
 
-The master key encrypts the keys that protect each customer's personal data. It is in no backup.
+The master key encrypts the keys that protect each customer's personal data. It is in no backup. The file may
+instead be wrapped by an HSM (wrapped_key_file.py).
 """
 
 from __future__ import annotations
 
 from kibubu_process.pin_key_file import fingerprint_of
+from kibubu_process.wrapped_key_file import KeyKind, wrapped_in
 
 MASTER_KEY_BYTES = 32
 MASTER_KEY_METRIC = "kibubu_master_key_info"
@@ -20,5 +22,6 @@ def master_key_in(content: bytes) -> bytes:
 
 
 def master_fingerprint_in(content: bytes) -> str:
-    """Return the fingerprint of the key in a master key file. Raise ValueError if the file is invalid."""
-    return fingerprint_of(master_key_in(content))
+    """Return the fingerprint of the key in a plain or wrapped file. Raise ValueError if the file is invalid."""
+    wrapped = wrapped_in(content, KeyKind.MASTER)
+    return wrapped.fingerprints[0] if wrapped else fingerprint_of(master_key_in(content))

@@ -2,6 +2,7 @@
 
 Until the first key rotation, the file holds the raw bytes of one key. After that it is text: a heading with the format
 version, each key in hexadecimal (oldest first), and a checksum that detects a truncated file.
+Version 2 holds keys that are wrapped by an HSM (wrapped_key_file.py).
 """
 
 from __future__ import annotations
@@ -9,6 +10,8 @@ from __future__ import annotations
 import hashlib
 import hmac
 from collections.abc import Sequence
+
+from kibubu_process.wrapped_key_file import KeyKind, wrapped_in
 
 KEY_BYTES_MIN = 32
 KEYS_MAX = 32  # a wrong PIN is checked against every key
@@ -40,6 +43,12 @@ def keys_in(content: bytes) -> tuple[bytes, ...]:
     if (shortest := min(map(len, keys), default=0)) < KEY_BYTES_MIN:
         raise ValueError(f"has {shortest} bytes, at least {KEY_BYTES_MIN} are needed")
     return keys
+
+
+def fingerprints_in(content: bytes) -> tuple[str, ...]:
+    """Return the fingerprints of the keys in a plain or wrapped file. Raise ValueError if it is invalid."""
+    wrapped = wrapped_in(content, KeyKind.PIN)
+    return wrapped.fingerprints if wrapped else tuple(map(fingerprint_of, keys_in(content)))
 
 
 def _listed(content: bytes) -> tuple[bytes, ...]:

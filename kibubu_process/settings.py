@@ -61,7 +61,6 @@ _Network = Annotated[str, Meta(title="a network like 203.0.113.0/24", extra={"ch
 Text = Annotated[str, Meta(min_length=1)]
 Url = Annotated[str, Meta(min_length=1, extra={"secret": True})]  # it may hold a password
 FilePath = Annotated[Path, _PATH]
-FilePathOrNone = Annotated[Path | None, _PATH]
 OptionalPath = Annotated[Path | None, _PATH]
 Address = Annotated[str, Meta(title="host:port", extra={"check": host_and_port})]
 Networks = Annotated[tuple[_Network, ...], Meta(min_length=1, title="a list of networks, at least one")]

@@ -28,6 +28,7 @@ from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTO
 from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.hsm import HsmPinError
 from kibubu_process.logs import log_refusal
 from kibubu_process.master_key_file import MASTER_KEY_SETTING
 from kibubu_process.metrics_page import MetricsPage
@@ -35,6 +36,7 @@ from kibubu_process.reloading import Reloader
 from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import freeze_startup_objects
 from kibubu_process.start import serve_metrics
+from node.consensus.engine import EXIT_FATAL
 from node.consensus.interfaces import FatalRaftError
 from node.consensus.peer_settings import PeerSettings
 from node.ledger.history import BrokenHistoryError
@@ -92,7 +94,7 @@ from node.service.servicers.review import ReviewServicer
 from node.service.servicers.screens.servicer import ScreenReadsServicer
 from node.service.servicers.staff import StaffServicer
 from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
-from node.service.settings.key_files import KeyFileError, note_master_key, read_master_key
+from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_key
 from node.service.settings.master_key import MasterKeyCheck, MasterKeyRunner
 from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
@@ -132,8 +134,8 @@ class Node:
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
-        self._pin_key = KeyFile(config.pin_key_file, self._announce_key)
-        master_key = read_master_key(config)
+        self._pin_key = KeyFile(config.pin_key_file, self._announce_key, hsm_of(config.hsm))
+        master_key = read_master_key(config.master_key_file, hsm_of(config.hsm))
         files = load_tariffs(config.tariff_path)
         store_config = StoreConfig(
             cluster_id=config.cluster_id,
@@ -440,7 +442,8 @@ def run(config: NodeConfig) -> int:
         OSError,
     ) as error:
         log_refusal("node", error)
-        return 2
+        # systemd does not restart a node after EXIT_FATAL. Each restart would present the wrong PIN to the HSM again.
+        return EXIT_FATAL if isinstance(error.__cause__, HsmPinError) else 2
 
 
 async def _run(config: NodeConfig) -> int:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import os
+import pwd
 import stat
+import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
@@ -18,9 +21,11 @@ from cluster.host.findings import OK, PROBLEM, WARNING, Finding, or_ok
 from cluster.host.installing import belongs_to, holds_foreign_files, service_of
 from cluster.host.service_files import CA, CERT, KEY
 from cluster.host.services import ETC, NODE, PROGRAM, ROOT, HostError, Service, under
+from cluster.operations.backups import failure_of
 from kibubu_admin import extras
 from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_fingerprint_in
 
+HSM_ANSWER_S_MAX = 60
 _INSTALL = "install this host's bundle again"
 _MAKE = "run `kibubu host make`, and install this host's bundle"
 
@@ -43,7 +48,7 @@ def check(root: Path = ROOT) -> list[Finding]:
         *or_ok(list(_ports(services, root)), "ports", "free, or in use by their services"),
         *or_ok(of_certificates, "certificates", "valid, each for its role"),
         *or_ok(list(files(manifest, root)), "files", "as installed, and closed to other users"),
-        *(_master_key(root) if NODE in services else ()),
+        *((*_master_key(root), *_hsm(root)) if NODE in services else ()),
         *or_ok(list(_program(services, root)), "program", f"accepts the settings of {', '.join(manifest.services)}"),
     ]
 
@@ -117,6 +122,35 @@ def _master_key(root: Path) -> Iterator[Finding]:
         yield Finding(OK, "keys", f"the master key is {master_fingerprint_in(path.read_bytes())}")
     except (OSError, ValueError) as error:
         yield Finding(PROBLEM, "keys", f"the master key {path} cannot be used: {error}", _INSTALL)
+
+
+def _hsm(root: Path) -> Iterator[Finding]:
+    """Load the keys as the node's user, because root may reach a token that the node cannot."""
+    if "hsm" not in releases.configuration_of(NODE, root):
+        return
+    command = [
+        under(root, PROGRAM) / "bin" / "python",
+        "-m",
+        "node.check_keys",
+        "--config",
+        under(root, NODE.config_file),
+    ]
+    user: dict[str, Any] = {}
+    try:
+        if root == ROOT:
+            own = pwd.getpwnam(NODE.user)
+            user = {"user": own.pw_uid, "group": own.pw_gid, "extra_groups": os.getgrouplist(NODE.user, own.pw_gid)}
+        done = subprocess.run(
+            command, env={"PATH": os.defpath}, cwd=ROOT, capture_output=True, text=True, timeout=HSM_ANSWER_S_MAX,
+            check=False, **user,
+        )  # fmt: skip
+        failure = failure_of(done) if done.returncode else ""
+    except (KeyError, OSError, subprocess.TimeoutExpired) as error:
+        failure = str(error)
+    if failure:
+        yield Finding(PROBLEM, "hsm", failure, "correct this before the node next starts: docs/operate/hsm.md")
+    else:
+        yield Finding(OK, "hsm", "the node's user can load the keys")
 
 
 def _program(services: list[Service], root: Path) -> Iterator[Finding]:

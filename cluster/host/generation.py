@@ -15,7 +15,7 @@ from cluster.host import scraping
 from cluster.host import signing_requests as requests
 from cluster.host.bundle import Bundle, Manifest, digests_of, pack, unpack
 from cluster.host.ca_rotation import is_under_way
-from cluster.host.keys import master_key_of
+from cluster.host.keys import master_key_of, require_hsm_settings
 from cluster.host.plan import OWN, Plan
 from cluster.host.plan_state import PlanState, put, read_record, write_record
 from cluster.host.service_files import configuration, files_of
@@ -29,6 +29,7 @@ from kibubu_admin.access.certificates import (
     ensure_session_key,
     tls_paths,
 )
+from kibubu_admin.access.key_wrapping import KeyFolder
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.remote_layout import read_cluster_file
 
@@ -90,6 +91,9 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
         ensure_master_key(plan.master_key_file)
     record = replace(record, master_key=master_key_of(plan))
     ensure_pin_key(plan.pin_key_file)
+    keys = KeyFolder(plan.folder)
+    if any(keys.label(kind) for kind in keys.kinds):
+        require_hsm_settings(plan)
     ensure_session_key(plan.session_key_file)
     if plan.file.authority == OWN:
         ensure_certificates(plan.certificates, [])

@@ -16,6 +16,7 @@ from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, S
 from cluster.host.units import SYSUSERS, TMPFILES
 from kibubu_admin.access.certificate_authority import trusted, write_atomically
 from kibubu_process.master_key_file import master_fingerprint_in
+from kibubu_process.pin_key_file import fingerprints_in
 
 SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
 
@@ -120,7 +121,12 @@ def _is_another_key(path: Path, here: Path, content: bytes) -> bool:
     if path.name == CA:
         keys = [one.public_key() for one in trusted(here.parent)]
         return not any(one.public_key() in keys for one in x509.load_pem_x509_certificates(content))
-    return path == NODE.etc / PIN_KEY and here.read_bytes() != content
+    if path != NODE.etc / PIN_KEY:
+        return False
+    try:
+        return fingerprints_in(here.read_bytes()) != fingerprints_in(content)  # Either file may be wrapped.
+    except ValueError:
+        return True
 
 
 def _refuse_losses(bundle: Bundle, before: Manifest | None, root: Path) -> None:

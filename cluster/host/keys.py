@@ -10,10 +10,12 @@ from cluster.host.plan_state import read_record
 from cluster.host.services import HostError
 from cluster.host.signing_requests import read_certificates
 from kibubu_admin.access.certificate_authority import folder_lock, trusted
-from kibubu_admin.access.certificates import PIN_KEY_BYTES, ensure_master_key, tls_paths, write_secret
+from kibubu_admin.access.certificates import PIN_KEY_BYTES, tls_paths
+from kibubu_admin.access.key_wrapping import KeyFolder
 from kibubu_client.certificates import NODE, authority_id, signers_of
-from kibubu_process.master_key_file import master_fingerprint_in
-from kibubu_process.pin_key_file import content_of, fingerprint_of, keys_in
+from kibubu_process.master_key_file import MASTER_KEY_BYTES, master_fingerprint_in
+from kibubu_process.pin_key_file import fingerprint_of, fingerprints_in
+from kibubu_process.wrapped_key_file import KeyKind
 
 
 def described(one: KeysInUse) -> str:
@@ -29,7 +31,7 @@ def described(one: KeysInUse) -> str:
 
 def differences(plan: Plan) -> list[str]:
     """Return a line for each process that does not use the plan folder's CAs, PIN key and master key."""
-    newest, master = _pin_keys(plan)[-1], master_key_of(plan)
+    newest, master = _newest_pin_key(plan), master_key_of(plan)
     found = (
         (one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest) or _of_master_key(one, master))
         for one in read_keys_in_use(plan)
@@ -38,23 +40,20 @@ def differences(plan: Plan) -> list[str]:
 
 
 def add_pin_key(plan: Plan, wait_s: float) -> str:
-    """Add a new PIN key and return its fingerprint. Raises HostError.
+    """Add a new PIN key and return its fingerprint. Raises LayoutError.
 
     The nodes must be using the folder's newest key. An outdated copy of the folder would lack a key, and a node given
     its bundle would not start again.
     """
     with folder_lock(plan.pin_key_file.parent):
-        keys, successor = _pin_keys(plan), secrets.token_bytes(PIN_KEY_BYTES)
+        newest, successor = _newest_pin_key(plan), secrets.token_bytes(PIN_KEY_BYTES)
 
         def obstacles() -> list[str]:
             nodes = (one for one in read_keys_in_use(plan) if one.role == NODE)
-            return [f"{one} {why}" for one in nodes if (why := one.trouble or _of_pin_key(one, keys[-1]))]
+            return [f"{one} {why}" for one in nodes if (why := one.trouble or _of_pin_key(one, newest))]
 
         require(obstacles, wait_s, "no new PIN key was made: first every node must use this folder's PIN key")
-        try:
-            write_secret(plan.pin_key_file, content_of([*keys, successor]))
-        except ValueError as error:
-            raise HostError(f"{plan.pin_key_file} {error}") from error
+        KeyFolder(plan.folder).add(KeyKind.PIN, successor)
     return fingerprint_of(successor)
 
 
@@ -78,7 +77,7 @@ def master_key_of(plan: Plan) -> str:
 
 
 def add_master_key(plan: Plan, wait_s: float) -> str:
-    """Create the master key unless the plan has one, and return its fingerprint. Raises HostError.
+    """Create the master key unless the plan has one, and return its fingerprint. Raises LayoutError.
 
     Every node must be running without a master key. Otherwise this folder may be a copy from before the key was made.
     """
@@ -90,8 +89,16 @@ def add_master_key(plan: Plan, wait_s: float) -> str:
     with folder_lock(plan.master_key_file.parent):
         if not master_key_of(plan):
             require(obstacles, wait_s, "no master key was created: every node must be running, and have none yet")
-            ensure_master_key(plan.master_key_file)
+            KeyFolder(plan.folder).add(KeyKind.MASTER, secrets.token_bytes(MASTER_KEY_BYTES))
         return master_key_of(plan)
+
+
+def require_hsm_settings(plan: Plan) -> None:
+    """Raise HostError unless the plan tells every node how to reach the HSM."""
+    for host in plan.hosts_of("node"):
+        for key in ("hsm.module", "hsm.token", "hsm.pin_file"):
+            if key not in plan.own_settings(host, "node"):
+                raise HostError(f"settings.node.{key}: missing, and the node of {host} needs it to unwrap the keys")
 
 
 def _of_master_key(one: KeysInUse, fingerprint: str) -> str:
@@ -112,10 +119,10 @@ def _of_authority(plan: Plan, one: KeysInUse) -> str:
     return "" if is_same else "trusts other CAs than this folder: install its bundle"
 
 
-def _of_pin_key(one: KeysInUse, key: bytes) -> str:
+def _of_pin_key(one: KeysInUse, newest: str) -> str:
     if one.role != NODE:
         return ""
-    if (newest := fingerprint_of(key)) not in one.pin_keys:
+    if newest not in one.pin_keys:
         return f"lacks the PIN key {newest}: install its bundle"
     if list(one.pin_keys)[-1] != newest:
         return "has a newer PIN key than this folder, which is an old copy"
@@ -126,8 +133,8 @@ def _of_pin_key(one: KeysInUse, key: bytes) -> str:
     )
 
 
-def _pin_keys(plan: Plan) -> tuple[bytes, ...]:
+def _newest_pin_key(plan: Plan) -> str:
     try:
-        return keys_in(plan.pin_key_file.read_bytes())
+        return fingerprints_in(plan.pin_key_file.read_bytes())[-1]
     except ValueError as error:
         raise HostError(f"{plan.pin_key_file} {error}") from error

@@ -19,11 +19,13 @@ from cluster.host.services import ETC, NODE, PROGRAM, ROOT, SERVICES, HostError,
 
 ANSWER_S_MAX = 2.0
 _READ_FILES = """
-import importlib, json, pathlib, sys
+import importlib, json, pathlib, sys, tomllib
 refusals = {}
 for name, module, file in json.loads(sys.argv[1]):
     try:
-        importlib.import_module(module).load_config(pathlib.Path(file))
+        config = importlib.import_module(module).load_config(pathlib.Path(file))
+        if "hsm" in tomllib.loads(pathlib.Path(file).read_text("utf-8-sig")) and not hasattr(config, "hsm"):
+            refusals[name] = "it cannot use an HSM; unwrap the keys and remove the settings of the HSM first"
     except Exception as error:
         refusals[name] = str(error)
 try:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from cluster.setup.keys import ensure_local_master_key, ensure_local_pin_key
 from kibubu_admin.access.certificates import ensure_certificates, ensure_session_key, tls_paths
+from kibubu_admin.access.key_wrapping import HSM_FILE, read_hsm_settings
 from kibubu_admin.layout import (
     API,
     CLUSTER_ID,
@@ -96,6 +97,16 @@ def tls_table(layout: Layout, role: str, name: str, table: str = "tls") -> str:
     return f"[{table}]\nca = {_quoted(paths.ca)}\ncert = {_quoted(paths.cert)}\nkey = {_quoted(paths.key)}\n"
 
 
+def _hsm_table(layout: Layout) -> str:
+    """Return the nodes' [hsm] table, from the home's hsm.toml if there is one."""
+    if not (layout.home / HSM_FILE).exists():
+        return ""
+    hsm = read_hsm_settings(layout.home)
+    values = {"module": hsm.module, "token": hsm.token, "pin_file": hsm.pin_file}
+    values |= {f"environment.{name}": text for name, text in hsm.environment.items()}
+    return "\n[hsm]\n" + "".join(f"{key} = {_quoted(value)}\n" for key, value in values.items())
+
+
 def node_config(layout: Layout, node_id: str) -> str:
     peers = "".join(
         f"\n[[peers]]\nnode_id = {_quoted(peer)}\npeer_address = {_quoted(layout.peer_address(peer))}\n"
@@ -117,7 +128,7 @@ metrics = {_quoted(layout.metrics_address(node_id))}
 {tls_table(layout, "node", node_id)}
 [pin]
 key_file = {_quoted(layout.pin_key_file)}
-
+{_hsm_table(layout)}
 [fraud]
 address = {_quoted(layout.fraud_address)}
 deadline_ms = {FRAUD_DEADLINE_MS}

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from kibubu_process.config import ConfigError, reading
+from kibubu_process.hsm import HsmSettings
 from kibubu_process.settings import TlsPaths
 from node.service.config_file import Airtime, Fraud, Ledger, NodeFile, Peer, Rules, Storage
 from node.service.fraud.rules import NO_LISTS, FraudRules, RulesError, rules_from
@@ -32,6 +33,7 @@ class NodeConfig:
     pin_key_file: Path
     tariff_path: Path | None
     master_key_file: Path | None = None
+    hsm: HsmSettings | None = None
     airtime_provider: str = _AIRTIME.provider
     voucher_needs_number: bool = False
     fraud_address: str = ""
@@ -75,6 +77,7 @@ def load_config(path: Path) -> NodeConfig:
             pin_key_file=file.pin.key_file,
             tariff_path=path.parent / file.tariff.file if file.tariff.file else None,
             master_key_file=file.master_key_file,
+            hsm=file.hsm,
             airtime_provider=file.airtime.provider,
             voucher_needs_number=file.vouchers.needs_number,
             fraud_address=file.fraud.address,

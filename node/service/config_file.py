@@ -8,7 +8,8 @@ from typing import Annotated, Any
 from msgspec import Meta, field
 
 from kibubu_process.config import Table
-from kibubu_process.settings import FilePath, FilePathOrNone, Log, TlsPaths, Traces, between, host_and_port, one_of
+from kibubu_process.hsm import HsmSettings
+from kibubu_process.settings import FilePath, Log, OptionalPath, TlsPaths, Traces, between, host_and_port, one_of
 from node.consensus.interfaces import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
@@ -217,9 +218,12 @@ class NodeFile(Table, frozen=True):
     tls: TlsPaths
     pin: Pin
     master_key_file: Annotated[
-        FilePathOrNone,
+        OptionalPath,
         "The master key, which protects personal data: 32 random bytes, mode 0400, the same on all nodes. "
         "The cluster starts to encrypt once every node has it. From then on, no node starts without it.",
+    ] = None
+    hsm: Annotated[
+        HsmSettings | None, "The hardware security module that unwraps the key files. Only wrapped files need it."
     ] = None
     peers: Annotated[
         tuple[Peer, ...],

@@ -132,7 +132,7 @@ WITHOUT_CLUSTER = {
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
     ("backups", "init"), ("backups", "list"), ("backups", "check"), ("backups", "repair"), ("backups", "restore"),
 }  # fmt: skip
-OF_A_PLAN = {"host"}  # they work on a plan's folder or on a host, never on the local cluster
+OF_A_PLAN = {"host", "hsm"}  # With all their arguments, they work on a plan's folder or on a host.
 
 
 def commands(of: click.Group = main, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], click.Command]]:

@@ -1,34 +1,38 @@
-"""Reads the node's secret keys from their files: the PIN keys and the master key."""
+"""Reads the node's secret keys from their files, and unwraps them if an HSM has wrapped them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from prometheus_client import CollectorRegistry, Gauge
 
+from kibubu_process.hsm import Hsm, HsmError, HsmSettings
 from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_key_in
 from kibubu_process.pin_key_file import fingerprint_of, keys_in
-from node.service.config import NodeConfig
+from kibubu_process.wrapped_key_file import KeyKind, wrapped_in
 
-_Keys = TypeVar("_Keys")
+_SETTINGS = {KeyKind.PIN: "pin.key_file", KeyKind.MASTER: MASTER_KEY_SETTING}
 
 
 class KeyFileError(Exception):
-    """A key file is missing, malformed or readable by other users, or belongs to another cluster."""
+    """A key file is missing, malformed or readable by other users, cannot be unwrapped, or is another cluster's."""
 
 
-def read_keys(path: Path) -> tuple[bytes, ...]:
-    """Return the PIN keys in the file, oldest first. Raise KeyFileError if the file is unusable."""
-    return _read("pin.key_file", path, keys_in)
+def hsm_of(settings: HsmSettings | None) -> Hsm | None:
+    return Hsm(settings) if settings is not None else None
 
 
-def read_master_key(config: NodeConfig) -> bytes | None:
+def read_keys(path: Path, hsm: Hsm | None = None, held: tuple[bytes, ...] = ()) -> tuple[bytes, ...]:
+    """Return the PIN keys in the file, oldest first. Raise KeyFileError if the file is unusable.
+
+    The HSM is not called if a wrapped file lists exactly the keys in `held`, so a running node does not depend on it.
+    """
+    return _read(KeyKind.PIN, path, hsm, held)
+
+
+def read_master_key(path: Path | None, hsm: Hsm | None = None) -> bytes | None:
     """Return the master key, or None if the node has none configured. Raise KeyFileError if the file is unusable."""
-    if config.master_key_file is None:
-        return None
-    return _read(MASTER_KEY_SETTING, config.master_key_file, master_key_in)
+    return _read(KeyKind.MASTER, path, hsm)[0] if path is not None else None
 
 
 def note_master_key(key: bytes | None, registry: CollectorRegistry) -> None:
@@ -38,7 +42,8 @@ def note_master_key(key: bytes | None, registry: CollectorRegistry) -> None:
         held.labels(fingerprint_of(key)).set(1)
 
 
-def _read(setting: str, path: Path, parse: Callable[[bytes], _Keys]) -> _Keys:
+def _read(kind: KeyKind, path: Path, hsm: Hsm | None, held: tuple[bytes, ...] = ()) -> tuple[bytes, ...]:
+    setting = _SETTINGS[kind]
     try:
         mode = path.stat().st_mode
         content = path.read_bytes()
@@ -49,6 +54,16 @@ def _read(setting: str, path: Path, parse: Callable[[bytes], _Keys]) -> _Keys:
             f"{setting}: {path} is accessible to other users (mode {mode & 0o777:o}); set its mode to 0400"
         )
     try:
-        return parse(content)
+        wrapped = wrapped_in(content, kind)
+        if wrapped is None:
+            return keys_in(content) if kind is KeyKind.PIN else (master_key_in(content),)
     except ValueError as error:
         raise KeyFileError(f"{setting}: {path} {error}") from error
+    if wrapped.fingerprints == tuple(map(fingerprint_of, held)):
+        return held
+    if hsm is None:
+        raise KeyFileError(f"{setting}: {path} is wrapped by an HSM, but the node was started without the table [hsm]")
+    try:
+        return hsm.unwrap(wrapped)
+    except HsmError as error:
+        raise KeyFileError(f"{setting}: {path} cannot be unwrapped: {error}") from error

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from kibubu_process.hsm import Hsm
 from kibubu_process.pin_key_file import PIN_KEY_METRIC, fingerprint_of
 from node.consensus.contract import Consensus
 from node.payments.plan import derived_id
@@ -33,14 +34,14 @@ REPLACES_LOST = ".replaces-lost"  # the suffix of a file that holds the fingerpr
 class KeyFile:
     """The PIN keys that this node has loaded. `on_successor` is called on the reloading thread when a key is added."""
 
-    def __init__(self, path: Path, on_successor: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, path: Path, on_successor: Callable[[], None] = lambda: None, hsm: Hsm | None = None) -> None:
         """Load the keys. Raise KeyFileError if the file is unusable."""
-        self._path, self._on_successor = path, on_successor
-        self.keys, self.problem = read_keys(path), ""
+        self._path, self._on_successor, self._hsm = path, on_successor, hsm
+        self.keys, self.problem = read_keys(path, hsm), ""
 
     def reload(self) -> None:
         try:
-            found = read_keys(self._path)
+            found = read_keys(self._path, self._hsm, self.keys)
             if found[: len(self.keys)] != self.keys:
                 raise KeyFileError(f"pin.key_file: {self._path} lacks a key that this node holds")
         except KeyFileError as error:

@@ -24,7 +24,7 @@ from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_process.certificates import note_certificate
 from kibubu_process.reloading import Reloader
 from node.service.config import load_config
-from node.service.settings.key_files import note_master_key, read_master_key
+from node.service.settings.key_files import hsm_of, note_master_key, read_master_key
 from node.service.settings.pin_key import KeyFile, PinKeyCheck
 from tests.service.one_node import OneNode
 from tests.service.settings.test_key_ring import bring_into_force
@@ -49,7 +49,8 @@ class Site:
         for host in hosts:
             installing.install(unpack(self.plan.bundle_file(host).read_bytes()), self.folder / host)
             etc = self.folder / host / "etc/kibubu/node"
-            started = TlsSource(TlsFiles(etc / "ca.crt", etc / "tls.crt", etc / "tls.key")), KeyFile(etc / "pin.key")
+            keys = KeyFile(etc / "pin.key", hsm=hsm_of(load_config(etc / "config.toml").hsm))
+            started = TlsSource(TlsFiles(etc / "ca.crt", etc / "tls.crt", etc / "tls.key")), keys
             for files in self.nodes.setdefault(host, started):
                 files.reload()
                 assert not files.problem
@@ -60,7 +61,8 @@ class Site:
         (tls, keys), registry = self.nodes[host], CollectorRegistry()
         note_certificate(tls, registry)
         registry.register(Reloader(tls=tls))
-        note_master_key(read_master_key(load_config(self.folder / host / "etc/kibubu/node/config.toml")), registry)
+        config = load_config(self.folder / host / "etc/kibubu/node/config.toml")
+        note_master_key(read_master_key(config.master_key_file, hsm_of(config.hsm)), registry)
         registry.register(PinKeyCheck(self.ledger.store, keys, self.plan.pin_key_file))
         return generate_latest(registry).decode()
 

@@ -24,7 +24,7 @@ OWN = {
     "node_id", "cluster_id", "data_dir", "api_address", "peer_address", "metrics_address", "peers", "tls", "raft",
     "fraud_deadline_ms", "map_gib", "checkpoint_interval_s", "reserve_mib", "scrub_mib_per_s", "scrub_pass_s_min",
     "rows_in_memory_percent",
-    "archive_after_days",
+    "archive_after_days", "hsm",
 }  # fmt: skip
 
 
