@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from node.ledger.entry import decode_entry
-from node.ledger.history import AppliedBatch, Document, FirstSeen, Int64s, Profile, StoredCommand
+from node.ledger.history import AppliedBatch, Document, Erasure, FirstSeen, Int64s, Profile, StoredCommand
 from node.ledger.records import TRANSFER_WORDS
 from node.ledger.state import LedgerState
 from node.payments.pin_tries import apply_verdicts
@@ -73,6 +73,9 @@ class PlainHistory:
 
     def set_document(self, document: Document) -> None:
         self.documents.setdefault((document.kind, document.key), []).append(document)
+
+    def destroy_key(self, erasure: Erasure) -> None:
+        """Keys are not part of the history."""
 
     def remember(self, request_id: bytes, remembered: StoredCommand) -> None:
         self.requests[request_id] = remembered
