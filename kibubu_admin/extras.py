@@ -39,7 +39,7 @@ LIBRARIES = {
 }
 OF_SERVICE = {
     "node": "node", "backup": "node", "fraud": "fraud", "review": "console",
-    "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge",
+    "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge", "connectors": "edge",
 }  # fmt: skip
 OF_LOCAL_CLUSTER = ("node", "edge", "fraud")
 # A library can belong to several extras. The module that tried to import it decides which extra is suggested.

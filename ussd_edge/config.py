@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from ipaddress import ip_network
 from pathlib import Path
 from typing import Annotated
+from urllib.parse import quote
 
 from msgspec import Meta
 from redis.asyncio.connection import parse_url
@@ -29,6 +30,7 @@ from kibubu_process.settings import (
     Traces,
     host_and_port,
     one_of,
+    secret_in,
 )
 from ussd_edge.app import EdgeSettings
 from ussd_edge.gateway_config import GatewayTable, Rate, gateway_settings, unmet_without_proxy
@@ -55,11 +57,13 @@ class Sessions(Table, frozen=True):
     redis_url: Annotated[
         _RedisUrl, "The Redis that stores sessions. Without it, they are kept in the process's memory."
     ] = ""
+    redis_password_file: Annotated[OptionalPath, "The file with the password for `redis_url`."] = None
     redis_sentinels: Annotated[
         tuple[_RedisUrl, ...],
         Meta(title="a list of URLs", extra={"secret": True}),
         "The Redis Sentinels. The host in `redis_url` is then their name for the primary.",
     ] = ()
+    redis_sentinel_password_file: Annotated[OptionalPath, "The file with the password for the Sentinels."] = None
     redis_cluster: Annotated[
         tuple[Address, ...],
         Meta(title="a list of host:port"),
@@ -149,7 +153,7 @@ def load_config(path: Path) -> EdgeConfig:
             tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
             nodes=file.nodes,
             settings=settings,
-            redis_url=file.sessions.redis_url,
+            redis_url=_redis_url(file.sessions),
             takes_pins_in_clear=not (https or file.behind_tls or is_loopback(host)),
             redis_replication=_replication(file.sessions),
             https=https,
@@ -222,7 +226,28 @@ def _unmet_guards(settings: EdgeSettings, host: str, *, ends_tls: bool) -> tuple
     return unmet
 
 
+def _redis_url(sessions: Sessions) -> str:
+    if sessions.redis_password_file and not sessions.redis_url:
+        raise ConfigError("sessions.redis_url: missing, and sessions.redis_password_file needs it")
+    return _with_password(sessions.redis_url, sessions.redis_password_file, "sessions.redis_password_file")
+
+
+def _with_password(url: str, file: Path | None, key: str) -> str:
+    """Return the URL with the password from the file, if the setting `key` names one."""
+    if file is None:
+        return url
+    parts = parse_url(url)
+    if parts.get("password"):
+        raise ConfigError(f"{key}: the URL also has a password; remove it from the URL")
+    scheme, _, rest = url.partition("://")
+    place = rest.partition("@")[2] if "@" in rest.partition("/")[0] else rest
+    return f"{scheme}://{quote(parts.get('username', ''), safe='')}:{quote(secret_in(file, key), safe='')}@{place}"
+
+
 def _replication(sessions: Sessions) -> Replication | None:
+    password_file, key = sessions.redis_sentinel_password_file, "sessions.redis_sentinel_password_file"
+    if password_file and not sessions.redis_sentinels:
+        raise ConfigError(f"sessions.redis_sentinels: missing, and {key} needs it")
     if not (sessions.redis_sentinels or sessions.redis_cluster):
         return None
     if sessions.redis_sentinels and sessions.redis_cluster:
@@ -232,4 +257,5 @@ def _replication(sessions: Sessions) -> Replication | None:
         raise ConfigError(f"sessions.redis_url: must be redis://HOST or rediss://HOST, where HOST is {host}")
     if sessions.redis_cluster and parse_url(sessions.redis_url).get("db"):
         raise ConfigError("sessions.redis_url: a Cluster has only database 0")
-    return Replication(sessions.redis_sentinels, tuple(map(host_and_port, sessions.redis_cluster)))
+    sentinels = tuple(_with_password(url, password_file, key) for url in sessions.redis_sentinels)
+    return Replication(sentinels, tuple(map(host_and_port, sessions.redis_cluster)))

@@ -34,6 +34,8 @@ def host() -> None:
 
 
 def _report(made: GeneratedFiles) -> None:
+    for warning in made.warnings:
+        click.echo(f"warning: {warning}", err=True)
     lines = [f"wrote {path}" for path in made.written]
     lines += [f"{name} is no longer in the plan; run `kibubu certificate revoke {name}`" for name in made.unplanned]
     if made.requests:

@@ -55,7 +55,9 @@ def check(root: Path = ROOT) -> list[Finding]:
 
 def _ports(services: list[Service], root: Path) -> Iterator[Finding]:
     for service in services:
-        for address in releases.configuration_of(service, root).get("listen", {}).values():
+        config = releases.configuration_of(service, root)
+        inbound = [partner.get("inbound", {}).get("listen", "") for partner in config.get("partners", {}).values()]
+        for address in (*config.get("listen", {}).values(), *inbound):
             with suppress(ValueError):  # The service's own configuration check reports a bad address.
                 yield from machine.port(service, str(address))
 

@@ -17,6 +17,7 @@ from cluster.host.bundle import Bundle, Manifest, digests_of, pack, unpack
 from cluster.host.ca_rotation import is_under_way
 from cluster.host.keys import master_key_of, require_hsm_settings
 from cluster.host.plan import OWN, Plan
+from cluster.host.plan_rules import check_rules
 from cluster.host.plan_state import PlanState, put, read_record, write_record
 from cluster.host.service_files import configuration, files_of
 from cluster.host.services import HostError
@@ -39,6 +40,7 @@ class GeneratedFiles:
     written: list[Path] = field(default_factory=list)
     requests: list[Path] = field(default_factory=list)  # Signing requests for the operator's own CA.
     unplanned: list[str] = field(default_factory=list)  # The ROLE/NAME of certificates that are no longer in the plan.
+    warnings: list[str] = field(default_factory=list)
 
 
 def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
@@ -48,8 +50,9 @@ def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
     """
     for host, service in plan.processes():
         configuration(plan, host, service)  # Find mistakes in the plan before anything is written.
+    warnings = check_rules(plan)
     with folder_lock(plan.folder):
-        record, made = _bring_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan))
+        record, made = _bring_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan), warnings=warnings)
         if plan.file.authority == OWN:
             ensure_certificates(plan.certificates, _to_keep_good(plan))
         else:

@@ -24,6 +24,7 @@ _FROM_THE_PLAN = (
     "node_id", "cluster_id", "data_dir", "peers", "nodes", "tls", "pin.key_file", "sessions.key_file", "analysts_file",
     "people_file", "authority_dir", "book_file", "standby", "master_key_file",
 )  # fmt: skip
+_INBOUND = ".inbound.listen"  # Ends the key of a listener that a connector has for one partner.
 _FOR_DEVELOPMENT = ("development", "sandbox")
 _Machine = Annotated[
     str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,252}\Z", title="a DNS name or an IPv4 address, without a port")
@@ -109,8 +110,16 @@ class Plan:
         port = host_and_port(own)[1] if own else SERVICES[service_name].ports[listener]
         return f"{self.file.hosts[host].address}:{port}"
 
+    def listeners(self, host: str, service: Service) -> dict[str, str]:
+        """Return the addresses of all of a service's listeners, by name."""
+        addresses = {listener: self.address(host, service.name, listener) for listener in service.ports}
+        for key, value in self.own_settings(host, service.name).items():
+            if key.endswith(_INBOUND):
+                addresses[key] = f"{self.file.hosts[host].address}:{host_and_port(value)[1]}"
+        return addresses
+
     def lowest_port(self, host: str, service: Service) -> int:
-        return min(host_and_port(self.address(host, service.name, listener))[1] for listener in service.ports)
+        return min(host_and_port(address)[1] for address in self.listeners(host, service).values())
 
 
 def read_plan(path: Path) -> Plan:
@@ -134,11 +143,8 @@ def _check_hosts(plan: Plan) -> None:
         raise ConfigError(f"staff: {OPERATOR!r} stands for the first of them, so it can only be the first")
     owners: dict[str, str] = {}
     for host, service in plan.processes():
-        for listener in service.ports:
-            address, owner = (
-                plan.address(host, service.name, listener).lower(),
-                f"{service.name}'s {listener} on {host}",
-            )
+        for listener, given in plan.listeners(host, service).items():
+            address, owner = given.lower(), f"{service.name}'s {listener} on {host}"
             if owners.setdefault(address, owner) != owner:
                 raise ConfigError(f"hosts.{host}.address: {address} is both {owners[address]} and {owner}")
 
@@ -157,15 +163,16 @@ def _broken_rule(service_name: str, key: str, value: Any) -> str:
     """Return the rule that a setting breaks, or "". Most values are validated later, by `kibubu host check`."""
     if any(is_within(key, table) for table in _FROM_THE_PLAN):
         return "is derived from the plan, and cannot be set"
-    is_unsafe = (key.endswith(".open") and value) or (key, value) == ("airtime.provider", "simulated")
+    is_unguarded = (key.endswith(".open") and value) or (key.endswith(".verify_signatures") and not value)
+    is_unsafe = is_unguarded or (key, value) == ("airtime.provider", "simulated")
     if is_unsafe or any(is_within(key, table) for table in _FOR_DEVELOPMENT):
         return "is for development only, and not allowed with real money"
     if (setting := setting_for(service_name, key)) is None:
         similar = difflib.get_close_matches(key, [one.key for one in settings_of(service_name)], 1)
         return f"is not a setting of {service_name}" + "".join(f"; there is {one}" for one in similar)
-    if setting.rule == "a table" or (setting.rule == "a path" and not isinstance(value, str)):
+    if setting.rule == "a table" or (setting.is_path and not isinstance(value, str)):
         return f"must be {setting.rule}"
-    if is_within(key, "listen"):
+    if is_within(key, "listen") or key.endswith(_INBOUND):
         try:
             host_and_port(str(value))
         except ValueError:

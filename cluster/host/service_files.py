@@ -28,7 +28,7 @@ def configuration(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
     own, files = plan.own_settings(host, service.name), {}
     for key, value in own.items():
         setting = setting_for(service.name, key)
-        if setting is not None and setting.rule == "a path" and not Path(value).is_absolute():
+        if setting is not None and setting.is_path and not Path(value).is_absolute():
             own[key] = f"files/{key}"
             try:
                 files[own[key]] = (plan.folder / value).read_bytes()
@@ -46,12 +46,14 @@ def configuration(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
 def _listeners(plan: Plan, host: str, service: Service, own: Values) -> Values:
     """Return the listen addresses.
 
-    HTTP carries PINs and secrets, so it stays on loopback until the plan sets up TLS.
+    HTTP carries PINs, secrets and phone numbers, so it stays on loopback until the plan sets up TLS. A connector's
+    callbacks are always plain HTTP, for a proxy on the same host.
     """
     address = plan.file.hosts[host].listen or plan.file.hosts[host].address
     is_encrypted = own.get("behind_tls") or "https.cert" in own
+    plain = () if is_encrypted else ("http", "callbacks")
     return {
-        f"listen.{listener}": f"{LOOPBACK if listener == 'http' and not is_encrypted else address}:{port}"
+        f"listen.{listener}": f"{LOOPBACK if listener in plain else address}:{port}"
         for listener, port in service.ports.items()
     }
 
@@ -75,7 +77,7 @@ def _planned(plan: Plan, host: str, service: Service) -> Values:
             return nodes | to_dial | {"book_file": str(service.data / "outbox.sqlite"), "standby": True}
         case "review":
             return nodes | _of_console(plan) | {"currency": file.currency, "data_dir": str(service.data)}
-        case "api":
+        case "api" | "connectors":
             return nodes
     return {}
 

@@ -65,6 +65,8 @@ SERVICES = {
                 {"http": 7181, "metrics": 7183}),
         Service("smpp", "SMPP bridge", "ussd_edge.smpp", "ussd_edge.smpp.config", "", "smpp",
                 {"metrics": 7193}, ("edge.url", "centre.address", "centre.system_id")),
+        Service("connectors", "connector", "connectors", "connectors.config", "connector", "connectors",
+                {"callbacks": 7145, "metrics": 7146}, ("partners",)),
     )
 }  # fmt: skip
 NODE = SERVICES["node"]

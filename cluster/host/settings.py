@@ -19,6 +19,7 @@ from cluster.host.services import Service
 
 Values = dict[str, Any]  # Keyed by dotted name.
 _WIDTH = 118
+_PATHS = "a table of paths"
 
 
 class Setting(NamedTuple):
@@ -27,13 +28,24 @@ class Setting(NamedTuple):
     default: str
     meaning: str
 
+    @property
+    def is_path(self) -> bool:
+        return self.rule in ("a path", _PATHS)
+
     def covers(self, key: str) -> bool:
         """Return whether this setting matches a key.
 
-        NAME matches any name, and a "for each" setting matches any subkey.
+        NAME matches any name, and a "for each" setting or a table of paths matches any subkey.
         """
-        pattern = re.escape(self.key).replace("NAME", r"[\w-]+") + r"\.[\w-]+" * (" for each " in self.rule)
-        return re.fullmatch(pattern, key, re.ASCII) is not None
+        subkey = r"\.[\w.-]+" if self.rule == _PATHS else r"\.[\w-]+" * (" for each " in self.rule)
+        return re.fullmatch(re.escape(self.key).replace("NAME", r"[\w-]+") + subkey, key, re.ASCII) is not None
+
+    def written(self, key: str) -> str:
+        """Return a matching key as TOML. The subkey of a table of paths is quoted, because it may contain dots."""
+        if self.rule != _PATHS:
+            return key
+        *table, subkey = key.split(".", self.key.count(".") + 1)
+        return ".".join([*table, json.dumps(subkey)])
 
 
 @cache
@@ -63,7 +75,7 @@ def explained(service: Service, host: str, values: Values) -> str:
     for setting in settings_of(service.name):
         comment = _comment(f"{setting.meaning} ({setting.rule})")
         keys = [key for key in left if setting.covers(key)]
-        own += [f"{comment}{key} = {_toml(left.pop(key))}\n" for key in keys]
+        own += [f"{comment}{setting.written(key)} = {_toml(left.pop(key))}\n" for key in keys]
         if not keys and setting.default.startswith("`"):
             defaults.append(f"{comment}# {setting.key} = {setting.default.strip('`')}\n")
     if left:

@@ -434,7 +434,7 @@ groups:
       # With service discovery, a process that is gone loses its `up` series instead of setting it to 0.
       - alert: KibubuServiceHasNoTarget
         expr: >-
-          count by (job) (last_over_time(up{job=~"node|fraud|ussd_edge|api_edge|sms|smpp|review"}[6h]))
+          count by (job) (last_over_time(up{job=~"node|fraud|ussd_edge|api_edge|sms|smpp|connectors|review"}[6h]))
           unless count by (job) (up)
         for: 1m
         labels: {severity: critical}

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from prometheus_client import CollectorRegistry
+from redis.asyncio.connection import parse_url
 
 from kibubu_process.config import ConfigError
 from ussd_edge.__main__ import report_settings
@@ -77,19 +78,36 @@ def test_with_redis(tmp_path: Path) -> None:
     assert load_config(write(tmp_path, text)).redis_url == "redis://127.0.0.1:6379/0"
 
 
+@pytest.mark.parametrize(
+    "url", ["redis://sessions/0", "rediss://edge@sessions:7/2?ssl_ca_certs=ca", "unix:///run/a@b.sock?db=1"]
+)
+def test_redis_password_comes_from_a_file(tmp_path: Path, url: str) -> None:
+    text = GOOD.replace("[sessions]", f'[sessions]\nredis_url = "{url}"\nredis_password_file = "redis"')
+    (tmp_path / "redis").touch(0o600)
+    (tmp_path / "redis").write_text("p@ss:/%41?#\n")
+    assert parse_url(load_config(write(tmp_path, text)).redis_url) == parse_url(url) | {"password": "p@ss:/%41?#"}
+
+
 URL = '[sessions]\nredis_url = "redis://sessions/0"\n'
 SENTINELS, CLUSTER = 'redis_sentinels = ["redis://one:26379"]\n', 'redis_cluster = ["two:6379"]\n'
 
 
 @pytest.mark.parametrize(
     ("more", "replication"),
-    [(SENTINELS, Replication(sentinel_urls=("redis://one:26379",))), (CLUSTER, Replication((), (("two", 6379),)))],
+    [
+        (SENTINELS, Replication(sentinel_urls=("redis://one:26379",))),
+        (SENTINELS + 'redis_sentinel_password_file = "secret"', Replication(("redis://:s3cret@one:26379",))),
+        (CLUSTER, Replication((), (("two", 6379),))),
+    ],
 )
 def test_with_a_redis_that_fails_over(tmp_path: Path, more: str, replication: Replication) -> None:
     assert load_config(write(tmp_path, GOOD.replace("[sessions]", URL + more))).redis_replication == replication
 
 
 MISTAKES = [
+    ("[sessions]", '[sessions]\nredis_password_file = "secret"', "sessions.redis_url: missing"),
+    ("[sessions]", URL + 'redis_sentinel_password_file = "secret"', "sessions.redis_sentinels: missing"),
+    ("[sessions]", URL.replace("//", "//:p@") + 'redis_password_file = "secret"', "the URL also has a password"),
     ("[sessions]", URL + SENTINELS + CLUSTER, "sessions: takes redis_sentinels or redis_cluster, not both"),
     ("[sessions]", "[sessions]\n" + SENTINELS, "HOST is the Sentinels' name for the primary"),
     ("[sessions]", URL.replace("/0", "/1") + CLUSTER, "a Cluster has only database 0"),

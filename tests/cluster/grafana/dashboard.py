@@ -20,7 +20,7 @@ with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
     from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 
 SOURCE = looks.DataSourceRef(type_val="prometheus", uid="${datasource}")
-OURS = 'job=~"node|fraud|ussd_edge|api_edge|sms|smpp|review"'
+OURS = 'job=~"node|fraud|ussd_edge|api_edge|sms|smpp|connectors|review"'
 FIRING = 'ALERTS{alertname=~"Kibubu.*",alertstate="firing"}'
 PAID = 'kibubu_payments_total{outcome="ok"}'
 NEVER = -1  # the value of a light whose event has never happened

@@ -14,7 +14,7 @@ service_code = "*165#"
 staff = ["amina", "baraka"]
 [hosts.a]
 address = "127.0.7.1"
-services = ["node", "fraud", "edge", "sms", "api", "review", "smpp"]
+services = ["node", "fraud", "edge", "sms", "api", "review", "smpp", "connectors"]
 [hosts.b]
 address = "127.0.7.2"
 services = ["node"]
@@ -28,6 +28,7 @@ services = ["edge"]
 edge.gateways.hubtel.secret_file = "gateway.secret"
 sms.gateway = {kind = "africastalking", username = "kibubu", api_key_file = "gateway.secret"}
 smpp = {edge.url = "http://127.0.7.1:7151/ussd/smpp", centre = {address = "127.0.7.9:2775", system_id = "kibubu"}}
+connectors.partners.at = {kind = "africastalking", url = "https://a.test", username = "k", api_key_file = "at.secret"}
 """
 
 
@@ -41,6 +42,7 @@ def run(*arguments: object, fails: bool = False) -> str:
 def written(folder: Path, text: str = PLAN) -> Path:
     folder.mkdir(exist_ok=True)
     (folder / "gateway.secret").write_text("s" * 40)
+    (folder / "at.secret").write_text("a" * 40)
     (folder / "plan.toml").write_text(text)
     return folder / "plan.toml"
 

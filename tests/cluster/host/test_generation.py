@@ -63,7 +63,7 @@ def test_only_a_new_cluster_sells_airtime_through_connectors(
 
 def test_a_plan_that_was_copied_without_its_folder_gets_no_keys(tmp_path: Path) -> None:
     assert "pass --new" in run("host", "make", written(tmp_path), fails=True)
-    assert len(state_of(tmp_path)) == 2
+    assert len(state_of(tmp_path)) == 3
 
 
 @pytest.mark.parametrize("lost", ["keys/pin.key", "keys/master.key", "certificates/ca.crt"])
@@ -141,7 +141,7 @@ MISTAKES = {
 @pytest.mark.parametrize("message", MISTAKES)
 def test_a_mistake_names_key_and_rule_and_writes_nothing(tmp_path: Path, message: str) -> None:
     assert message in run("host", "make", written(tmp_path, MISTAKES[message]), "--new", fails=True)
-    assert len(state_of(tmp_path)) == 2
+    assert len(state_of(tmp_path)) == 3
 
 
 def test_after_the_beginning_staff_may_change_and_nodes_may_not(tmp_path: Path) -> None:
@@ -159,5 +159,5 @@ def test_prometheus_takes_its_file_with_the_jobs_that_the_rules_know(tmp_path: P
         set(re.findall(r"job_name: (\w+)", one.read_text()))
         for one in (file, PROMETHEUS_SOURCES / "prometheus.yml.template")
     )
-    assert jobs ^ local == {"prometheus", "connectors"}  # Host plans have no connector.
+    assert jobs ^ local == {"prometheus"}
     assert set(re.findall(r"job_name: (\w+)\n +scrape_interval: 5s", file.read_text())) == jobs

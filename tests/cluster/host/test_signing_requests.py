@@ -11,7 +11,9 @@ from cluster.host.checking import certificate
 from cluster.host.services import NODE
 from tests.cluster.host.plans import PLAN, install, made, run, state_of
 
-EXTERNAL = 'authority = "external"\n' + PLAN.replace('"fraud", "edge", "sms", "api", "review", "smpp"', "")
+EXTERNAL = 'authority = "external"\n' + PLAN.replace(
+    '"fraud", "edge", "sms", "api", "review", "smpp", "connectors"', ""
+)
 NAMES = "subjectAltName=URI:spiffe://kibubu/node/b,DNS:kibubu,DNS:node.kibubu"
 
 
