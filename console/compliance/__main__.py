@@ -16,6 +16,7 @@ from pathlib import Path
 
 from sqlalchemy.exc import SQLAlchemyError
 
+from console.compliance.monitoring.check import TransactionMonitoring
 from console.compliance.worker import Check, Worker
 from console.config import ConsoleConfig, load_config
 from console.records import Records
@@ -25,7 +26,7 @@ from kibubu_process.observability import start_observability
 from kibubu_process.reloading import survive_sighup
 from kibubu_process.start import refuse, until_stopped
 
-CHECKS: Sequence[Callable[[Worker], Check]] = ()
+CHECKS: Sequence[Callable[[Worker], Check]] = (TransactionMonitoring,)
 _NICENESS = 5  # on a busy host, the console's pages come first
 
 

@@ -32,6 +32,7 @@ from kibubu_client.leader import LeaderCaller
 
 LEASE_S, RENEW_EVERY_S, RETRY_S = 10.0, 2.0, 5.0
 COMMIT_EVERY_S = 0.5  # unless the worker is behind; each commit briefly holds SQLite's only write lock
+FOLLOWER_DEADLINE_S = 5.0
 PAGES_AT_ONCE_MAX = 8
 _log = logging.getLogger("kibubu.compliance")
 Write = Callable[[sa.Connection], None]
@@ -78,6 +79,7 @@ class Worker:
         self._checks = checks
         self._lease = Lease(records, cursor, "compliance worker")
         self._marks = LeaderMarks()
+        self._follower = 0  # which follower to ask
         self._trouble = ""  # the last error that was logged
 
     def writing(self) -> AbstractContextManager[sa.Connection]:
@@ -91,6 +93,17 @@ class Worker:
         self._marks.add(answer.as_of_position, asked_ns)
         accounts: Sequence[ledger_pb2.Account] = answer.accounts
         return accounts
+
+    async def ask_follower(self, stub: type[Any], method: str, request: Any) -> Any:
+        """Call a method that any node may answer. Use the leader only if the chosen follower fails."""
+        channels = self.leader.renewed()
+        if followers := [address for address in channels if address != self.leader.leader]:
+            try:
+                call = getattr(stub(channels[followers[self._follower % len(followers)]]), method)
+                return await call(request, timeout=FOLLOWER_DEADLINE_S)
+            except grpc.RpcError:
+                self._follower += 1
+        return await self.leader.call(stub, method, request, LEDGER_DEADLINE_S)
 
     async def run(self) -> None:
         """Work or stand by until cancelled. After a failure, start at the next node, which may run a newer release."""

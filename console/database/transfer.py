@@ -19,7 +19,8 @@ from console.database.tables import access, metadata, monitoring
 _ROWS_AT_ONCE = 1_000
 _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
 _TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads)
-_REPLACED = (access.secret, monitoring.compliance_cursor)  # a console fills these before anybody has used it
+# A console fills these before anybody has used it.
+_REPLACED = (access.secret, monitoring.compliance_cursor, monitoring.monitoring_state)
 _SECRET = ("case", "compliance", "goaml", "monitor", "sanction")  # the tables whose sizes would reveal cases
 Counts = dict[str, int]  # rows, by table, without the secret tables
 

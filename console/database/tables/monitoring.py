@@ -17,3 +17,20 @@ compliance_cursor = sa.Table(
     sa.Column("follower", Text, nullable=False),  # the lease
     sa.Column("renewed_ms", Int64, nullable=False),
 )
+monitoring_state = sa.Table(
+    "monitoring_state",
+    metadata,
+    sa.Column("number", Int64, primary_key=True, autoincrement=False),
+    sa.Column("content", sa.LargeBinary, nullable=False),  # see console/compliance/monitoring/state_log.py
+)
+monitoring_thresholds = sa.Table(
+    "monitoring_thresholds",
+    metadata,
+    sa.Column("number", Int64, primary_key=True),
+    sa.Column("currency", Text, nullable=False),
+    sa.Column("effective", Text, nullable=False),  # YYYY-MM-DD
+    sa.Column("thresholds", sa.JSON, nullable=False),
+    sa.Column("author", Text, nullable=False),
+    sa.Column("reason", Text, nullable=False),
+    sa.Column("time_ns", Int64, nullable=False),
+)

@@ -20,3 +20,18 @@ def upgrade() -> None:
         sa.Column("follower", Text, nullable=False),
         sa.Column("renewed_ms", Int64, nullable=False),
     )
+    op.create_table(
+        "monitoring_state",
+        sa.Column("number", Int64, primary_key=True, autoincrement=False),
+        sa.Column("content", sa.LargeBinary, nullable=False),
+    )
+    op.create_table(
+        "monitoring_thresholds",
+        sa.Column("number", Int64, primary_key=True),
+        sa.Column("currency", Text, nullable=False),
+        sa.Column("effective", Text, nullable=False),
+        sa.Column("thresholds", sa.JSON, nullable=False),
+        sa.Column("author", Text, nullable=False),
+        sa.Column("reason", Text, nullable=False),
+        sa.Column("time_ns", Int64, nullable=False),
+    )

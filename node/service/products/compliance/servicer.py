@@ -20,6 +20,7 @@ from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.limits import HOLDERS_PAGE_DEFAULT, HOLDERS_PAGE_MAX
 from node.service.payments.outside_payments import outside_payment
 from node.service.product import NodeParts
+from node.service.products.compliance.owners import account_owners
 from node.service.products.customers.public import CustomerStates
 from node.service.rpc.codec import check_count, id_from_bytes, page_size
 from node.service.rpc.errors import InvalidRequestError
@@ -56,6 +57,16 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
                 response.next_after_account = last if last < total else 0
             response.holders.extend(await asyncio.to_thread(self._holders, numbers))
             return response
+
+    async def ListAccountOwners(
+        self, request: pb.ListAccountOwnersRequest, context: Any
+    ) -> pb.ListAccountOwnersResponse:
+        async with self._guard.call("ListAccountOwners", context):
+            check_count("account_numbers", len(request.account_numbers), HOLDERS_PAGE_MAX)
+            if not 0 < request.position_min <= self._store.applied_position:
+                await self._barrier()
+            owners = await asyncio.to_thread(account_owners, self._states, list(request.account_numbers))
+            return pb.ListAccountOwnersResponse(owners=owners)
 
     async def GetOutsidePayment(
         self, request: pb.GetOutsidePaymentRequest, context: Any

@@ -160,6 +160,14 @@ class CustomerStates:
         kinds = ((currency, Identity(kind, number, "")) for currency in CURRENCIES for kind in ID_KINDS if number)
         return sorted({self._holder(claim) for one in kinds for claim in self._claims(*one)} - {0})
 
+    def first_account(self, currency: str, account: int) -> int:
+        """Return the lowest number among this account and the open accounts that have the same ID."""
+        if (customer := self.customer(account)) is None:
+            return account
+        claims = self._claims(currency, customer.identity)
+        others = {self._holder(one) for one in claims if one.registration_id != customer.registration_id}
+        return min({account, *others} - {0})
+
     def with_claim(self, currency: str, customer: Customer, account: int = 0) -> raft_pb2.Command:
         """Return the command that makes this customer findable by their ID."""
         claim = Claim(customer.registration_id, customer.id_was_seen, account)

@@ -157,6 +157,96 @@ class ListAccountHoldersResponse(_message.Message):
 Global___ListAccountHoldersResponse: _TypeAlias = ListAccountHoldersResponse  # noqa: Y015
 
 @_typing.final
+class AccountOwner(_message.Message):
+    """What transaction monitoring needs to know about an account."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    LEDGER_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    CREATE_TIME_NS_FIELD_NUMBER: _builtins.int
+    OWNER_ACCOUNT_FIELD_NUMBER: _builtins.int
+    PAYMENT_LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    ledger: _builtins.int
+    """currency, ISO 4217 number"""
+    kind: _builtins.int
+    """AccountKind: a customer, a till, a paybill or an agent"""
+    create_time_ns: _builtins.int
+    owner_account: _builtins.int
+    """The lowest number among this account and the open accounts that have the same identity document and currency."""
+    payment_limit_minor: _builtins.int
+    """the largest single payment that the KYC tier's limits allow; 0 = no limit"""
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        ledger: _builtins.int = ...,
+        kind: _builtins.int = ...,
+        create_time_ns: _builtins.int = ...,
+        owner_account: _builtins.int = ...,
+        payment_limit_minor: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "create_time_ns", b"create_time_ns", "kind", b"kind", "ledger", b"ledger", "owner_account", b"owner_account", "payment_limit_minor", b"payment_limit_minor"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AccountOwner: _TypeAlias = AccountOwner  # noqa: Y015
+
+@_typing.final
+class ListAccountOwnersRequest(_message.Message):
+    """Names accounts."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBERS_FIELD_NUMBER: _builtins.int
+    POSITION_MIN_FIELD_NUMBER: _builtins.int
+    position_min: _builtins.int
+    """Any node may answer once it has applied this log position. 0 = only the leader answers."""
+    @_builtins.property
+    def account_numbers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """at most 5000"""
+
+    def __init__(
+        self,
+        *,
+        account_numbers: _abc.Iterable[_builtins.int] | None = ...,
+        position_min: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_numbers", b"account_numbers", "position_min", b"position_min"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListAccountOwnersRequest: _TypeAlias = ListAccountOwnersRequest  # noqa: Y015
+
+@_typing.final
+class ListAccountOwnersResponse(_message.Message):
+    """The accounts that exist and belong to a customer, an agent or a business."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OWNERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def owners(self) -> _containers.RepeatedCompositeFieldContainer[Global___AccountOwner]: ...
+    def __init__(
+        self,
+        *,
+        owners: _abc.Iterable[Global___AccountOwner] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["owners", b"owners"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListAccountOwnersResponse: _TypeAlias = ListAccountOwnersResponse  # noqa: Y015
+
+@_typing.final
 class GetOutsidePaymentRequest(_message.Message):
     """Names a payment."""
 

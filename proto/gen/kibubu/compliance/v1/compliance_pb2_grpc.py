@@ -41,6 +41,11 @@ class ComplianceServiceStub:
                 request_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountHoldersRequest.SerializeToString,
                 response_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountHoldersResponse.FromString,
                 _registered_method=True)
+        self.ListAccountOwners = channel.unary_unary(
+                '/kibubu.compliance.v1.ComplianceService/ListAccountOwners',
+                request_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountOwnersRequest.SerializeToString,
+                response_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountOwnersResponse.FromString,
+                _registered_method=True)
         self.GetOutsidePayment = channel.unary_unary(
                 '/kibubu.compliance.v1.ComplianceService/GetOutsidePayment',
                 request_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.GetOutsidePaymentRequest.SerializeToString,
@@ -60,6 +65,13 @@ class ComplianceServiceServicer:
 
     def ListAccountHolders(self, request, context):
         """Returns one page of customers, agents and businesses with their identity documents, by ascending account number.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListAccountOwners(self, request, context):
+        """Returns which accounts belong to the same person, and their payment limits, without any personal data.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -86,6 +98,11 @@ def add_ComplianceServiceServicer_to_server(servicer, server):
                     servicer.ListAccountHolders,
                     request_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountHoldersRequest.FromString,
                     response_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountHoldersResponse.SerializeToString,
+            ),
+            'ListAccountOwners': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListAccountOwners,
+                    request_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountOwnersRequest.FromString,
+                    response_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountOwnersResponse.SerializeToString,
             ),
             'GetOutsidePayment': grpc.unary_unary_rpc_method_handler(
                     servicer.GetOutsidePayment,
@@ -127,6 +144,33 @@ class ComplianceService:
             '/kibubu.compliance.v1.ComplianceService/ListAccountHolders',
             kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountHoldersRequest.SerializeToString,
             kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountHoldersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListAccountOwners(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.compliance.v1.ComplianceService/ListAccountOwners',
+            kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountOwnersRequest.SerializeToString,
+            kibubu_dot_compliance_dot_v1_dot_compliance__pb2.ListAccountOwnersResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -37,6 +37,8 @@ class ComplianceServiceStub:
     def __new__(cls, channel: _aio.Channel) -> ComplianceServiceAsyncStub: ...
     ListAccountHolders: _grpc.UnaryUnaryMultiCallable[_compliance_pb2.ListAccountHoldersRequest, _compliance_pb2.ListAccountHoldersResponse]
     """Returns one page of customers, agents and businesses with their identity documents, by ascending account number."""
+    ListAccountOwners: _grpc.UnaryUnaryMultiCallable[_compliance_pb2.ListAccountOwnersRequest, _compliance_pb2.ListAccountOwnersResponse]
+    """Returns which accounts belong to the same person, and their payment limits, without any personal data."""
     GetOutsidePayment: _grpc.UnaryUnaryMultiCallable[_compliance_pb2.GetOutsidePaymentRequest, _compliance_pb2.GetOutsidePaymentResponse]
     """Returns the party of a payment who has no account here."""
     SetLegalFreeze: _grpc.UnaryUnaryMultiCallable[_compliance_pb2.SetLegalFreezeRequest, _compliance_pb2.SetLegalFreezeResponse]
@@ -51,6 +53,8 @@ class ComplianceServiceAsyncStub(ComplianceServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListAccountHolders: _aio.UnaryUnaryMultiCallable[_compliance_pb2.ListAccountHoldersRequest, _compliance_pb2.ListAccountHoldersResponse]  # type: ignore[assignment]
     """Returns one page of customers, agents and businesses with their identity documents, by ascending account number."""
+    ListAccountOwners: _aio.UnaryUnaryMultiCallable[_compliance_pb2.ListAccountOwnersRequest, _compliance_pb2.ListAccountOwnersResponse]  # type: ignore[assignment]
+    """Returns which accounts belong to the same person, and their payment limits, without any personal data."""
     GetOutsidePayment: _aio.UnaryUnaryMultiCallable[_compliance_pb2.GetOutsidePaymentRequest, _compliance_pb2.GetOutsidePaymentResponse]  # type: ignore[assignment]
     """Returns the party of a payment who has no account here."""
     SetLegalFreeze: _aio.UnaryUnaryMultiCallable[_compliance_pb2.SetLegalFreezeRequest, _compliance_pb2.SetLegalFreezeResponse]  # type: ignore[assignment]
@@ -68,6 +72,14 @@ class ComplianceServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_compliance_pb2.ListAccountHoldersResponse, _abc.Awaitable[_compliance_pb2.ListAccountHoldersResponse]]:
         """Returns one page of customers, agents and businesses with their identity documents, by ascending account number."""
+
+    @_abc_1.abstractmethod
+    def ListAccountOwners(
+        self,
+        request: _compliance_pb2.ListAccountOwnersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compliance_pb2.ListAccountOwnersResponse, _abc.Awaitable[_compliance_pb2.ListAccountOwnersResponse]]:
+        """Returns which accounts belong to the same person, and their payment limits, without any personal data."""
 
     @_abc_1.abstractmethod
     def GetOutsidePayment(

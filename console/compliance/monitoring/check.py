@@ -1,0 +1,99 @@
+"""This module connects the monitoring rules to the compliance worker, the ledger's accounts and the case store."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+import sqlalchemy as sa
+from kibubu.compliance.v1 import compliance_pb2, compliance_pb2_grpc
+from kibubu.feed.v1 import feed_pb2
+
+from console.compliance.cases.alerts import open_case
+from console.compliance.monitoring.activity import Activity
+from console.compliance.monitoring.movements import Movement, movements_in
+from console.compliance.monitoring.rules import DAY_S, Rules
+from console.compliance.monitoring.state_log import StateLog
+from console.compliance.monitoring.thresholds import versions
+from console.compliance.worker import Check, Write, in_thread
+from console.index.tables import place_of
+
+LOOK_UP_EVERY_S = DAY_S  # an account's ID document and KYC tier may change
+LOOK_BACK_S = DAY_S  # payments from before monitoring began fill the rules' periods, but older ones raise no alerts
+_ACCOUNTS_IN_CALL_MAX = 2_000
+_RESTORES = 0  # this key of the state holds the first lost place of each restore, and no account has the number
+_DECODER, _ENCODER = msgspec.msgpack.Decoder(Activity), msgspec.msgpack.Encoder()
+
+
+class _Touched(dict[int, Activity]):
+    """The records that one batch uses, which are decoded on first use."""
+
+    def __init__(self, stored: dict[int, bytes], restores: list[int]) -> None:
+        self._stored, self._restores = stored, restores
+
+    def __missing__(self, account: int) -> Activity:
+        encoded, restores = self._stored.get(account), len(self._restores)
+        activity = self[account] = Activity(restores=restores) if encoded is None else _DECODER.decode(encoded)
+        if activity.restores < restores:
+            activity.forget_from(min(self._restores[activity.restores :]))
+            activity.restores = restores
+        return activity
+
+
+class TransactionMonitoring(Check):
+    async def start(self) -> None:
+        self._log = await in_thread(StateLog, self.worker.records)
+        encoded = self._log.values.get(_RESTORES)
+        self._restores = msgspec.msgpack.decode(encoded, type=list[int]) if encoded else []
+
+    def forget_from(self, db: sa.Connection, position: int) -> None:
+        """Note the restore. Each record drops its lost payments when it is next used."""
+        self._log.update({_RESTORES: _ENCODER.encode([*self._restores, place_of(position, 0)])})(db)
+
+    async def prepare(self, events: Sequence[feed_pb2.Event]) -> Write | None:
+        touched, now_ns = _Touched(self._log.values, self._restores), self.worker.time_ns()
+        movements, unknown = await in_thread(_read, events, touched, now_ns // 10**9 - LOOK_UP_EVERY_S)
+        if not movements:
+            return None
+        for at in range(0, len(unknown), _ACCOUNTS_IN_CALL_MAX):
+            numbers = unknown[at : at + _ACCOUNTS_IN_CALL_MAX]
+            owners = {one.account_number: one for one in await self.owners_of(numbers, events[-1].position)}
+            for number in numbers:
+                _describe(touched, number, owners.get(number), now_ns // 10**9)
+        return await in_thread(self._apply, movements, touched, now_ns)
+
+    async def owners_of(self, numbers: list[int], position: int) -> Sequence[compliance_pb2.AccountOwner]:
+        request = compliance_pb2.ListAccountOwnersRequest(account_numbers=numbers, position_min=position)
+        answer = await self.worker.ask_follower(compliance_pb2_grpc.ComplianceServiceStub, "ListAccountOwners", request)
+        return list(answer.owners)
+
+    def _apply(self, movements: list[Movement], touched: _Touched, now_ns: int) -> Write:
+        with self.worker.records.reading() as db:
+            rules = Rules(touched.__getitem__, versions(db), self.worker.began_ns // 10**9 - LOOK_BACK_S)
+        for movement in movements:
+            rules.apply(movement)
+        store = self._log.update({account: _ENCODER.encode(activity) for account, activity in touched.items()})
+
+        def write(db: sa.Connection) -> None:
+            store(db)
+            for alert in rules.alerts:
+                open_case(db, alert, now_ns)
+
+        return write
+
+
+def _read(events: Sequence[feed_pb2.Event], touched: _Touched, fresh_from_s: int) -> tuple[list[Movement], list[int]]:
+    """Return the events' movements, and those of their accounts that must be looked up."""
+    movements = movements_in(events)
+    accounts = {account for one in movements for account in (one.payer, one.payee)}
+    return movements, sorted(account for account in accounts if touched[account].looked_up_s <= fresh_from_s)
+
+
+def _describe(touched: _Touched, number: int, found: compliance_pb2.AccountOwner | None, now_s: int) -> None:
+    """Copy the ledger's facts into an account's record. `found` is None for an account of the operator."""
+    found = found or compliance_pb2.AccountOwner()
+    activity, created_s = touched[number], found.create_time_ns // 10**9
+    if activity.created_s not in (0, created_s):  # a restore has given the number to another account
+        activity = touched[number] = Activity(restores=activity.restores)
+    activity.kind, activity.ledger, activity.owner = found.kind, found.ledger, found.owner_account
+    activity.limit_minor, activity.created_s, activity.looked_up_s = found.payment_limit_minor, created_s, now_s

@@ -1,0 +1,113 @@
+"""This module defines the thresholds of the monitoring rules, their samples, and their dated versions.
+
+Whoever knows the thresholds can evade them. They are therefore kept in the console's records, and not in a document of
+the ledger, which operators and auditors can read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import date
+from functools import cache
+from typing import Annotated, NamedTuple
+
+import msgspec
+import sqlalchemy as sa
+from msgspec import Meta
+
+from console.database.tables.monitoring import monitoring_thresholds
+from kibubu_client.currencies import Currency
+
+ENTRIES_MAX = 100  # the payments of one person or agent that a rule remembers
+_Amount = Annotated[int, Meta(ge=1, le=10**15)]
+_Count = Annotated[int, Meta(ge=2, le=ENTRIES_MAX)]
+_Days = Annotated[int, Meta(ge=1, le=31)]
+_Hours = Annotated[int, Meta(ge=1, le=168)]
+_Percent = Annotated[int, Meta(ge=1, le=100)]
+
+
+class Thresholds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The thresholds for one currency. The defaults are the sample for Kenyan shillings."""
+
+    structuring_days: _Days = 7
+    structuring_limit_minor: _Amount = 250_000_00  # for accounts whose KYC tier has no limit
+    structuring_percent: _Percent = 40  # a payment counts if it is at least this much of the limit
+    structuring_payments: _Count = 3
+    structuring_agent_payments: _Count = 8
+    structuring_total_minor: _Amount = 50_000_00
+    pass_through_days: _Days = 7
+    pass_through_hours: _Hours = 8
+    pass_through_percent: _Percent = 75
+    pass_through_payments: _Count = 3
+    pass_through_total_minor: _Amount = 80_000_00
+    many_senders_days: _Days = 7
+    many_senders_senders: _Count = 12
+    many_senders_total_minor: _Amount = 80_000_00
+    dormant_idle_days: Annotated[int, Meta(ge=30, le=3_650)] = 120
+    dormant_days: _Days = 7
+    dormant_total_minor: _Amount = 40_000_00
+    commission_ring_days: _Days = 7
+    commission_ring_hours: _Hours = 12
+    commission_ring_repeats: _Count = 3
+    commission_ring_deposits: _Count = 15
+    commission_ring_percent: _Percent = 20
+    large_cash_total_minor: _Amount = 1_900_000_00
+
+
+# Only the order of magnitude matters: the samples of other currencies are the Kenyan amounts times this, per thousand.
+_PER_THOUSAND_KES = {
+    "KES": 1_000, "UGX": 30_000, "TZS": 20_000, "NGN": 10_000, "ZAR": 140, "USD": 8, "GHS": 100, "RWF": 10_000,
+    "ZMW": 200, "MWK": 14_000, "MZN": 500, "LSL": 140, "SZL": 140, "EUR": 7,
+}  # fmt: skip
+_LARGE_CASH_MINOR = {"NGN": 5_000_000_00}
+
+
+@cache
+def sample_for(currency: Currency) -> Thresholds:
+    scale = _PER_THOUSAND_KES.get(currency.letters, 1_000) * currency.minor_per_unit
+    kenyan = msgspec.structs.asdict(Thresholds())
+    amounts = {name: value * scale // 100_000 for name, value in kenyan.items() if name.endswith("_minor")}
+    if currency.letters in _LARGE_CASH_MINOR:
+        amounts["large_cash_total_minor"] = _LARGE_CASH_MINOR[currency.letters]
+    return Thresholds(**amounts)
+
+
+def range_of(name: str) -> tuple[int, int]:
+    """Return the lowest and the highest value that a threshold may have."""
+    field = next(one for one in msgspec.structs.fields(Thresholds) if one.name == name)
+    meta = field.type.__metadata__[0]
+    return meta.ge, meta.le
+
+
+class ThresholdVersion(NamedTuple):
+    currency: str
+    effective: date  # the first local day whose payments it applies to
+    thresholds: Thresholds
+    author: str = ""
+    reason: str = ""
+    time_ns: int = 0
+
+
+def add_version(db: sa.Connection, version: ThresholdVersion) -> None:
+    """Store a version. Raises msgspec.ValidationError if a threshold is out of range."""
+    values = msgspec.to_builtins(version.thresholds)
+    msgspec.convert(values, Thresholds)
+    row = version._asdict() | {"effective": version.effective.isoformat(), "thresholds": values}
+    db.execute(monitoring_thresholds.insert(), row)
+
+
+def versions(db: sa.Connection) -> list[ThresholdVersion]:
+    """Return all versions, latest first. Of two with the same date, the one that was stored later comes first."""
+    table = monitoring_thresholds
+    return [
+        ThresholdVersion(
+            row.currency, date.fromisoformat(row.effective), msgspec.convert(row.thresholds, Thresholds), row.author,
+            row.reason, row.time_ns,
+        )
+        for row in db.execute(table.select().order_by(table.c.effective.desc(), table.c.number.desc()))
+    ]  # fmt: skip
+
+
+def in_force(latest_first: Sequence[ThresholdVersion], currency: Currency, day: date) -> Thresholds:
+    found = (one.thresholds for one in latest_first if one.currency == currency.letters and one.effective <= day)
+    return next(found, None) or sample_for(currency)
