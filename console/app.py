@@ -27,6 +27,7 @@ from console.business import search as business_search
 from console.business import statements as business_statements
 from console.care import accounts, payment_pages, search, statements
 from console.care import savings as care_savings
+from console.compliance.returns import incidents, return_pages
 from console.compliance.supervisor import keep_worker_running
 from console.errors import not_found
 from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust
@@ -49,7 +50,7 @@ from kibubu_client.leader import LeaderCaller
 
 _MODULES = (
     login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
-    match_pages, report_pages,
+    match_pages, report_pages, return_pages, incidents,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, outgoing,
     business_batches, business_search, business_statements, settlement, poster,
     suspense, partners, bank_accounts, overdraft_pages,

@@ -26,6 +26,8 @@ INDEX_READ_S_MAX = 2.0  # for one query of the search index
 INDEX_LEASE_S = 8.0  # if the console that follows the feed writes nothing for this long, another takes over
 INDEX_FRESH_S = 10.0  # if the index is further behind, pages that use it show a warning
 REPORT_DAYS_MAX = 366
+RETURN_READ_S_MAX = 300.0  # for the queries of a monthly return or a list of unclaimed balances
+IDLE_MONTHS_DEFAULT, IDLE_MONTHS_MAX = 24, 240  # until a balance is unclaimed
 SHEET_ROWS_MAX, PDF_ROWS_MAX = 100_000, 2_000
 DELIVERY_PAGES_MAX = 5  # pages that are searched for one payment's callbacks
 

@@ -15,6 +15,7 @@ _APPROVALS, _BULK = ("/approvals", N_("Approvals")), ("/bulk", N_("Bulk payments
 _OUTGOING = "/outgoing", N_("Partners")
 _PAYMENTS, _USERS, _TRAIL = ("/transactions", N_("Payments")), ("/users", N_("Users")), ("/trail", N_("Audit log"))
 _OUTLETS = "/outlets", N_("Agents and tills")
+_RETURNS, _INCIDENTS = ("/returns", N_("Regulatory returns")), ("/incidents", N_("Incidents"))
 MENUS = {
     CARE: (_SEARCH, _PAYMENTS, ("/complaints", N_("Complaints")), _APPROVALS, _OUTGOING),
     ANALYST: (
@@ -22,7 +23,7 @@ MENUS = {
     ),
     AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
     COMPLIANCE: (
-        _PAYMENTS, _SEARCH,
+        _PAYMENTS, _SEARCH, _RETURNS,
         ("/compliance/log", N_("Compliance log")),
     ),
     BY_TOKEN: (_HELD,),
@@ -30,12 +31,12 @@ MENUS = {
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),
         ("/commission", N_("Commission")), ("/savings", N_("Savings")),
         ("/float", N_("Float")), ("/interest", N_("Interest")), ("/prices", N_("Prices and limits")), _BULK, _APPROVALS,
-        ("/overdrafts", N_("Overdrafts")),
+        ("/overdrafts", N_("Overdrafts")), _RETURNS,
         ("/standing-orders", N_("Standing orders")), _OUTGOING, _PAYMENTS, _OUTLETS, _USERS, _SEARCH,
     ),
     OPERATIONS: (
         ("/overview", N_("Overview")), ("/nodes", N_("Nodes and gateways")), _PAYMENTS, _OUTLETS, _BULK,
-        ("/keys", N_("API keys")), _USERS, _APPROVALS, _OUTGOING, _TRAIL, _SEARCH,
+        ("/keys", N_("API keys")), _USERS, _APPROVALS, _OUTGOING, _INCIDENTS, _TRAIL, _SEARCH,
     ),
     BUSINESS: (
         ("/business/today", N_("Today")), ("/business/statement", N_("Statement")),

@@ -16,6 +16,7 @@ from console.languages import N_
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_admin.access import console_users
 from kibubu_admin.access.analyst_tokens import read_analysts
+from kibubu_admin.access.certificates import TlsPaths
 from kibubu_admin.access.console_users import ConsoleUser, ConsoleUserError
 from kibubu_admin.calls import Caller
 
@@ -84,6 +85,12 @@ class Roster:
 
     def find(self, name: str, *, is_by_token: bool) -> Member | None:
         return (self._analysts if is_by_token else self._people).members()[0].get(name)
+
+    def own_caller(self) -> Caller:
+        """Return a caller with the console's own certificate, which only reads."""
+        own = self._config.file.tls
+        tls = TlsPaths(own.ca, own.cert, own.key)
+        return Caller(self._config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True)
 
     def caller_of(self, member: Member, key: bytes) -> Caller:
         if not key:

@@ -129,7 +129,7 @@ def _postings(ctx: RequestContext, first: date, last: date) -> list[_Posting]:
     ]  # fmt: skip
 
 
-def _type_name(ctx: RequestContext, code: int) -> str:
+def type_name(ctx: RequestContext, code: int) -> str:
     return ctx.say(_TYPES[code]) if code in _TYPES else ctx.say(N_("Transfer with code {code}"), code=code)
 
 
@@ -141,7 +141,7 @@ def _account(ctx: RequestContext) -> Response:
     own = [one for one in _postings(ctx, first, last) if (one.kind, one.account) == row]
     name = own[0].name if own else account_name(ctx, row[0], None)
     rows: list[list[Cell]] = [
-        [str(one.day), _type_name(ctx, one.code), one.transfers, *one.amounts(currency)] for one in own
+        [str(one.day), type_name(ctx, one.code), one.transfers, *one.amounts(currency)] for one in own
     ]
     totals = [Amount(sum(one.amounts(currency)[side].minor for one in own), currency) for side in (0, 1)]
     rows.append([ctx.say(N_("Total")), "", "", *totals])
@@ -160,7 +160,7 @@ def _journal(ctx: RequestContext) -> Response:
     _require_index(ctx, last, is_download=True)
     rows: list[list[Cell]] = [
         [
-            f"{currency.letters}-{one.day:%Y%m%d}-{one.code}", str(one.day), _type_name(ctx, one.code),
+            f"{currency.letters}-{one.day:%Y%m%d}-{one.code}", str(one.day), type_name(ctx, one.code),
             f"{one.kind}-{one.account}", one.name, currency.letters, *one.amounts(currency),
         ]
         for one in _postings(ctx, first, last)

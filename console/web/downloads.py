@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from itertools import islice
+from typing import Any
 
 from starlette.responses import Response
 
@@ -28,6 +29,7 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffe\uffff]")
 _INTERNATIONAL_NUMBER = re.compile(r"\+[0-9]{7,15}")  # starts like a formula, but cannot run anything
 _SPREADSHEET_DIGITS_MAX = 15  # a spreadsheet rounds longer numbers
 _COLUMN_WIDTH_MAX = 50
+_XLSX = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 _FORMULA_WITHIN = re.compile(r';(?="?[=+@-])')  # a French spreadsheet starts a new cell at each semicolon
 _NOT_OF_FILE_NAME = re.compile(r"[^0-9A-Za-z._-]")
 
@@ -38,8 +40,23 @@ class Amount:
     currency: Currency
 
 
-Cell = str | int | Amount  # an identifier is a str, even if it has only digits
+@dataclass(frozen=True, slots=True)
+class Percent:
+    part: int
+    whole: int
+
+    @property
+    def rounded(self) -> Decimal:
+        """The percentage with two decimals. It is rounded down, so that a shortfall never appears as 100 %."""
+        return Decimal(self.part * 10_000 // self.whole).scaleb(-2)
+
+
+Cell = str | int | Amount | Percent  # an identifier is a str, even if it has only digits
 Rows = Sequence[Sequence[Cell]]
+
+
+class Total(list[Cell]):
+    """A row that a workbook shows in bold."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,10 +78,29 @@ def download(sheet: Sheet, ending: str) -> Response:
         )
     write, media_type = {
         "csv": (_csv, "text/csv"),
-        "xlsx": (_xlsx, "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"),
+        "xlsx": (_xlsx, _XLSX),
         "pdf": (_pdf, "application/pdf"),
     }[ending]
     return attachment(write(sheet, rows), media_type, f"{sheet.name}.{ending}")
+
+
+def download_workbook(name: str, sheets: Sequence[Sheet]) -> Response:
+    """Return short sheets as one .xlsx file that is fit to print. Each sheet's `name` is the title of its tab."""
+    from openpyxl import Workbook  # slow to import
+
+    book = Workbook(write_only=True)
+    for sheet in sheets:
+        page, rows = book.create_sheet(sheet.name), list(sheet.rows)
+        page.sheet_properties.pageSetUpPr.fitToPage = True
+        page.page_setup.fitToHeight, page.page_setup.orientation = 0, "landscape"
+        _fit_columns(page, sheet.titles, rows)
+        page.append([_typed(page, sheet.heading, is_bold=True)])
+        page.append([])
+        sides = ["left" if all(isinstance(cell, str) for cell in one) else "right" for one in zip(*rows, strict=True)]
+        for row in (Total(sheet.titles), *rows):
+            cells = zip(row, sides or ["left"] * len(row), strict=True)
+            page.append([_typed(page, cell, is_bold=isinstance(row, Total), side=side) for cell, side in cells])
+    return attachment(_saved(book), _XLSX, f"{name}.xlsx")
 
 
 def attachment(body: bytes, media_type: str, file_name: str) -> Response:
@@ -82,6 +118,8 @@ def _csv(sheet: Sheet, rows: Rows) -> bytes:
 def _for_programs(cell: Cell) -> str:
     if isinstance(cell, Amount):
         return plain(cell.minor, cell.currency)
+    if isinstance(cell, Percent):
+        return str(cell.rounded)
     if not isinstance(cell, str) or _INTERNATIONAL_NUMBER.fullmatch(cell):
         return str(cell)
     return as_text(_FORMULA_WITHIN.sub("; ", _CONTROL.sub(" ", cell).strip()))
@@ -90,26 +128,44 @@ def _for_programs(cell: Cell) -> str:
 def _xlsx(sheet: Sheet, rows: Rows) -> bytes:
     """Return a workbook in which each cell has a type, so that text needs no escape and keeps its leading zeros."""
     from openpyxl import Workbook  # slow to import
-    from openpyxl.cell import WriteOnlyCell
-    from openpyxl.utils import get_column_letter
 
     book = Workbook(write_only=True)
     page = book.create_sheet("Kibubu")
     page.freeze_panes = "A2"
-    for number, column in enumerate(zip(sheet.titles, *rows[:100], strict=False), 1):
-        width = max(len(_for_people(cell)) for cell in column) + 2
+    _fit_columns(page, sheet.titles, rows)
+    for row in (sheet.titles, *rows):
+        page.append([_typed(page, cell) for cell in row])
+    return _saved(book)
+
+
+def _fit_columns(page: Any, titles: Sequence[str], rows: Rows) -> None:
+    from openpyxl.utils import get_column_letter
+
+    for number, column in enumerate(zip(titles, *rows[:100], strict=False), 1):
+        width = max(len(_for_people(cell)) for cell in column) * 9 // 8 + 2  # bold digits are wider
         page.column_dimensions[get_column_letter(number)].width = min(width, _COLUMN_WIDTH_MAX)
 
-    def typed(cell: Cell) -> object:
-        value, number_format = _for_spreadsheets(cell)
-        written = WriteOnlyCell(page, value)
-        written.number_format = number_format
-        if isinstance(value, str):
-            written.data_type = "s"  # openpyxl takes "=1+1" for a formula and "#N/A" for an error
-        return written
 
-    for row in (sheet.titles, *rows):
-        page.append([None if cell == "" else typed(cell) for cell in row])
+def _typed(page: Any, cell: Cell, *, is_bold: bool = False, side: str = "") -> object:
+    """Return a spreadsheet's cell. With a `side`, it is aligned there, and long text wraps."""
+    from openpyxl import styles
+    from openpyxl.cell import WriteOnlyCell
+
+    if cell == "":
+        return None
+    value, number_format = _for_spreadsheets(cell)
+    written = WriteOnlyCell(page, value)
+    written.number_format = number_format
+    if isinstance(value, str):
+        written.data_type = "s"  # openpyxl takes "=1+1" for a formula and "#N/A" for an error
+    if is_bold:
+        written.font = styles.Font(name=styles.DEFAULT_FONT.name, size=styles.DEFAULT_FONT.size, bold=True)
+    if side:
+        written.alignment = styles.Alignment(horizontal=side, vertical="top", wrap_text=True)
+    return written
+
+
+def _saved(book: Any) -> bytes:
     file = io.BytesIO()
     book.save(file)
     return file.getvalue()
@@ -119,6 +175,8 @@ def _for_spreadsheets(cell: Cell) -> tuple[str | Decimal, str]:
     """Return a cell's value and its number format."""
     if isinstance(cell, str):
         return _CONTROL.sub(" ", cell), "@"
+    if isinstance(cell, Percent):
+        return cell.rounded.scaleb(-2), "0.00%"
     number = Decimal(_for_programs(cell))
     if len(number.as_tuple().digits) > _SPREADSHEET_DIGITS_MAX:
         return str(number), "@"
@@ -130,6 +188,8 @@ def _for_spreadsheets(cell: Cell) -> tuple[str | Decimal, str]:
 def _for_people(cell: Cell) -> str:
     if isinstance(cell, Amount):
         return cell.currency.plain(cell.minor)
+    if isinstance(cell, Percent):
+        return f"{cell.rounded} %"
     return _one_line(cell) if isinstance(cell, str) else f"{cell:,}"
 
 

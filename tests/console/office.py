@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import nullcontext
 
 from console.access.roster import Roster
 from console.index import writer
@@ -28,6 +29,7 @@ class Office:
         monkeypatch.setattr(
             Roster, "caller_of", lambda _, member, key: _Caller(self, f"{member.person.role}/{member.name}")
         )
+        monkeypatch.setattr(Roster, "own_caller", lambda _: nullcontext(_Caller(self, "review/review")))
 
     def run(self, work):
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()

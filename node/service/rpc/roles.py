@@ -44,7 +44,7 @@ grant({
         ALL_METHODS: {"operator"},
         "LookupAccounts": STAFF | {CONSOLE, AUDITOR, COMPLIANCE},
         "GetCustomerStatement": STAFF | {AUDITOR, COMPLIANCE},
-        "GetTrialBalance": {FINANCE},
+        "GetTrialBalance": {FINANCE, COMPLIANCE},
         "UpdateAccounts": {CARE, ANALYST},
         "CreateAccounts": {OPERATIONS},
     },
