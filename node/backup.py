@@ -2,7 +2,8 @@
 
 `take` copies the ledger of a running or stopped node into FOLDER. `restore` makes the node start from the backup in
 FOLDER, and must be run on every node of the cluster. `check` verifies a backup and needs no configuration. `loss`
-reports which payments a restore would lose.
+reports which payments a restore would lose. `master-key` prints the fingerprint of the master key that a backup or a
+ledger folder needs, and needs no configuration.
 """
 
 from __future__ import annotations
@@ -10,15 +11,17 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
+from kibubu_process.master_key_file import master_fingerprint_in
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import loss_of
 from node.ledger.generation import Generation, parse_generation
 from node.service.config import NodeConfig, erasure_lists, load_config
 from node.storage.backup import restore, take
 from node.storage.erasure_list import ERASURES, read_erasures
-from node.storage.ledger_end import LedgerEnd, end_of
+from node.storage.ledger_end import LedgerEnd, end_of, master_fingerprint_of
 from node.storage.manifest import BackupError, check_backup
 
 
@@ -42,11 +45,11 @@ def main() -> int:
         default=[],
         help="for restore: a list of erasures, or a newer backup, whose erasures are repeated",
     )
-    parser.add_argument("action", choices=("take", "restore", "check", "loss"))
+    parser.add_argument("action", choices=("take", "restore", "check", "loss", "master-key"))
     parser.add_argument("folder", type=Path, help="the folder of the backup")
     arguments = parser.parse_args()
-    if arguments.config is None and arguments.action != "check":
-        parser.error("--config: is required for every action except check")
+    if arguments.config is None and arguments.action not in ("check", "master-key"):
+        parser.error("--config: is required for every action except check and master-key")
     try:
         message = _run(arguments)
     except FAILURES as error:
@@ -62,6 +65,8 @@ def _run(arguments: argparse.Namespace) -> str:
     if arguments.action == "check":
         found = check_backup(arguments.folder)
         return f"{arguments.folder} is intact: taken from node {found.node} of cluster {found.cluster!r}, {found}"
+    if arguments.action == "master-key":
+        return master_fingerprint_of(arguments.folder)
     config = load_config(arguments.config)
     store = store_config(config)
     if arguments.action == "take":
@@ -69,7 +74,8 @@ def _run(arguments: argparse.Namespace) -> str:
         return f"{config.node_id}: {taken}"
     own = end_of(config.data_dir / "ledger")
     if arguments.action == "loss":
-        return _loss(arguments.folder, {f"The ledger of {config.node_id}": own} if own else {})
+        loss = _loss(arguments.folder, {f"The ledger of {config.node_id}": own} if own else {})
+        return loss + _other_master_key(arguments.folder, config.master_key_file)
     begun = parse_generation(arguments.generation) if arguments.generation else None
     lists = [*erasure_lists(config), *map(_named_list, arguments.erasures)]
     erasures = [erasure for path in lists for erasure in read_erasures(path)]
@@ -93,6 +99,20 @@ def _loss(folder: Path, others: dict[str, LedgerEnd]) -> str:
         check_backup(folder)  # This raises an error that names the problem.
         raise BackupError(f"{folder} cannot be read")
     return loss_of(end, others, time.time())
+
+
+def _other_master_key(folder: Path, key_file: Path | None) -> str:
+    """Return a warning if the backup is encrypted with a master key that this node does not have, and otherwise ""."""
+    needed, own = master_fingerprint_of(folder), ""
+    with suppress(OSError, ValueError):
+        own = master_fingerprint_in(key_file.read_bytes()) if key_file is not None else ""
+    if needed in ("", own):
+        return ""
+    problem = f"{key_file} holds the key {own}" if own else "this node has no usable master key"
+    return (
+        f"\nThe backup's personal data is encrypted with the master key {needed}, but {problem}. "
+        "The nodes will not start until they have the backup's master key."
+    )
 
 
 def _for_others(config: NodeConfig, generation: Generation, begun: Generation | None) -> str:

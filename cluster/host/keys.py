@@ -67,11 +67,12 @@ def master_key_of(plan: Plan) -> str:
         found = master_fingerprint_in(path.read_bytes()) if path.exists() else ""
     except ValueError as error:
         raise HostError(f"{path} {error}") from error
-    if recorded and found != recorded:
+    lost = plan.lost_master_key_file.read_text(encoding="utf-8").strip() if plan.lost_master_key_file.exists() else ""
+    if recorded and found != recorded and not (found and lost == recorded):
         raise HostError(
             f"{path} {f'holds the key {found}' if found else 'is missing'}, but this cluster's master key is "
             f"{recorded}, and no other key can decrypt its personal data. Restore the file from your copy of this "
-            "folder, or from /etc/kibubu/node/master.key on a node"
+            "folder, or from /etc/kibubu/node/master.key on a node. If no copy is left, see docs/operate/hosts/keys.md"
         )
     return found
 

@@ -72,6 +72,11 @@ class Plan:
         return self.folder / "keys" / "master.key"
 
     @property
+    def lost_master_key_file(self) -> Path:
+        """Return the file in which the operator declares a master key lost, by writing its fingerprint."""
+        return self.folder / "keys" / "master.key.replaces-lost"
+
+    @property
     def session_key_file(self) -> Path:
         return self.folder / "keys" / "session.key"
 

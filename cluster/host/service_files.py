@@ -122,6 +122,8 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
             sources[PIN_KEY] = plan.pin_key_file
             if read_record(plan.folder).master_key:
                 sources[MASTER_KEY] = plan.master_key_file
+            if plan.lost_master_key_file.exists():
+                sources[plan.lost_master_key_file.name] = plan.lost_master_key_file
         case "edge":
             sources[_SESSION_KEY] = plan.session_key_file
         case "fraud":

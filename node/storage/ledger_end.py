@@ -9,7 +9,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import lmdb
+import msgspec
 
+from node.storage.books import documents, personal_data
 from node.storage.books.ledger_db import state_in
 from node.storage.damage import STORAGE_FAILURES
 from node.storage.disk.files import write_durably
@@ -47,6 +49,20 @@ def end_of(folder: Path) -> LedgerEnd | None:
     except STORAGE_FAILURES:
         return None
     return LedgerEnd(state.position, state.timestamp_ns, state.transfers_total)
+
+
+def master_fingerprint_of(folder: Path) -> str:
+    """Return the fingerprint of the master key of a backup or a stopped node's ledger, or "" if it names none."""
+    try:
+        if not (folder / DATA).exists() or crashes_its_reader(folder / DATA):
+            return ""
+        with closing(lmdb.open(str(folder), readonly=True, lock=False, max_dbs=1)) as env:
+            stored = env.open_db(b"documents", create=False)
+            with env.begin() as txn:
+                versions = list(documents.versions(txn, stored, personal_data.KIND, personal_data.MASTER_KEY))
+    except STORAGE_FAILURES:
+        return ""
+    return msgspec.json.decode(versions[0].body, type=personal_data.MasterKeyInUse).fingerprint if versions else ""
 
 
 def write_mark(path: Path, end: LedgerEnd) -> None:

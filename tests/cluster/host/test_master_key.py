@@ -81,6 +81,21 @@ def test_changed_master_key_reaches_no_bundle(upgraded: Site, content: bytes, me
     assert content not in upgraded.plan.bundle_file("n1").read_bytes()
 
 
+def test_master_key_is_replaced_only_once_it_is_declared_lost(upgraded: Site) -> None:
+    plan = upgraded.plan
+    upgraded.run("master-key")
+    lost = read_record(plan.folder).master_key
+    write_secret(plan.master_key_file, b"x" * 32)
+    plan.lost_master_key_file.write_text("00000000\n")
+    with pytest.raises(HostError, match="holds the key"):
+        generation.make(plan)
+    plan.lost_master_key_file.write_text(f"{lost}\n")
+    generation.make(plan)
+    upgraded.install("n1")
+    assert (plan.folder / "n1/etc/kibubu/node/master.key").read_bytes() == b"x" * 32
+    assert (plan.folder / "n1/etc/kibubu/node/master.key.replaces-lost").read_text() == f"{lost}\n"
+
+
 def test_host_whose_node_has_moved_loses_the_master_key(tmp_path: Path) -> None:
     install(made(tmp_path / "plan"), "b", tmp_path / "b")
     swapped = PLAN.replace('["edge"]', '["edge", "node"]').replace('["node"]', '["edge"]', 1)

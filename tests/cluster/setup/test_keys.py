@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import re
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from cluster.setup.config_files import prepare
 from kibubu_admin.access.certificate_authority import CertificateError
+from kibubu_admin.access.certificates import write_secret
 from kibubu_admin.layout import NODE_IDS, Layout
+from kibubu_process.pin_key_file import fingerprint_of
+from node import backup
+from tests.service.one_node import MASTER_KEY
+from tests.service.town import Town
 
 
 @pytest.fixture
@@ -41,3 +47,36 @@ def test_lost_master_key_is_not_replaced(layout: Layout) -> None:
         with pytest.raises(CertificateError, match=r"master\.key is missing.*none was created"):
             prepare(layout)
     assert not layout.master_key_file.exists()
+
+
+def put_ledger(folder: Path, *, is_encrypted: bool) -> None:
+    node = Town(folder).node
+    if is_encrypted:
+        node.encrypt()
+    node.store.checkpoint(wait=True)
+    node.store.close()
+
+
+@pytest.mark.parametrize("is_encrypted", [True, False])
+async def test_ledger_from_another_home_gets_a_new_key_only_if_it_is_not_encrypted(
+    tmp_path: Path, *, is_encrypted: bool
+) -> None:
+    layout = Layout(tmp_path, 23_000)
+    write_secret(layout.pin_key_file, b"p" * 32)
+    layout.data_dir("n2").mkdir(parents=True)
+    put_ledger(layout.data_dir("n2") / "ledger", is_encrypted=is_encrypted)
+    with pytest.raises(CertificateError, match="none was created") if is_encrypted else nullcontext():
+        prepare(layout)
+    assert layout.master_key_file.exists() != is_encrypted
+
+
+async def test_restore_warns_of_a_backup_with_another_master_key(
+    layout: Layout, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    put_ledger(copy := layout.home / "copy", is_encrypted=True)
+    monkeypatch.setattr("sys.argv", ["backup", "--config", str(layout.config_file("n1")), "loss", str(copy)])
+    assert backup.main() == 0
+    assert f"encrypted with the master key {fingerprint_of(MASTER_KEY)}, but" in capsys.readouterr().out
+    write_secret(layout.master_key_file, MASTER_KEY)
+    assert backup.main() == 0
+    assert "master key" not in capsys.readouterr().out
