@@ -75,6 +75,11 @@ def normalise(text: str, region: str = HOME_REGION) -> str:
     raise MsisdnError("no such mobile number")
 
 
+def masked(number: str) -> str:
+    """Hide the five digits before a number's last three, as in 07*****002."""
+    return f"{number[:-8]}*****{number[-3:]}" if number else ""
+
+
 def national(msisdn: str, currency: str) -> str:
     """Format E.164 digits for people in the currency's country, as in 0712345678.
 

@@ -119,6 +119,9 @@ class SmsFile(Table, frozen=True):
     grammar: Annotated[
         str, one_of(GRAMMARS), "The format of receipts. `short` fits one SMS, and `mpesa` suits bookkeeping programs."
     ] = SHORT
+    mask_payer_numbers: Annotated[bool, "Show a customer's number as 07*****002 in messages to tills and paybills."] = (
+        False
+    )
     log: Log = Log()
     traces: Traces = Traces()
 
@@ -166,6 +169,7 @@ def _settings(file: SmsFile, start: object) -> OutboxSettings:
         service_code=file.service_code,
         customer_care=file.customer_care,
         grammar=file.grammar,
+        masks_payer_numbers=file.mask_payer_numbers,
     )
     return OutboxSettings(
         style,

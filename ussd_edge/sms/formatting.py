@@ -31,6 +31,7 @@ class Style:
     service_code: str = ""  # such as *384*100#
     customer_care: str = ""
     grammar: str = SHORT
+    masks_payer_numbers: bool = False  # in messages to merchants
 
 
 class SmsFormatter:
@@ -66,6 +67,10 @@ class SmsFormatter:
 
     def number(self, msisdn: str) -> str:
         return phones.national(msisdn, self.currency)
+
+    def for_merchant(self, number: str) -> str:
+        """Return a customer's formatted number as a merchant may see it."""
+        return phones.masked(number) if self.style.masks_payer_numbers else number
 
     def moment(self, timestamp_ns: int) -> Mapping[str, str]:
         if timestamp_ns // _MINUTE_NS != self._minute:

@@ -29,6 +29,10 @@ AS_TYPED = (  # these kinds show the payee's number as it was typed
     payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL, payments_pb2.PAYMENT_KIND_CASH_OUT,
     payments_pb2.PAYMENT_KIND_AGENT_FLOAT, *FOR_A_NUMBER,
 )  # fmt: skip
+TO_A_MERCHANT = (
+    payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL, payments_pb2.PAYMENT_KIND_PAY_REQUEST,
+)  # fmt: skip
+_RETURNS = (payments_pb2.PAYMENT_KIND_REVERSAL, payments_pb2.PAYMENT_KIND_REFUND)
 _SENDER_DIGITS_MAX = 15
 _UNDECIDED = (sentences.REVERSAL_ASKED_OF_YOU, sentences.REVERSAL_REQUESTED, sentences.YOU_DISPUTE, sentences.DISPUTED)
 _REFUSED = frozenset({
@@ -162,6 +166,11 @@ def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -
     digits = _payee_number(details) if side.is_payer else payment.payer_msisdn
     business = details.payee_business_number if side.is_payer else payment.payer  # shown instead of its private phone
     number = business or (f"+{digits}" if _crosses_border(details) else writer.number(digits))
+    # A business that returns a payment must not learn the number that the payment's own SMS has masked.
+    if not business and (
+        payment.kind in _RETURNS and payment.payer if side.is_payer else payment.kind in TO_A_MERCHANT
+    ):
+        number = writer.for_merchant(number)
     # the ledger's payee is one of the operator's accounts
     is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER
     is_request = payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST
@@ -204,7 +213,10 @@ def _of_incoming(details: feed_pb2.PaymentEvent, writer: SmsFormatter) -> dict[s
     """Return the sender, whose name and number come from the partner. Only the end of a long number is shown."""
     name = partner_name(details.payer_name) or readable(details.outcome.institution_name)
     number = "".join(filter(str.isalnum, to_gsm(details.payment.payer)))
-    return {"name": name, "number": writer.number(number) if len(number) <= _SENDER_DIGITS_MAX else f"..{number[-4:]}"}
+    if len(number) > _SENDER_DIGITS_MAX:
+        return {"name": name, "number": f"..{number[-4:]}"}
+    number = writer.number(number)
+    return {"name": name, "number": writer.for_merchant(number) if details.payee_business_number else number}
 
 
 def _amount_minor(details: feed_pb2.PaymentEvent, side: Party) -> int:

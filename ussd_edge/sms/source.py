@@ -15,7 +15,7 @@ from ussd_edge.septets import length, to_gsm
 from ussd_edge.sms.formatting import SHORT, SmsFormatter, SmsFormatters, Style, is_within, money, readable
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
-from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, cut, messages_of
+from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, TO_A_MERCHANT, cut, messages_of
 from ussd_edge.sms.parties import AGENT_IS_PAYEE, AGENT_IS_PAYER, when_done
 from ussd_edge.sms.sentences import FULL_ENDING, SHORT_ENDING, Ending
 from ussd_edge.sms.shard_assignment import Place, ShardAssignment, place_of
@@ -81,6 +81,8 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
         if payees and payee_msisdn and share.owes(place, "payee", payee_account):
             writer = writers[payee_language, currency]
             name, number = readable(payer_name), payer or writer.number(payer_msisdn)
+            if not payer and kind in TO_A_MERCHANT:
+                number = writer.for_merchant(number)
             fields["name"], fields["number"] = name or number, number if name else ""
             text = _text(
                 writer, payees, fields, made_ns, payee_available_minor, payee_fee_minor,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kibubu_client.currencies import BY_NUMBER
-from kibubu_client.phones import national
+from kibubu_client.phones import masked, national
 from node.ledger.columns import AccountKind, Column
 from node.ledger.commands import FORMER, PHONE
 from node.service.payments.outside import OutsideParty
@@ -16,8 +16,6 @@ NUMBER_KEYS: dict[int, str] = {
     AccountKind.CUSTOMER: PHONE, AccountKind.AGENT: "agent", AccountKind.TILL: "till", AccountKind.PAYBILL: "paybill",
 }  # fmt: skip
 """The handle by which the public knows an account. Accounts of all other kinds are the operator's own."""
-
-_HIDDEN_DIGITS, _LAST_DIGITS = 5, 3
 
 
 class Party(NamedTuple):
@@ -54,7 +52,7 @@ class Names:
         name, number = party.name, party.number
         if party.is_payer:
             name = _with_initials(name) if self._style.shorten_names else name
-            number = _masked(number) if number and self._style.shorten_numbers else number
+            number = masked(number) if number and self._style.shorten_numbers else number
         return Party(", ".join(dict.fromkeys(filter(None, (name, party.institution_name)))), number)
 
     def phone(self, msisdn: str, *, shorten: bool = False) -> str:
@@ -62,11 +60,7 @@ class Names:
         number = national(msisdn, self._currency)
         if not number or not (shorten or self._style.shorten_numbers):
             return number
-        return _masked(number)
-
-
-def _masked(number: str) -> str:
-    return number[: -_HIDDEN_DIGITS - _LAST_DIGITS] + "*" * _HIDDEN_DIGITS + number[-_LAST_DIGITS:]
+        return masked(number)
 
 
 def _with_initials(name: str) -> str:

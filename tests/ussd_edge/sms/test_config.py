@@ -133,6 +133,10 @@ def test_without_customer_care_it_starts_and_warns(tmp_path: Path, caplog: pytes
     chosen = load_config(written(tmp_path, 'customer_care = "+2348001234567"\ngrammar = "mpesa"\n' + GOOD + FILE))
     assert (chosen.settings.style.customer_care, chosen.settings.style.grammar) == ("+2348001234567", "mpesa")
     assert not caplog.records
+    assert not as_up_writes_it.masks_payer_numbers
+    assert load_config(
+        written(tmp_path, "mask_payer_numbers = true\n" + GOOD + FILE)
+    ).settings.style.masks_payer_numbers
     assert load_config(written(tmp_path, GOOD + FILE)).settings.style.customer_care == ""
     assert "customer_care is not set" in caplog.text
 

@@ -276,6 +276,7 @@ class FeedReader:
         got = stored.transfers[stored.transfers["credit_account"] == payee]
         is_return = int(stored.record["kind"]) in (PaymentKind.REVERSAL, PaymentKind.REFUND)
         outside = outside_party(self._store, stored)
+        names_business = is_return or (outside is not None and outside.is_payer)
         return feed_pb2.PaymentEvent(
             payment=found.payment,
             outcome=found.outcome,
@@ -290,7 +291,7 @@ class FeedReader:
             payer_left_today_minor=found.outcome.payer_left_today_minor,
             return_number=number_of(id_of(stored)) if int(stored.record["kind"]) == PaymentKind.REVERSAL else 0,
             decide_by_time_ns=decide_by_ns(stored),
-            payee_business_number=self._view.parties.handle_of(payee, *BUSINESS_KEYS) if is_return else "",
+            payee_business_number=self._view.parties.handle_of(payee, *BUSINESS_KEYS) if names_business else "",
         )
 
 

@@ -913,7 +913,7 @@ class PaymentEvent(_message.Message):
     if the tier has no such limit, or if the event is too old for the amount to be derived from the account.
     """
     payee_business_number: _builtins.str
-    """for a reversal or refund: the payee's till, paybill or agent number, if it has one"""
+    """for a reversal, a refund or money from a partner: the payee's till, paybill or agent number, if it has one"""
     is_reversed: _builtins.bool
     """with CANCELLED: the partner took back a delivery that it had confirmed"""
     @_builtins.property
