@@ -26,6 +26,7 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "npm": "npm",  # Installs axe-core, which checks the console's accessibility.
     "nsenter": "util-linux",
     "pg_ctlcluster": "postgresql",  # The console's tests start their own server.
+    "rclone": "rclone",  # Serves an append-only backup repository.
     "restic": "restic",
     "scp": "openssh-client",
     "openssl": "openssl",

@@ -29,6 +29,7 @@ from console.records import FILE_NAME, Records
 from kibubu_admin.access.certificates import TlsPaths
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client import KibubuError
+from kibubu_process.append_only import is_append_only
 from kibubu_process.config import ConfigError
 
 _TAG = "kibubu-console"
@@ -65,13 +66,18 @@ def back_up(config: ConsoleConfig, path: Path) -> dict[str, Any]:
 
 
 def store(config: ConsoleConfig) -> dict[str, Any]:
-    """Add a backup to the restic repository that the environment names, and expire old backups."""
+    """Add a backup to the restic repository that the environment names, and expire old backups if it may."""
+    try:
+        may_delete = not is_append_only(os.environ)
+    except ValueError as error:
+        raise MaintenanceError(str(error)) from error
     with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
         done = back_up(config, path := Path(folder) / FILE_NAME)
         with path.open("rb") as file:
             _restic("backup", "--stdin", f"--stdin-filename={FILE_NAME}", f"--tag={_TAG}", stdin=file)
-    _restic("unlock")  # removes only the locks of processes that have died
-    _restic("forget", f"--tag={_TAG}", "--prune", *_KEPT)
+    if may_delete:
+        _restic("unlock")  # removes only the locks of processes that have died
+        _restic("forget", f"--tag={_TAG}", "--prune", *_KEPT)
     return done
 
 

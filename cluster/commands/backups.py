@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import click
 
 from cluster import confirmation, output
 from cluster.errors import CommandError
+
+_SETTINGS = click.option(
+    "--settings", type=click.Path(dir_okay=False, path_type=Path), default="/etc/kibubu/prune.env", show_default=True,
+    help="The file with the repository's variables, and credentials that may delete.",
+)  # fmt: skip
+_WORK = click.option(
+    "--work", type=click.Path(file_okay=False, path_type=Path), default="/var/lib/kibubu/prune", show_default=True,
+    help="The folder that records when each snapshot arrived.",
+)  # fmt: skip
 
 
 @click.group()
@@ -86,6 +96,40 @@ def repair(*, yes: bool) -> None:
         "Store a new copy now with `systemctl start kibubu-backup`.",
         **done,
     )
+
+
+@backups.command(short_help="Remove old copies from an append-only store.")
+@_SETTINGS
+@_WORK
+@click.option("--repair", "repairs", is_flag=True, help="Delete the copies that are marked as damaged instead.")
+@confirmation.YES
+def prune(settings: Path, work: Path, *, repairs: bool, yes: bool) -> None:
+    """Remove old copies from an append-only store. Run this every hour, on a machine that the hosts cannot reach.
+
+    A copy's age counts from the run that first saw it, so forged dates and copies do not shorten it.
+    """
+    from cluster.operations.backups import call_for_pruning
+
+    if repairs:
+        warning = "This permanently deletes the damaged copies. Continue only if the cluster's nodes are running."
+        confirmation.confirm(warning, yes=yes)
+    done = call_for_pruning("prune-repair" if repairs else "prune", settings, work)
+    output.result(f"Deleted copies: {', '.join(done['deleted_copies']) or 'none'}.", **done)
+
+
+@backups.command(short_help="List when each snapshot reached an append-only store.")
+@_SETTINGS
+@_WORK
+def arrivals(settings: Path, work: Path) -> None:
+    """List each snapshot with the time at which this machine first saw it. The hosts cannot forge that time."""
+    from cluster.operations.backups import call_for_pruning
+
+    listed = call_for_pruning("arrivals", settings, work)
+    lines = [
+        f"{one['id']}  {datetime.fromtimestamp(one['seen_time_ns'] // 1_000_000_000, UTC):%F %T} UTC  {one['tag']!a}"
+        for one in listed["snapshots"]
+    ]
+    output.result("\n".join(lines) or "The store is empty.", **listed)
 
 
 @backups.command(short_help="Restore this host's node from a copy.")

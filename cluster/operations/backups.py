@@ -1,4 +1,4 @@
-"""Runs a host's backup program the way its timer does: as the node's user, with the variables in backup.env."""
+"""Runs the backup program: on a host as its timer does, or on the machine that prunes an append-only store."""
 
 from __future__ import annotations
 
@@ -38,6 +38,17 @@ def call_as_node(action: str, *options: str) -> dict[str, Any]:
         user=user.pw_uid, group=user.pw_gid, extra_groups=(), umask=0o077, env=variables, cwd="/",
         capture_output=True, text=True, check=False,
     )  # fmt: skip
+    return _answer_in(done)
+
+
+def call_for_pruning(action: str, settings: Path, work: Path) -> dict[str, Any]:
+    """Run an action as the present user, with the variables in the file `settings`."""
+    variables = {"PATH": os.environ.get("PATH", os.defpath)} | variables_in(settings)
+    command = [sys.executable, "-m", "node.backups", "--work", str(work.absolute()), action]
+    return _answer_in(subprocess.run(command, env=variables, cwd="/", capture_output=True, text=True, check=False))
+
+
+def _answer_in(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     if done.returncode:
         raise CommandError(failure_of(done))
     answer: dict[str, Any] = json.loads(done.stdout)

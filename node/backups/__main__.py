@@ -1,7 +1,7 @@
 """Makes, checks and restores backups in a restic repository.
 
 The timer runs the action `store`. `kibubu backups` runs the other actions as the node's user, and reads their JSON
-output.
+output. The actions `prune`, `prune-repair` and `arrivals` are for a machine without a node, and take no `--config`.
 """
 
 from __future__ import annotations
@@ -18,23 +18,27 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from kibubu_process.append_only import is_append_only
 from kibubu_process.logs import log_refusal
 from kibubu_process.observability import start_observability
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
 from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
 from node.backups.node_store import FAILURES, store_config
+from node.backups.pruning import KEEP_ALL_DAYS, Protection, prune, record_arrivals
 from node.backups.restic import Restic, ResticError
 from node.backups.restoring import age_of, plan_restore, restore_copy
 from node.backups.storing import BackupSite, remove_outdated, store_copy
 from node.service.config import load_config
+from node.storage.books.ledger_store import StoreConfig
 from node.storage.manifest import BackupError
 
+_PRUNING = ("prune", "prune-repair", "arrivals")
 _log = logging.getLogger("kibubu.backup")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m node.backups", description=__doc__)
-    parser.add_argument("--config", type=Path, required=True, help="the node's TOML file")
+    parser.add_argument("--config", type=Path, help="the node's TOML file")
     parser.add_argument(
         "--work", type=Path, required=True, help="a folder with enough free space for two copies of the ledger"
     )
@@ -42,13 +46,19 @@ def main() -> int:
     parser.add_argument(
         "--join", action="store_true", help="for plan and restore: join the restore that the first node began"
     )
-    parser.add_argument("action", choices=("store", "init", "list", "check", "repair", "plan", "restore"))
+    parser.add_argument("action", choices=("store", "init", "list", "check", "repair", "plan", "restore", *_PRUNING))
     arguments = parser.parse_args()
+    if arguments.config is None and arguments.action not in _PRUNING:
+        parser.error(f"{arguments.action} needs --config")
     try:
+        if arguments.action in _PRUNING:
+            print(json.dumps(run_pruning(arguments.action, arguments.work.absolute(), os.environ)))  # noqa: T201
+            return 0
         if arguments.action == "store":  # run by the timer; the other actions print JSON for a command
             start_observability("backup", arguments.config)
         config = load_config(arguments.config)
-        site = BackupSite(store_config(config), config.data_dir, arguments.work.absolute(), Restic())
+        work = arguments.work.absolute()
+        site = BackupSite(store_config(config), config.data_dir, work, Restic(), is_append_only(os.environ))
         if arguments.action == "store":
             run_timed_backup(site, os.environ)
         else:
@@ -72,7 +82,7 @@ def _count_in(environment: Mapping[str, str], variable: str, default: int) -> in
 
 
 def run_timed_backup(site: BackupSite, environment: Mapping[str, str]) -> None:
-    """Store a backup copy, check the repository if a check is due, and remove old copies."""
+    """Store a backup copy, check the repository if a check is due, and remove old copies if this host may."""
     retention = retention_in(environment)
     is_due = is_check_due(site, _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS))
     try:
@@ -83,6 +93,8 @@ def run_timed_backup(site: BackupSite, environment: Mapping[str, str]) -> None:
     _log.info("copy %s is stored, restored and verified: its ledger ends at %s, %s ago", copy.id, copy.end.time, age)
     if is_due or report_damage(site).damaged:
         check_store(site)
+    if site.is_append_only:
+        return
     try:
         if not remove_outdated(site, retention):
             _log.info(
@@ -90,6 +102,24 @@ def run_timed_backup(site: BackupSite, environment: Mapping[str, str]) -> None:
             )
     except ResticError as error:
         raise BackupError(f"{error}; {_diagnose(site, is_check_due=is_due)}") from error
+
+
+def run_pruning(action: str, work: Path, environment: Mapping[str, str]) -> dict[str, Any]:
+    """Run an action of the machine that removes old copies from an append-only store."""
+    if not (cluster := environment.get("KIBUBU_CLUSTER_ID")):
+        raise ValueError("KIBUBU_CLUSTER_ID: missing; set it to the plan's cluster_id")
+    if not (all_days := _count_in(environment, "KIBUBU_KEEP_ALL_DAYS", KEEP_ALL_DAYS)):
+        raise ValueError("KIBUBU_KEEP_ALL_DAYS: must be 1 or more, or a forged copy could displace a real one at once")
+    protection = Protection(all_days, retention_in(environment))
+    check_hours = _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS)
+    work.mkdir(mode=0o700, parents=True, exist_ok=True)
+    site, now_s = BackupSite(StoreConfig(cluster, "pruning"), work, work, Restic()), int(time.time())
+    if action == "prune":
+        return {"deleted_copies": prune(site, protection, check_hours, now_s)}
+    if action == "prune-repair":
+        return {"deleted_copies": repair_store(site, has_node=False)}
+    arrivals = record_arrivals(site, now_s)
+    return {"snapshots": [{"id": one.id, "seen_time_ns": at.seen_s * 10**9, "tag": one.tag} for one, at in arrivals]}
 
 
 def _diagnose(site: BackupSite, *, is_check_due: bool) -> str:

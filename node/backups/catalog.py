@@ -94,7 +94,7 @@ class Catalog:
         self.unreadable = ", ".join(sorted(one.id for one in snapshots if one.tag == UNREADABLE))
         self.records = {one.id: record for one in snapshots if (record := _record_in(one, cluster))}
         records = self.records.values()
-        copies = {one for one in records if isinstance(one, Copy) and one.id in self.records}
+        copies = {one for one in records if isinstance(one, Copy) and isinstance(self.records.get(one.id), Upload)}
         self.copies = sorted(copies, key=lambda one: (one.position, one.id), reverse=True)
         self.damage_notes = {one.id: copy_id for one in snapshots if (copy_id := _damaged_copy_in(one, cluster))}
         self.damaged = {one.id for one in copies} & set(self.damage_notes.values())
@@ -145,17 +145,18 @@ class Catalog:
                 )
         return ""
 
-    def outdated(self, retention: Retention, node: str) -> list[str]:
+    def outdated(self, retention: Retention, node: str | None) -> list[str]:
         """Return the IDs of the snapshots that can be deleted.
 
-        Another node's unverified upload is kept, because its verification may be in progress.
+        Another node's unverified upload is kept, because its verification may be in progress. Without a `node`, the
+        unverified uploads of all nodes are returned.
         """
         if self.unreadable:  # It may be the note that verifies a good copy, or protects it from deletion.
             raise BackupError(f"no old copy is removed while snapshot {self.unreadable} cannot be read")
         if self.damaged:  # A damaged copy must not displace a good one from those that are kept.
             raise BackupError(f"no old copy is removed while {self.describe_damage()}")
         dropped = {one.id for one in self.copies} - self._kept(retention)
-        unchecked = {key for key, one in self.records.items() if one == Upload(self._cluster, node)}
+        unchecked = {key for key, one in self.records.items() if isinstance(one, Upload) and node in (None, one.node)}
         unchecked -= {one.id for one in self.copies}
         notes = {key for key, one in self.records.items() if isinstance(one, Copy) and one.id in dropped}
         return sorted(dropped | unchecked | notes)

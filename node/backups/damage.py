@@ -29,6 +29,10 @@ def is_check_due(site: BackupSite, interval_hours: int) -> bool:
     return not 0 <= age_s < interval_hours * 3_600
 
 
+def record_check(site: BackupSite) -> None:
+    (site.work_folder / _LAST_CHECK).touch()
+
+
 def check_store(site: BackupSite) -> Catalog:
     """Read the whole store and return the catalogue. Mark unreadable copies as damaged, and unmark readable ones."""
     with site.scratch():
@@ -40,15 +44,16 @@ def check_store(site: BackupSite) -> Catalog:
             )
             unreadable = {one.id for one in catalog.copies if not site.store.can_read(one.id)}
         catalog = _mark_damaged(site, catalog, unreadable)
-        (site.work_folder / _LAST_CHECK).touch()
+        record_check(site)
         return catalog
 
 
 def _mark_damaged(site: BackupSite, catalog: Catalog, copy_ids: set[str]) -> Catalog:
-    """Mark exactly these copies as damaged, and return the updated catalogue."""
+    """Mark these copies as damaged, unmark the others if this machine may delete, and return the catalogue."""
     for copy_id in sorted(copy_ids - catalog.damaged):
         site.store.note(damage_tag_of(site.config.cluster_id, copy_id))
-    if obsolete := [key for key, copy_id in catalog.damage_notes.items() if copy_id not in copy_ids]:
+    obsolete = [key for key, copy_id in catalog.damage_notes.items() if copy_id not in copy_ids]
+    if obsolete and not site.is_append_only:
         site.store.forget(obsolete)
     return report_damage(site)
 
@@ -64,11 +69,17 @@ def report_damage(site: BackupSite) -> Catalog:
     return catalog
 
 
-def repair_store(site: BackupSite) -> list[str]:
+def repair_store(site: BackupSite, *, has_node: bool = True) -> list[str]:
     """Delete the unreadable snapshots and prune their chunks. Return the IDs of the deleted copies.
 
-    A copy is deleted only if it was already marked as damaged, and only while this host's node is running.
+    A copy is deleted only if it was already marked as damaged, and only while this host's node is running. On a machine
+    without a node, the operator vouches for the latter.
     """
+    if site.is_append_only:
+        raise BackupError(
+            "the store is append-only, so this host cannot repair it: run `kibubu backups prune --repair` on the "
+            "machine that removes old copies (docs/operate/append-only-backups.md)"
+        )
     store = site.store
     with site.scratch():
         catalog = site.catalog()
@@ -82,7 +93,7 @@ def repair_store(site: BackupSite) -> list[str]:
         # The second attempt prevents a brief network fault from causing a good copy to be deleted.
         unreadable = {key for key in suspects if not store.can_read(key)}
         lost = [one.id for one in catalog.copies if one.id in unreadable]
-        if reason := _reason_to_keep(site, catalog, set(lost)):
+        if reason := _reason_to_keep(site, catalog, set(lost), has_node=has_node):
             _mark_damaged(site, catalog, set(lost))
             raise BackupError(f"no copy was deleted: {reason}")
         # The note of a deleted copy stays, because it may be the store's only record of that copy's generation.
@@ -96,9 +107,9 @@ def repair_store(site: BackupSite) -> list[str]:
     return lost
 
 
-def _reason_to_keep(site: BackupSite, catalog: Catalog, lost: set[str]) -> str:
+def _reason_to_keep(site: BackupSite, catalog: Catalog, lost: set[str], *, has_node: bool) -> str:
     """Return why the unreadable copies must not be deleted yet, or "" if they may be."""
-    if lost and not is_running(site.data_folder):
+    if lost and has_node and not is_running(site.data_folder):
         return (
             f"{site.config.node_id} is not running, so the damaged copies ({', '.join(sorted(lost))}) may be the only "
             "record of the ledger. Repair the store on a host whose node runs"

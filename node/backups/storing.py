@@ -30,6 +30,7 @@ class BackupSite:
     data_folder: Path
     work_folder: Path
     store: Restic
+    is_append_only: bool = False  # The store lets this machine add snapshots, but not delete them.
 
     def catalog(self) -> Catalog:
         return Catalog(self.store.snapshots(), self.config.cluster_id)

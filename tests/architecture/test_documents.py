@@ -28,6 +28,7 @@ PACKAGES = (
     "kibubu_process",
     "kibubu_tables",
     "kibubu_admin",
+_FOREIGN |= {"--append-only", "--addr", "--htpasswd"}  # of rclone
     "ussd_edge",
     "api_edge",
     "fraud",

@@ -34,6 +34,10 @@ class FolderStore:
     def download(self, snapshot_id, folder):
         shutil.copytree(self.folder / snapshot_id, folder)
 
+    def text_of(self, snapshot_id, name):
+        path = self.folder / snapshot_id / name
+        return path.read_text() if path.exists() else ""
+
     def remove(self, snapshot_ids):
         self.tags = {key: tag for key, tag in self.tags.items() if key not in snapshot_ids}
 

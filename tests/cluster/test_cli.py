@@ -131,6 +131,7 @@ WITHOUT_CLUSTER = {
     ("fraud", "trial"), ("completion",),
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
     ("backups", "init"), ("backups", "list"), ("backups", "check"), ("backups", "repair"), ("backups", "restore"),
+    ("backups", "prune"), ("backups", "arrivals"),
 }  # fmt: skip
 OF_A_PLAN = {"host", "hsm"}  # With all their arguments, they work on a plan's folder or on a host.
 

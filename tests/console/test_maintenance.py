@@ -138,6 +138,17 @@ def test_the_timed_backup_is_restored_from_restic(run, released, place, tmp_path
     assert contents(restored) == contents(place)
 
 
+def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, released, monkeypatch):
+    commands = []
+    monkeypatch.setattr(maintenance, "_restic", lambda command, *_, **__: commands.append(command))
+    run("import", released)
+    monkeypatch.setenv("KIBUBU_APPEND_ONLY", "yes")
+    assert "must be true or false" in run("store")
+    monkeypatch.setenv("KIBUBU_APPEND_ONLY", "true")
+    run("store")
+    assert commands == ["backup"]
+
+
 @pytest.mark.long
 def test_the_commands_report_what_they_did(config, released, tmp_path):
     def said(command, path):
