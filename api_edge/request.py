@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 import falcon.asgi
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key, Right
-from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, Submission
+from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, PersonalContext, Submission
 
 from api_edge.callback_addresses import URL_CHARACTERS_MAX, AddressRules
 from api_edge.callers import Callers
@@ -120,7 +120,7 @@ class Request:
         self, order: Order, idempotency_key: str, *, callback_url: str = "", callback_field: str = "callback_url",
         context: bytes = b"", content: bytes = b"", keeps_refusals: bool = False, is_content_whole: bool = False,
         rights: Sequence[Right.ValueType] | None = None, attempt_id: bytes = b"", short_code: str = "",
-        expire_s: int = 0,
+        expire_s: int = 0, personal_context: PersonalContext | None = None,
     ) -> Answer:  # fmt: skip
         """Submit an order, and return once its operation is committed to the log.
 
@@ -130,7 +130,7 @@ class Request:
             dialect=self.dialect, idempotency_key=idempotency_key, context=context, content=content,
             callback_url=self.checked_url(callback_url, callback_field), keeps_refusals=keeps_refusals,
             is_content_whole=is_content_whole, rights=rights, attempt_id=attempt_id, short_code=short_code,
-            expire_s=expire_s,
+            expire_s=expire_s, personal_context=personal_context,
         )  # fmt: skip
         submission.credential.CopyFrom(self.credential)  # the constructor would encode and decode them
         submission.order.CopyFrom(order)

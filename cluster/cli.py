@@ -14,6 +14,7 @@ from kibubu_process import release
 
 COMMANDS = {
     "account": ".account:account",
+    "customer": ".customer:customer",
     "api": ".api:api",
     "approvals": ".approvals:approvals",
     "archive": ".archive:archive",
@@ -61,7 +62,17 @@ COMMANDS = {
 }
 SECTIONS = {
     "Run a local cluster": ("up", "down", "start", "kill", "pause", "resume"),
-    "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
+    "Accounts and payments": (
+        "account",
+        "customer",
+        "pay",
+        "stop-payment",
+        "reversal",
+        "repeat-rule",
+        "bulk",
+        "transfer",
+        "fraud",
+    ),
     "Wallet services": ("savings", "overdraft"),
     "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate", "hsm"),

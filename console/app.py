@@ -29,6 +29,7 @@ from console.care import accounts, payment_pages, search, statements
 from console.care import savings as care_savings
 from console.compliance.returns import incidents, return_pages
 from console.compliance.supervisor import keep_worker_running
+from console.erasure import Erasures
 from console.errors import not_found
 from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust
 from console.finance import savings as finance_savings
@@ -106,7 +107,10 @@ def application(parts: AppState, *, follows: bool = True) -> Starlette:
         leader = LeaderCaller(config.file.nodes, config.tls)
         tasks = [asyncio.create_task(parts.calibration.run(leader))] if follows else []
         if follows and parts.index.exists:
-            follower = Follower(parts.index, leader, retention_months=config.file.database.retention_months)
+            follower = Follower(
+                parts.index, leader, retention_months=config.file.database.retention_months,
+                apply_erasures=Erasures(parts.records, parts.index, parts.time_ns).apply,
+            )  # fmt: skip
             tasks += map(asyncio.create_task, (follower.run(), keep_anchoring(parts.audit_log, leader)))
             tasks.append(asyncio.create_task(keep_worker_running(config.path, config.file.compliance.start_delay_s)))
         try:

@@ -105,6 +105,7 @@ ACTIONS = {
     "swapped_sim": N_("recorded a SIM swap"),
     "corrected_id": N_("corrected the ID"),
     "closed": N_("closed the account"),
+    "erased": N_("erased personal data from these entries"),
     "noted": N_("added a note"),
     "complained": N_("recorded a complaint"),
     "resolved": N_("resolved a complaint"),

@@ -1,4 +1,4 @@
-"""Back up, import or verify the console's records: `python -m console.maintenance --config FILE ACTION`.
+"""Back up, import, export or verify the console's records: `python -m console.maintenance --config FILE ACTION`.
 
 `kibubu console` and a host's backup timer run this program. It prints its result as JSON.
 """
@@ -11,6 +11,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
 from contextlib import closing
 from dataclasses import asdict
 from functools import partial
@@ -20,10 +21,12 @@ from typing import Any
 from sqlalchemy.exc import SQLAlchemyError
 
 from console.access.audit_anchors import anchors_in_ledger, verify
+from console.care.export import export
 from console.config import ConsoleConfig, load_config
 from console.database.engine import Database, Postgres
 from console.database.schema import require_newest
 from console.database.transfer import export_file, import_file
+from console.index import search_index
 from console.limits import LEDGER_DEADLINE_S
 from console.records import FILE_NAME, Records
 from kibubu_admin.access.certificates import TlsPaths
@@ -104,6 +107,14 @@ def verify_audit_log(config: ConsoleConfig, since_ns: int) -> dict[str, Any]:
         return asdict(verify(records, anchors_in_ledger(partial(ask_leader, caller), since_ns)))
 
 
+def export_accounts(config: ConsoleConfig, accounts: list[int]) -> dict[str, Any]:
+    place = _place(config)
+    if isinstance(place, Path) and not (place := place / search_index.FILE_NAME).exists():
+        raise MaintenanceError(f"{place} does not exist")
+    with closing(_existing(config)) as records, closing(Database(place, schema=search_index.SCHEMA)) as index:
+        return export(records, index, config.file.watch.outboxes, accounts, time.time_ns())
+
+
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m console.maintenance", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the console's TOML configuration file")
@@ -114,6 +125,8 @@ def main(arguments: list[str] | None = None) -> int:
         subparser.add_argument("path", type=Path)
     (subparser := actions.add_parser("verify")).set_defaults(action=verify_audit_log)
     subparser.add_argument("--since-ns", type=int, default=0)
+    (subparser := actions.add_parser("export")).set_defaults(action=export_accounts)
+    subparser.add_argument("accounts", type=int, nargs="+")
     given = vars(parser.parse_args(arguments))
     try:
         print(json.dumps(given.pop("action")(load_config(given.pop("config")), **given)))  # noqa: T201

@@ -30,7 +30,7 @@ _CONFIG = click.option(
 @_CONFIG
 def backup(file: Path, config: Path | None) -> None:
     """Copy the console's records into FILE, which must be new. The consoles may keep running."""
-    done = _call(config, "backup", str(file.absolute()))
+    done = call_console(config, "backup", str(file.absolute()))
     output.result(f"Wrote {_describe(done['rows'])} to {file}.", file=file, **done)
 
 
@@ -42,7 +42,7 @@ def import_records(file: Path, config: Path | None) -> None:
 
     All rows are copied or none, and FILE stays as it is. Repeating the command changes nothing.
     """
-    done = _call(config, "import", str(file.absolute()))
+    done = call_console(config, "import", str(file.absolute()))
     repeated = f"{file} was imported before, so nothing was changed."
     output.result(repeated if done["was_imported_before"] else f"Imported {_describe(done['rows'])}.", **done)
 
@@ -58,7 +58,7 @@ def import_records(file: Path, config: Path | None) -> None:
 def verify_audit_log(since: datetime | None, config: Path | None) -> None:
     """Check the console's audit log against its hash chain and its anchors in the ledger."""
     since_ns = int(since.replace(tzinfo=UTC).timestamp()) * 10**9 if since else 0
-    found = _call(config, "verify", f"--since-ns={since_ns}")
+    found = call_console(config, "verify", f"--since-ns={since_ns}")
     if count := found["problem_count"]:
         raise CommandError(
             "\n".join([f"The audit log has been changed. Problems found: {count:,}.", *found["problems"]])
@@ -74,7 +74,8 @@ def _describe(rows: dict[str, int]) -> str:
     return f"{sum(rows.values()):,} rows ({', '.join(f'{name} {count:,}' for name, count in rows.items() if count)})"
 
 
-def _call(config: Path | None, *words: str) -> dict[str, Any]:
+def call_console(config: Path | None, *words: str) -> dict[str, Any]:
+    """Run an action of `console.maintenance`, and return its result. Raises CommandError."""
     import os
     import subprocess
 

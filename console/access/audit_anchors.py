@@ -19,10 +19,10 @@ import sqlalchemy as sa
 from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
 from sqlalchemy.exc import SQLAlchemyError
 
-from console.access.audit_log import AuditLog
-from console.database.audit_chain import hash_of
+from console.access.audit_log import ERASED, AuditLog, sign_of
+from console.database.audit_chain import ERASABLE, erasable_detail, hash_of
 from console.database.engine import Database
-from console.database.tables.access import trail
+from console.database.tables.access import trail, trail_details
 from console.database.tables.cases import compliance_trail
 from console.limits import AUDIT_ANCHOR_EVERY_S, LEDGER_DEADLINE_S
 from kibubu_admin.access.console_users import COMPLIANCE
@@ -92,7 +92,9 @@ def verify(records: Database, anchors: Iterable[staff_pb2.AuditLogAnchor]) -> Ve
                 else:
                     found.add_problem(f"The log up to entry {number} differs from the anchor of {_time(time_ns)}.")
             last, previous, found.entries = number, entry["hash"] or b"", found.entries + 1
-        if not _is_compliance_log_intact(db):
+        for problem in _changed_details(db, trail):
+            found.add_problem(problem)
+        if not _is_compliance_log_intact(db) or [*_changed_details(db, compliance_trail)]:
             found.add_problem("The compliance log has been changed, or some of its entries are missing.")
     if (newest := max(by_number, default=0)) > last:
         time_ns = by_number[newest][0][1]
@@ -110,6 +112,20 @@ def _is_compliance_log_intact(db: sa.Connection) -> bool:
                 return False
             expected.discard(previous.hex())
     return not expected
+
+
+def _changed_details(db: sa.Connection, log: sa.Table) -> Iterator[str]:
+    """Yield a problem for each erasable detail that does not match its entry, or is missing without an erasure."""
+    lists = db.scalars(sa.select(log.c.detail).where(log.c.action == ERASED))
+    erased = {number for listed in lists for number in listed.split()}
+    joined = log.outerjoin(trail_details, trail_details.c.number == sign_of(log) * log.c.number)
+    query = sa.select(log.c.number, log.c.detail, trail_details.c.salt, trail_details.c.text).select_from(joined)
+    query = query.where(log.c.detail.startswith(ERASABLE)).order_by(log.c.number)
+    for number, detail, salt, text in db.execute(query.execution_options(yield_per=1_000)):
+        if text is None and str(number) not in erased:
+            yield f"The detail of entry {number} is missing, but no erasure has removed it."
+        elif text is not None and erasable_detail(bytes(salt), text) != detail:
+            yield f"The detail of entry {number} does not match its hash."
 
 
 def _time(time_ns: int) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import re
 
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.config.v1 import config_pb2
@@ -24,6 +25,7 @@ from kibubu_admin.proposals import all_proposals
 from kibubu_client.errors import KibubuError
 
 pages = Pages()
+_ACCOUNT_NUMBER = re.compile(r"\(#([0-9]{1,18})\)")  # follows each name in a node's summary
 _APPROVERS = (FINANCE, OPERATIONS)
 _ROLES = (CARE, ANALYST, *_APPROVERS)
 STATES = {
@@ -129,7 +131,7 @@ def _decide(ctx: RequestContext) -> Response:
         raise RefusedError(N_("The ledger rejected the request: {rule}."), rule=decided.outcome.replace("_", " "))
     if approve and kind == "interest":
         interest_pages.reserve_evidence(ctx, key, proposal.asked)
-    ctx.record(
-        "approved" if approve else "refused", here, "; ".join(filter(None, (title_of(ctx, proposal), ctx.reason)))
-    )
+    detail = "; ".join(filter(None, (title_of(ctx, proposal), ctx.reason)))
+    about = map(int, _ACCOUNT_NUMBER.findall(proposal.what + proposal.asked))
+    ctx.record("approved" if approve else "refused", here, detail, about=about)
     return ctx.done(here, N_("The change has been applied.") if approve else N_("The request was rejected."))

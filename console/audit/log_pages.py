@@ -9,6 +9,7 @@ import sqlalchemy as sa
 from starlette.responses import Response
 
 from console import labels
+from console.access.audit_log import Entry
 from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
@@ -73,7 +74,7 @@ def _log(ctx: RequestContext) -> Response:
     return _form(ctx, paging.by_key(entries, lambda entry: entry["number"], "before"), first=first, last=last)
 
 
-def _exported(ctx: RequestContext, newest: Callable[..., Sequence[sa.RowMapping]]) -> Iterator[list[Cell]]:
+def _exported(ctx: RequestContext, newest: Callable[..., Sequence[Entry]]) -> Iterator[list[Cell]]:
     before = 0
     while entries := newest(before=before, count=_EXPORT_PAGE_ROWS):
         for one in entries:

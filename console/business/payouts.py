@@ -145,7 +145,9 @@ def submit(ctx: RequestContext, order: pb.Order) -> pb.Operation:
     is_paid = operation.state == pb.STATE_COMPLETED and not operation.batch.rows
     action = "proposed" if operation.wait == pb.WAIT_APPROVAL else "paid" if is_paid else "ordered"
     outcome = Outcome.PENDING if operation.state == pb.STATE_PENDING else Outcome.DONE
-    ctx.record(action, f"/accounts/{operation.account_number}", _described(operation), outcome)
+    ctx.record(
+        action, f"/accounts/{operation.account_number}", _described(operation), outcome, about=_payee_of(operation)
+    )
     return operation
 
 
@@ -153,6 +155,10 @@ def submitted(ctx: RequestContext, operation: pb.Operation, url: str) -> Respons
     if operation.wait == pb.WAIT_APPROVAL:
         return ctx.done(url, N_("The request is pending approval."))
     return ctx.done(url, N_("The request was submitted. Its result appears in the list."))
+
+
+def _payee_of(operation: pb.Operation) -> list[int]:
+    return [account] if (account := operation.transaction.payee.account_number) else []
 
 
 def _described(operation: pb.Operation) -> str:
@@ -178,7 +184,8 @@ def _decide(ctx: RequestContext) -> Response:
         ctx.require_reason()
     request = pb.DecideOperationRequest(credential=credential_of(ctx), operation_id=ctx.id_in_path(), decision=decision)
     operation = accepted(ctx.ask(request).answer).operation
-    ctx.record(action, f"/accounts/{operation.account_number}", f"{_described(operation)} {ctx.reason}".strip())
+    detail = f"{_described(operation)} {ctx.reason}".strip()
+    ctx.record(action, f"/accounts/{operation.account_number}", detail, about=_payee_of(operation))
     if operation.batch.rows:
         return ctx.done(f"/business/pay/batches/{operation.operation_id.hex()}", message)
     return ctx.done("/business/pay", message)

@@ -12,6 +12,7 @@ from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_PAID
 from starlette.responses import Response
 
 from console.business.accounts import account_in_form, credential_of, own_key, shortened
+from console.database.audit_chain import ANYBODY
 from console.index import queries
 from console.index.writer import PAID, RETURNS
 from console.limits import PAGE_ROWS, QUERY_CHARACTERS_MAX
@@ -51,7 +52,8 @@ def _search(ctx: RequestContext) -> Response:
         rows = [_found(row, account) for row in indexed.rows]
         of_receipt = [] if ctx.text("after") else _by_receipt(ctx, account, words)
         page = paging.Paged([*of_receipt, *(one for one in rows if one not in of_receipt)], indexed.next_after)
-        ctx.record("searched", f"/accounts/{account.account_number}", words)
+        about = {row[side] for row in indexed.rows for side in ("payer", "payee") if row[side]} or [ANYBODY]
+        ctx.record("searched", f"/accounts/{account.account_number}", words, about=about)
     return ctx.page(
         "business/search.html", key=key, account=account, words_typed=words, page=page,
         may_refund=RIGHT_REVERSE in key.rights,

@@ -104,7 +104,7 @@ def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **
     update = ledger_pb2.AccountUpdate(account_number=number, **{"request_id": ctx.request_id} | change)
     (result,) = ctx.ask(ledger_pb2.UpdateAccountsRequest(updates=[update])).results
     if result.status == COMMAND_WAITS:
-        ctx.record("proposed", f"/proposals/{result.proposal_id}", reason)
+        ctx.record("proposed", f"/proposals/{result.proposal_id}", reason, about=[number])
         waits = (
             N_("The request is pending approval. After approval, the temporary PIN is:")
             if secret
@@ -187,7 +187,7 @@ def _correct_id(ctx: RequestContext) -> Response:
     )
     answer = ctx.ask(customers_pb2.RecordIdRequest(request_id=ctx.request_id, account_number=number, identity=identity))
     if answer.proposal_id:
-        ctx.record("proposed", f"/proposals/{answer.proposal_id}", reason)
+        ctx.record("proposed", f"/proposals/{answer.proposal_id}", reason, about=[number])
         return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
     if answer.status:
         raise refused_by_ledger(answer.status_name)

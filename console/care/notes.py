@@ -1,4 +1,4 @@
-"""This module stores the notes and complaints on accounts. Their text is never changed or deleted."""
+"""This module stores notes and complaints on accounts. Their text never changes, and only an erasure deletes it."""
 
 from __future__ import annotations
 

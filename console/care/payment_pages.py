@@ -18,6 +18,7 @@ from kibubu.staff.v1 import staff_pb2
 from starlette.responses import Response
 
 from console.care.timeline import Facts, SmsRecord, state_of, steps_of
+from console.database.audit_chain import ANYBODY
 from console.errors import RefusedError, not_found
 from console.index import queries
 from console.index.tables import place_of, position_and_offset
@@ -53,9 +54,9 @@ def _story(ctx: RequestContext) -> Response:
     is_through_partner = facts.outgoing is not None or bool(outcome.institution_name)
     if last is not None and outcome.receipt and ctx.role not in READ_ONLY:
         facts.deliveries += _deliveries(ctx, facts, {last["payer"], last["payee"]})
-    ctx.record(
-        "looked", f"/stories/{payment.payment_id.hex()}", f"{outcome.receipt} {facts.payer} → {facts.payee}".strip()
-    )
+    detail = f"{outcome.receipt} {facts.payer} → {facts.payee}".strip()
+    about = {row[side] for row in facts.events for side in ("payer", "payee") if row[side]} or [ANYBODY]
+    ctx.record("looked", f"/stories/{payment.payment_id.hex()}", detail, about=about)
     return ctx.page(
         "care/story.html", facts=facts, payment=payment, outcome=outcome, state=state, row=last,
         steps=steps_of(facts, told(ctx, outcome, payment.currency)), has_outboxes=has_outboxes,

@@ -18,6 +18,7 @@ from sqlalchemy import Connection
 from starlette.responses import Response
 
 from console.care.query import Query, read_query
+from console.database.audit_chain import ANYBODY
 from console.index import queries
 from console.index.queries import PaymentFilter, Rows, Span
 from console.index.writer import handle_of
@@ -57,8 +58,15 @@ def _search(ctx: RequestContext) -> Response:
     text = ctx.text("q")[:QUERY_CHARACTERS_MAX]
     if not text:
         return _empty(ctx)
-    holders = _holders_of_id(ctx, text)
-    ctx.record("searched", "/search", f"ID …{text[-3:]}" if holders else text)
+    holders, shown = _holders_of_id(ctx, text), set[int]()
+    try:
+        return _results(ctx, text, holders, shown)
+    finally:
+        ctx.record("searched", "/search", f"ID …{text[-3:]}" if holders else text, about=shown or [ANYBODY])
+
+
+def _results(ctx: RequestContext, text: str, holders: list[dict[str, Any]], shown: set[int]) -> Response:
+    """Return the page of results, and add their accounts to `shown`."""
     query = read_query(text, currencies_in_use(ctx), ctx.today)
     if payment_id := _payment_named(ctx, query):
         return ctx.done(f"/stories/{payment_id.hex()}")
@@ -70,6 +78,8 @@ def _search(ctx: RequestContext) -> Response:
             by_reference = queries.payments(db, PaymentFilter(reference=text), after=after, count=_FETCHED)
             found.payments = _newest([*found.payments, *by_reference])
     found.accounts += [one for one in holders if one not in found.accounts]
+    shown.update(row["number"] for row in found.accounts)
+    shown.update(row[side] for row in found.payments for side in ("payer", "payee") if row[side])
     if len(found.accounts) + len(found.payments) == 1 and not (after or ctx.text("names")):
         is_account = bool(found.accounts)
         return ctx.done(

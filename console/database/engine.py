@@ -22,6 +22,7 @@ CONNECTIONS_KEPT, CONNECTIONS_MAX = 4, 20  # for each Database
 WAIT_S = 30  # for a connection or a lock
 STALLED_S = 60  # PostgreSQL ends a transaction that is idle for this long, which releases a stalled console's locks
 _CONNECT_S = 5
+_CHECKPOINT_WAIT_MS = 1_000  # writers wait while a checkpoint waits for readers
 
 
 class UnusableDatabaseError(SQLAlchemyError):
@@ -137,6 +138,28 @@ class Database:
                 AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
             """)
 
+    def scrub(self, tables: Sequence[sa.TableClause]) -> bool:
+        """Remove the remains of deleted rows from a SQLite file. Return False if a reader has prevented that.
+
+        Deleted content is overwritten, but a page may keep an old copy of a row that moved to another page. The tables
+        are therefore written anew, and the write-ahead log is emptied. PostgreSQL's autovacuum reclaims its own rows.
+        """
+        if not isinstance(self.place, Path):
+            return True
+        with self.transaction() as db:
+            for name in (table.name for table in tables):
+                db.exec_driver_sql(f"CREATE TEMP TABLE kept AS SELECT * FROM {name}")
+                db.exec_driver_sql(f"DELETE FROM {name}")
+                db.exec_driver_sql(f"INSERT INTO {name} SELECT * FROM kept")
+                db.exec_driver_sql("DROP TABLE kept")
+        with self._writer, self.engine.connect() as db:
+            db.exec_driver_sql(f"PRAGMA busy_timeout = {_CHECKPOINT_WAIT_MS}")
+            try:
+                is_blocked = db.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").one()[0]
+            finally:
+                db.exec_driver_sql(f"PRAGMA busy_timeout = {WAIT_S * 1_000}")
+        return not is_blocked
+
     def close(self) -> None:
         self.engine.dispose()
 
@@ -148,7 +171,7 @@ def _key_of(lock: str) -> int:
 def _connect_sqlite(path: Path | None, pragmas: Sequence[str]) -> sqlite3.Connection:
     connection = sqlite3.connect(path or ":memory:", timeout=WAIT_S, check_same_thread=False, isolation_level=None)
     try:
-        for pragma in ("journal_mode = WAL", *pragmas):
+        for pragma in ("journal_mode = WAL", "secure_delete = ON", *pragmas):
             connection.execute(f"PRAGMA {pragma}").fetchall()
     except sqlite3.Error:
         connection.close()

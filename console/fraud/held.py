@@ -36,6 +36,10 @@ def reason_of(name: str) -> str:
     return fraud_words.WORDS.get(name, name.replace("_", " "))
 
 
+def _accounts_of(held: review_pb2.HeldPayment) -> list[int]:
+    return [party.account_number for party in (held.payer, held.payee) if party.account_number]
+
+
 @pages.get("/payments", ROLES)
 def queue(ctx: RequestContext) -> Response:
     held = ctx.ask(review_pb2.ListHeldPaymentsRequest(page_size=PAGE_ROWS, skip=paging.skip(ctx)))
@@ -52,7 +56,8 @@ def _payment(ctx: RequestContext) -> Response:
     if not details.found:
         raise RefusedError(N_("No held payment has this ID."), status=404)
     held = details.payment
-    ctx.record("looked", f"/payments/{held.payment_id.hex()}", f"{held.payer.name} → {held.payee.name}")
+    names = f"{held.payer.name} → {held.payee.name}"
+    ctx.record("looked", f"/payments/{held.payment_id.hex()}", names, about=_accounts_of(held))
     return ctx.page(
         "fraud/payment.html", details=details, held=held, pictures=charts, reason_of=reason_of, fraud=fraud_words,
         state=STATES.get(held.state, ("?", "")), waits=held.state == review_pb2.REVIEW_STATE_WAITING,
@@ -108,6 +113,7 @@ def _decide(ctx: RequestContext) -> Response:
         f"/payments/{request.payment_id.hex()}",
         detail.rstrip(": "),
         Outcome.PENDING if response.analysts_missing else Outcome.DONE,
+        about=_accounts_of(held),
     )
     done = N_("The payment was released.") if name == "release" else N_("The payment was rejected.")
     waits = N_("Your review was recorded. Another analyst must agree.")

@@ -11,7 +11,8 @@ import sqlalchemy as sa
 
 from console.database.engine import is_postgres
 
-_COPY_TYPES = {sa.BigInteger: "int8", sa.Integer: "int4", sa.LargeBinary: "bytea"}  # any other column holds text
+# Any other column holds text.
+_COPY_TYPES = {sa.BigInteger: "int8", sa.Integer: "int4", sa.LargeBinary: "bytea", sa.Boolean: "bool"}
 
 
 def insert(db: sa.Connection, table: sa.Table, rows: Sequence[Sequence[Any]]) -> None:

@@ -33,14 +33,17 @@ _NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
 _REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
 PAGES_AT_ONCE_MAX = 16  # pages that are read ahead, and written in one transaction
 _PREPARE_S_MAX, _PRUNE_EVERY_S = 60.0, 600.0
+_ERASE_PAUSE_FACTOR = 10  # erasures rewrite whole tables, and may take a tenth of the time
 _log = logging.getLogger("kibubu.console")
 
 
 class Follower:
     def __init__(
         self, index: SearchIndex, leader: LeaderCaller, time_ns: Callable[[], int] = time.time_ns, *,
-        retention_months: int = 0,
+        retention_months: int = 0, apply_erasures: Callable[[], bool] = lambda: True,
     ) -> None:  # fmt: skip
+        """`apply_erasures` returns whether it has finished with the erasures that the index lists."""
+        self._apply_erasures, self._has_erasures, self._erase_at_s = apply_erasures, False, 0.0
         self._index, self._leader, self._time_ns = index, leader, time_ns
         self._retention_months = retention_months
         self._accounts = self._reread = self._as_of_ns = 0
@@ -111,7 +114,7 @@ class Follower:
         with self._index.writing() as db:
             cursor = db.execute(tables.cursor.select()).one()
             self._accounts = db.scalar(sa.select(sa.func.max(tables.accounts.c.number))) or 0
-        self._as_of_ns = cursor.as_of_ns
+        self._as_of_ns, self._has_erasures = cursor.as_of_ns, True  # The records may have been restored.
         return cursor.position, cursor.offset
 
     async def _prepare(self, pages: Sequence[feed_pb2.FollowResponse]) -> writer.Batch:
@@ -132,6 +135,10 @@ class Follower:
                 raise LeaseLostError
             batch.write(db, as_of_ns)
         self._as_of_ns, self._trouble = as_of_ns, ""
+        self._has_erasures |= bool(batch.erasures)
+        if self._has_erasures and (began_s := time.monotonic()) >= self._erase_at_s:
+            self._has_erasures = not self._apply_erasures()
+            self._erase_at_s = began_s + _ERASE_PAUSE_FACTOR * (time.monotonic() - began_s)
         if self._retention_months and time.monotonic() >= self._prune_at_s:
             self._prune()
         return bool(cursor.needs_rebuild)

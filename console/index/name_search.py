@@ -23,6 +23,7 @@ _IN_ALL = sa.text("""
 _IN_SQLITE = sa.text(
     "SELECT rowid FROM names WHERE names MATCH :query AND rowid < :before ORDER BY rowid DESC LIMIT :count"
 )
+SQLITE_TABLES = sa.table("names_data"), sa.table("names_idx")  # where FTS5 stores the words
 POSTGRES_INDEX = "CREATE INDEX names_by_word ON names USING gin (words)"
 
 
@@ -48,6 +49,12 @@ def remove(db: sa.Connection, names: Mapping[int, str]) -> None:
         _for_each(db, "DELETE FROM names WHERE number = :number", names)
     else:
         _for_each(db, "INSERT INTO names (names, rowid, name) VALUES ('delete', :number, :words)", names)
+
+
+def drop_removed_words(db: sa.Connection) -> None:
+    """Merge SQLite's segments, in which a removed word otherwise stays beside the record of its removal."""
+    if not is_postgres(db):
+        db.exec_driver_sql("INSERT INTO names (names) VALUES ('optimize')")
 
 
 def _for_each(db: sa.Connection, statement: str, names: Mapping[int, str]) -> None:

@@ -20,7 +20,7 @@ from console.database.engine import Database, Postgres, UnusableDatabaseError, i
 from console.database.lease import Lease
 from console.errors import RefusedError
 from console.index import name_search
-from console.index.tables import FORMAT, cursor, metadata
+from console.index.tables import FORMAT, accounts, cursor, erasures, metadata
 from console.languages import N_
 from console.limits import INDEX_LEASE_S, INDEX_READ_S_MAX
 
@@ -143,6 +143,15 @@ class SearchIndex:
     def writing(self) -> AbstractContextManager[sa.Connection]:
         """Open a write transaction, and renew the lease or take a released one. Raises LeaseLostError."""
         return self._lease.writing()
+
+    def scrub(self) -> bool:
+        """Remove the remains of erased names from the file. Return False if a reader has prevented that."""
+        with self.writing() as db:
+            name_search.drop_removed_words(db)
+        if is_done := self._database.scrub([accounts, *name_search.SQLITE_TABLES]):
+            with self.writing() as db:
+                db.execute(erasures.update().where(~erasures.c.is_scrubbed).values(is_scrubbed=True))
+        return is_done
 
     def request_rebuild(self) -> None:
         """Ask the console that follows the feed to rebuild the index."""

@@ -100,6 +100,14 @@ copies = sa.Table(
     *_numbers("time_ns"),
     sa.PrimaryKeyConstraint("original_place", "place"),
 )
+# `is_scrubbed` is set once the file has no remains of the account's name.
+erasures = sa.Table(
+    "erasures",
+    metadata,
+    *_numbers("account", "place"),
+    sa.Column("is_scrubbed", sa.Boolean),
+    sa.PrimaryKeyConstraint("place"),
+)
 issues = sa.Table(
     "issues",
     metadata,

@@ -106,6 +106,14 @@ def _forget(db: sa.Connection, which: sa.ColumnElement[bool]) -> None:
     name_search.remove(db, {row.number: row.name for row in deleted})
 
 
+def _remove_names(db: sa.Connection, numbers: Collection[int]) -> None:
+    which = among(db, accounts.c.number, numbers)
+    names = {row.number: row.name for row in db.execute(accounts.select().where(which))}
+    name_search.remove(db, names)
+    name_search.add(db, dict.fromkeys(names, ""))
+    db.execute(accounts.update().where(which).values(name=""))
+
+
 def _row_of(account: ledger_pb2.Account) -> tuple[int, int, int, str, str]:
     return account.account_number, account.ledger, account.kind, storable(account.name), storable(handle_of(account))
 
@@ -141,6 +149,8 @@ def prepare(db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Co
                 batch.add_transfer(event)
             elif what == "payment":
                 batch.add_payment(event)
+            elif what == "erasure":
+                batch.erasures.append((event.erasure.account_number, place_of(event.position, event.offset), False))
             elif what == "copy":
                 batch.add_copy(event)
             elif what == "account" and event.account.change == feed.ACCOUNT_CHANGE_PIN_CHANGED:
@@ -160,6 +170,7 @@ class Batch:
         self._accounts = defaultdict(lambda: (0, ""), kinds_and_handles)
         self._day = cache(lambda ledger, time_ns: clock_of_ledger(ledger).day_number(time_ns))
         self._ledger = cache(lambda letters: currency_of(letters).number)
+        self.erasures: list[tuple[int, int, bool]] = []
         self._copies: list[tuple[Any, ...]] = []
         self._payments: list[_Payment] = []
         self._ends: dict[bytes, dict[str, Any]] = {}  # the new values of held payments, by ID
@@ -269,6 +280,9 @@ class Batch:
         db.execute(tables.cursor.update(), {"position": self.end[0], "offset": self.end[1], "as_of_ns": as_of_ns})
         self._write_payments(db)
         bulk.insert(db, tables.copies, self._copies)
+        if self.erasures:
+            bulk.insert(db, tables.erasures, self.erasures)
+            _remove_names(db, [account for account, _, _ in self.erasures])
         bulk.merge(db, tables.balances, self._balances, adds=False)
         upsert(db, tables.issues, list(self._issues.values()), adding=["amount_minor"], keeping=["place"])
         hourly, daily = _sums(2), _sums(2)

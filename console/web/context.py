@@ -7,7 +7,7 @@ from __future__ import annotations
 import hashlib
 import re
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from datetime import date, timedelta
 from functools import partial
 from typing import Any
@@ -107,10 +107,16 @@ class RequestContext:
         self.record(action, subject, detail, Outcome.PENDING)
         return self.start_job(key, recorded)
 
-    def record(self, action: str, subject: str = "", detail: str = "", outcome: Outcome | None = None) -> None:
-        """Add an entry to the audit log once the outcome is known. `detail` says in words what was viewed or done."""
+    def record(
+        self, action: str, subject: str = "", detail: str = "", outcome: Outcome | None = None, *,
+        about: Iterable[int] = (),
+    ) -> None:  # fmt: skip
+        """Add an entry to the audit log once the outcome is known. `detail` says in words what was viewed or done.
+
+        If it may name customers other than the subject, pass their accounts as `about`, so that an erasure finds it.
+        """
         outcome = outcome or usual_outcome(action)
-        self.parts.audit_log.add(self.login.name, self.login.role, action, subject, detail, outcome)
+        self.parts.audit_log.add(self.login.name, self.login.role, action, subject, detail, outcome, about=about)
         self.recorded = outcome
 
     # --- form fields: each method raises RefusedError for invalid input -----------------------------------------------

@@ -45,6 +45,7 @@ def _install(product: Product) -> Product:
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)
     REFERENCE_FINDERS.extend(product.reference_finders)
     extensions.REVERSAL_FINDERS.extend(product.reversal_finders)
+    extensions.EXPORTERS.extend(product.exporters)
     DELEGATIONS.extend(product.delegations)
     return product
 

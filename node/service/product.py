@@ -18,7 +18,7 @@ from node.service.config import NodeConfig
 from node.service.operations.account_lookup import Delegation
 from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
-from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
+from node.service.payments.extensions import Exporter, MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
 from node.service.payments.outside import PartyFinder
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.rules import PaymentRule
@@ -111,6 +111,7 @@ class Product:
     merchant_notes: Sequence[Callable[[LedgerStore], MerchantNotes]] = ()
     reference_finders: Sequence[Callable[[LedgerStore, StoredPayment], str]] = ()
     reversal_finders: Sequence[ReversalFinder] = ()
+    exporters: Sequence[Exporter] = ()
     delegations: Sequence[Delegation] = ()
     transfer_texts: Mapping[int, tuple[str, str]] = field(default_factory=dict)  # by code: out and in, for statements
     is_offered: Callable[[LedgerView, str], bool] | None = None  # whether customers in this currency can use it now

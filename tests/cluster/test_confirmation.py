@@ -121,6 +121,7 @@ WITHOUT_A_QUESTION = {
     "certificates": "renew",
     "connector": "certificate open-account",
     "console": "backup import invite people verify-audit-log",
+    "customer": "export",
     "document": "list show",
     "fraud": "bands evaluate impact import-labels label labels queue show simulate train trial",
     "fraud thresholds": "show",

@@ -10,7 +10,7 @@ SmsError
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 
@@ -45,6 +45,7 @@ class Sms:
     text: str
     made_ns: int  # when the payment was committed
     parts_taken: int = 0  # the parts of a long message that earlier attempts delivered
+    accounts: tuple[int, ...] = field(default=(), compare=False)  # those whose erasure must remove the message
 
 
 OnPart = Callable[[int], None]  # called with the number of accepted parts while more remain

@@ -33,6 +33,7 @@ TO_A_MERCHANT = (
     payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL, payments_pb2.PAYMENT_KIND_PAY_REQUEST,
 )  # fmt: skip
 _RETURNS = (payments_pb2.PAYMENT_KIND_REVERSAL, payments_pb2.PAYMENT_KIND_REFUND)
+_ACCOUNT_FIELDS = ("account_number", "payer_account", "payee_account")
 _SENDER_DIGITS_MAX = 15
 _UNDECIDED = (sentences.REVERSAL_ASKED_OF_YOU, sentences.REVERSAL_REQUESTED, sentences.YOU_DISPUTE, sentences.DISPUTED)
 _REFUSED = frozenset({
@@ -54,10 +55,17 @@ def messages_of(event: feed_pb2.Event, writers: SmsFormatters, share: ShardAssig
     """Return the messages to an event's parties, the payer's first. A party without a phone gets none."""
     place, made_ns = (event.position, event.offset), event.timestamp_ns
     return [
-        Sms(f"{place[0]}.{place[1]}.{party}", msisdn, cut(text), made_ns)
+        Sms(f"{place[0]}.{place[1]}.{party}", msisdn, cut(text), made_ns, 0, _accounts_in(event))
         for party, msisdn, text in _addressed(event, writers, partial(share.owes, place))
         if msisdn and text
     ]
+
+
+def _accounts_in(event: feed_pb2.Event) -> tuple[int, ...]:
+    """Return the accounts whose holders receive an event's messages or are named in them."""
+    what = event.WhichOneof("what")
+    details = event.copy.original.payment if what == "copy" else getattr(event, what or "")
+    return tuple(number for name in _ACCOUNT_FIELDS if (number := getattr(details, name, 0)))
 
 
 def cut(text: str) -> str:

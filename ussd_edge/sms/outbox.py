@@ -13,6 +13,7 @@ from dataclasses import replace
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.sms.attempts import Outcome, attempt
+from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.limits import (
     IDLE_S_MAX,
@@ -62,6 +63,7 @@ class Outbox:
         self._changed, self._settled = asyncio.Event(), asyncio.Event()
         self._is_in_place = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
         self._gone: list[range] = []  # log positions that a restore removed
+        self._erased_ids: set[str] = set()  # queued messages that an erasure has removed from the store
         self._queue, self._pace = Queue(), SendRate(settings.texts_per_second_max / share.count)
         self._in_flight = self._lag = 0
         self._attempts: dict[str, asyncio.Task[None]] = {}  # by SMS ID; none raises, so they need no task group
@@ -123,6 +125,7 @@ class Outbox:
                 self._is_in_place.set()
                 self._metrics.note_contact()
                 self._nodes.advance_to(page.applied_timestamp_ns)
+                self._erase({event.erasure.account_number for event in page.events if event.HasField("erasure")})
                 self._requeue_expired()
                 texts = self._source.messages_of(page)
                 while len(self._queue) >= WAITING_MAX:  # backpressure: the feed waits until there is room
@@ -134,6 +137,17 @@ class Outbox:
                 self._add([QueuedSms(sms) for sms in texts])
                 if place != (page.next_position, page.next_offset):
                     return
+
+    def _erase(self, accounts: set[int]) -> None:
+        """Delete the messages to and about erased customers. The cursor moves afterwards, so a crash repeats this."""
+        if accounts:
+            self._erased_ids.update(self._store.erase(accounts, self._forgotten_before_ns))
+            if isinstance(self._gateway, FileSink):
+                self._gateway.erase(accounts)
+
+    @property
+    def _forgotten_before_ns(self) -> int:
+        return self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS
 
     async def _first_place(self) -> tuple[int, int]:
         place = await first_position(self._client, self._settings)
@@ -184,7 +198,8 @@ class Outbox:
             if one is None:
                 return max(self._queue.next_due_s, self._pace.next_s) - now_s
             self._in_flight += 1
-            if self._gone and any(position_of(one.sms) in gone for gone in self._gone):
+            is_erased = one.sms.id in self._erased_ids
+            if is_erased or (self._gone and any(position_of(one.sms) in gone for gone in self._gone)):
                 self._end(one, Outcome.GONE)
             elif one.sms.made_ns < oldest_sent_ns:
                 self._end(one, Outcome.TOO_OLD)
@@ -241,7 +256,7 @@ class Outbox:
         self._parts_taken.clear()
         self._metrics.note({outcome: own for outcome, own in ids.items() if own})
         if ids[Outcome.TOO_OLD]:
-            self._store.forget_too_old(self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS)
+            self._store.forget_too_old(self._forgotten_before_ns)
         self._in_flight -= len(ended)
         self._settled.set()
         self._oldest_ns = self._queue.oldest_ns

@@ -66,7 +66,7 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
     ) in zip(*(getattr(plain, name)[:] for name in _COLUMNS), businesses, strict=True):  # fmt: skip
         payers, payees = when_done(kind, payee, payer_msisdn)
         place, fields = (position, offset), {"receipt": receipt, "reference": reference}
-        fields["amount"] = money(amount_minor, currency)
+        fields["amount"], accounts = money(amount_minor, currency), (payer_account, payee_account)
         if payers and payer_msisdn and share.owes(place, "payer", payer_account):
             writer = writers[payer_language, currency]
             number = writer.number(payee if kind in AS_TYPED or not payee_msisdn else payee_msisdn)
@@ -77,7 +77,7 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
                 commission_minor if kind in AGENT_IS_PAYER else 0,
                 is_low=kind == PAYMENT_KIND_CASH_IN and payer_available_minor < amount_minor,
             )  # fmt: skip
-            texts.append(Sms(f"{position}.{offset}.payer", payer_msisdn, text, made_ns))
+            texts.append(Sms(f"{position}.{offset}.payer", payer_msisdn, text, made_ns, 0, accounts))
         if payees and payee_msisdn and share.owes(place, "payee", payee_account):
             writer = writers[payee_language, currency]
             name, number = readable(payer_name), payer or writer.number(payer_msisdn)
@@ -88,7 +88,7 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
                 writer, payees, fields, made_ns, payee_available_minor, payee_fee_minor,
                 commission_minor if kind in AGENT_IS_PAYEE else 0, is_low=False,
             )  # fmt: skip
-            texts.append(Sms(f"{position}.{offset}.payee", payee_msisdn, text, made_ns))
+            texts.append(Sms(f"{position}.{offset}.payee", payee_msisdn, text, made_ns, 0, accounts))
     return texts
 
 

@@ -24,14 +24,18 @@ CREATE TABLE IF NOT EXISTS too_old (
 );
 CREATE INDEX IF NOT EXISTS too_old_by_time ON too_old (made_ns);
 """
+_WITH_TEXTS = ("waiting", "too_old")
 # The file's user_version counts the migrations applied. Each only adds, so an older outbox can still read the file.
 _MIGRATIONS = (
     "ALTER TABLE waiting ADD COLUMN parts_taken INTEGER NOT NULL DEFAULT 0;",
     "CREATE TABLE one_of_several (only_row INTEGER PRIMARY KEY CHECK (only_row = 1));",
+    # The accounts of a message, each between spaces.
+    "".join(f"ALTER TABLE {table} ADD COLUMN accounts TEXT NOT NULL DEFAULT '';" for table in _WITH_TEXTS),
 )
 # An ID is position.offset.party, and as a string "7.10" would sort before "7.2".
 _AS_IN_THE_FEED = "made_ns, CAST(id AS INTEGER), CAST(substr(id, instr(id, '.') + 1) AS INTEGER), id"
-_TEXT = "id, msisdn, text, made_ns"
+_TEXT = "id, msisdn, text, made_ns, accounts"
+_QUEUE = f"INSERT OR IGNORE INTO waiting ({_TEXT}) VALUES (?, ?, ?, ?, ?)"
 
 
 class OutboxStoreError(Exception):
@@ -80,11 +84,11 @@ class OutboxStore:
 
     def append(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
         """Store new messages together with the cursor up to which the feed was read."""
-        rows = [(sms.id, sms.msisdn, sms.text, sms.made_ns) for sms in texts]
+        rows = [(sms.id, sms.msisdn, sms.text, sms.made_ns, _listed(sms.accounts)) for sms in texts]
         self.changes += len(rows)
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
-            self._db.executemany("INSERT OR IGNORE INTO waiting (id, msisdn, text, made_ns) VALUES (?, ?, ?, ?)", rows)
+            self._db.executemany(_QUEUE, rows)
             self._db.execute("INSERT OR REPLACE INTO cursor VALUES (1, ?, ?)", (position, offset))
 
     def all_waiting(self) -> list[tuple[QueuedSms, int]]:
@@ -92,7 +96,7 @@ class OutboxStore:
         rows = self._db.execute(
             f"SELECT {_TEXT}, parts_taken, attempts, due_ms FROM waiting ORDER BY {_AS_IN_THE_FEED}"
         )
-        return [(QueuedSms(Sms(*row[:5]), row[5]), row[6]) for row in rows]
+        return [(QueuedSms(_sms_of(*row[:6]), row[6]), row[7]) for row in rows]
 
     def waiting_ids(self) -> list[str]:
         return [row[0] for row in self._db.execute("SELECT id FROM waiting")]
@@ -145,12 +149,28 @@ class OutboxStore:
             rows = self._db.execute(
                 f"SELECT number, {_TEXT} FROM too_old WHERE made_ns >= ? ORDER BY number LIMIT ?", (since_ns, limit)
             ).fetchall()
-            self._db.executemany(
-                f"INSERT OR IGNORE INTO waiting ({_TEXT}) VALUES (?, ?, ?, ?)", [row[1:] for row in rows]
-            )
+            self._db.executemany(_QUEUE, [row[1:] for row in rows])
             self._db.executemany("DELETE FROM too_old WHERE number = ?", [row[:1] for row in rows])
         self.changes += len(rows)
-        return [QueuedSms(Sms(*row[1:])) for row in rows]
+        return [QueuedSms(_sms_of(*row[1:])) for row in rows]
+
+    def erase(self, accounts: Iterable[int], expired_before_ns: int) -> list[str]:
+        """Delete the messages of these accounts, leaving no remains in the files. Return the IDs of the queued ones.
+
+        Expired messages from before the given time go too, because earlier releases noted no accounts.
+        """
+        ids = []
+        with self._db:
+            self._db.execute("BEGIN IMMEDIATE")
+            for wanted in ((_listed([account]),) for account in accounts):
+                ids += [row[0] for row in self._db.execute("SELECT id FROM waiting WHERE instr(accounts, ?)", wanted)]
+                for table in _WITH_TEXTS:
+                    self._db.execute(f"DELETE FROM {table} WHERE instr(accounts, ?)", wanted)
+            self.forget_too_old(expired_before_ns)
+        self.changes += len(ids)
+        self._db.execute("VACUUM")  # Free pages hold the messages that were sent.
+        self._db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        return ids
 
     def forget_too_old(self, before_ns: int) -> None:
         """Delete the expired messages from before this time, and all but the newest TOO_OLD_KEPT_MAX."""
@@ -166,6 +186,14 @@ class OutboxStore:
     @property
     def too_old(self) -> int:
         return int(self._db.execute("SELECT count(*) FROM too_old").fetchone()[0])
+
+
+def _listed(accounts: Iterable[int]) -> str:
+    return f" {' '.join(map(str, accounts))} "
+
+
+def _sms_of(sms_id: str, msisdn: str, text: str, made_ns: int, accounts: str, parts_taken: int = 0) -> Sms:
+    return Sms(sms_id, msisdn, text, made_ns, parts_taken, tuple(map(int, accounts.split())))
 
 
 def _each(ids: Iterable[str]) -> list[tuple[str]]:

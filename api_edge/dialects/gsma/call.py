@@ -16,7 +16,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_
 from kibubu.business.v1.operations_pb2 import Operation, Order
 
 from api_edge.dialect_interface import Response, json_bytes, json_response
-from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of
+from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of, without_persons
 from api_edge.dialects.gsma.errors import malformed, unknown
 from api_edge.dialects.gsma.interface import NAME, GsmaEndpoint, Json
 from api_edge.dialects.gsma.readers import Reader
@@ -142,12 +142,14 @@ class Call:
                 raise
             order = Order(refused=error.refusal)
         content = _canonical((self.endpoint.method, self.endpoint.path, self.request.params, self.body))
+        stored, personal_context = without_persons(context)
         answer = await self.request.submit(
             order,
             self.parameters.get("X-CorrelationID", "").lower() or os.urandom(16).hex(),
             callback_url=self.parameters.get("X-Callback-URL", ""),
             callback_field="X-Callback-URL",
-            context=json_bytes(context),
+            context=json_bytes(stored),
+            personal_context=personal_context,
             content=hashlib.sha256(content).digest(),
             is_content_whole=True,
             keeps_refusals=True,

@@ -47,6 +47,17 @@ trail = sa.Table(
     sa.Index("trail_by_action", "action", "number"),
     sa.Index("trail_by_time", "time_ns"),
 )
+# The details that may name a customer, with a row for each account that they are about. An erasure deletes them.
+# `number` is the entry's, and is negative for an entry of the compliance log.
+trail_details = sa.Table(
+    "trail_details",
+    metadata,
+    sa.Column("number", Int64, primary_key=True, autoincrement=False),
+    sa.Column("account", Int64, primary_key=True, autoincrement=False),
+    sa.Column("salt", sa.LargeBinary, nullable=False),
+    sa.Column("text", Text, nullable=False),
+    sa.Index("trail_details_by_account", "account"),
+)
 # `id` is the hash of the session ID, and only the session ID itself decrypts `sealed` and `notice`.
 logins = sa.Table(
     "logins",

@@ -22,6 +22,13 @@ account_notes = sa.Table(
     sa.Index("account_notes_by_account", "account", "number"),
     sa.Index("account_notes_by_status", "status", "number"),
 )
+# The erasures that have been applied to the records. `place` is that of the change feed's event.
+erased_accounts = sa.Table(
+    "erased_accounts",
+    metadata,
+    sa.Column("account", Int64, primary_key=True, autoincrement=False),
+    sa.Column("place", Int64, primary_key=True, autoincrement=False),
+)
 fraud_cases = sa.Table(
     "fraud_cases",
     metadata,

@@ -8,7 +8,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.service.records.codecs import BYTES_KEY, NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.codecs import BYTES, BYTES_KEY, NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 from node.storage.books.personal_data import Fields
 
@@ -176,3 +176,5 @@ PIN_CHANGE = RecordType("customer_pin_change", NUMBER_KEY, versioned_json(PinCha
 TALLY = RecordType("customer_tally", TEXT_KEY, versioned_json(Tally))
 SUSPENSION = RecordType("account_suspension", NUMBER_KEY, versioned_json(Suspension))
 ANSWER = RecordType("customer_answer", BYTES_KEY, versioned_json(Answer))
+# Empty, by account, or under 0 for a person without one. Writing it puts the export into the audit log.
+EXPORT = RecordType("customer_export", NUMBER_KEY, BYTES)

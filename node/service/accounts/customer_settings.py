@@ -39,6 +39,8 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
     id_forms: dict[str, str] = msgspec.field(default_factory=dict)  # a regular expression for each kind of ID
     # If true, deposits to unproven accounts earn commission as one pooled deposit (node/service/payments/deposits.py).
     pool_deposit_commissions: bool = False
+    # How long personal data is retained after an account is closed. If it is omitted, no account can be erased.
+    retention_years: Annotated[int, between(0, 100)] | None = None
 
     def has_id_form(self, id_kind: str, id_number: str) -> bool:
         """Return whether a normalised ID number matches the pattern of its kind. Without a pattern, any number does."""

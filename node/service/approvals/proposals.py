@@ -27,6 +27,7 @@ from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX
 from node.ledger.history import Int64s
 from node.ledger.records import TRANSFER, TRANSFER_WORDS, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
+from node.service.accounts.closings import closing_records
 from node.service.api_keys.claims import claims_on_approval
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import STATES, rejection_reason
@@ -102,6 +103,8 @@ class ProposalPolicy(Policy):
     name: str
     summarise: Callable[[LedgerStore, raft_pb2.Proposed], Summary]
     roles: frozenset[str] = frozenset()  # any of care, finance and operations
+    # Takes the current time, and may refuse an approval by raising InvalidRequestError.
+    check_approval: Callable[[LedgerStore, raft_pb2.Proposed, int], None] = lambda store, proposed, now_ns: None
     maker_may_reject = True
 
     def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
@@ -238,7 +241,8 @@ class Proposals:
         if decision.approve and check_approval is not None:
             await check_approval(stored.proposed)
         if decision.approve:
-            claims = claims_on_approval(self._store, stored.proposed)
+            policy.check_approval(self._store, stored.proposed, self._time_ns())
+            claims = [*claims_on_approval(self._store, stored.proposed), *closing_records(self._store, commands)]
             verdict, effects = _APPROVE, [*claims, *(_by_both(one, decision.person) for one in commands)]
         else:
             verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], ids_used_up(transfers)

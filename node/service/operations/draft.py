@@ -9,6 +9,7 @@ from __future__ import annotations
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.service.operations.party_names import N, without_names
+from node.service.operations.personal_context import DETAILS, take_details
 from node.service.operations.stored import ID_BYTES, OPERATION
 from node.service.records.record_type import K, RecordType
 from node.service.records.transaction import Transaction
@@ -30,6 +31,11 @@ class Draft(Transaction):
     def put_operation(self, operation: Operation, *, if_changed: bool = False) -> None:
         put = self.put_if_changed if if_changed else self.put
         put(OPERATION, operation.operation_id, without_names(self._store, operation))
+
+    def put_details(self, operation: Operation) -> None:
+        """Move a new operation's personal details, if it has any, into their own record."""
+        if (details := take_details(self._store, operation)) is not None:
+            self.overwrite(DETAILS, operation.operation_id, details)
 
     def append_unnamed(self, record_type: RecordType[K, N], key: K, value: N) -> None:
         """Write a new version of a record, without the names of the customers in it."""

@@ -66,6 +66,7 @@ class Lifecycle:
         operation_id, is_final = operation.operation_id, stored.is_final(operation)
         if is_final:
             operation.ended_at_once, operation.end_time_ns, operation.wait = True, draft.now_ns, pb.WAIT_UNSPECIFIED
+        draft.put_details(operation)
         draft.put_operation(operation)
         draft.created.setdefault((key.business, operation.account_number), []).append(operation_id)
         if not is_final:

@@ -22,6 +22,7 @@ from node.service.operations.lifecycle import Lifecycle, OperationBatch
 from node.service.operations.operation_ids import OperationIds, has_secret
 from node.service.operations.parties import shown_to
 from node.service.operations.party_names import add_names
+from node.service.operations.personal_context import add_details
 from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import OPERATION
 from node.service.operations.writer import OperationWriter
@@ -71,6 +72,8 @@ class Operations:
     def show(self, operation: Operation, key: Key | None = None) -> Operation:
         """Prepare a stored operation for its business, removing internal fields and whatever the key may not see."""
         add_names(self._view, operation).ClearField("content_hash")
+        if operation.has_details or operation.registration_id:
+            add_details(self._store, operation)
         if key is not None and operation.transaction.HasField("balance_minor") and RIGHT_READ not in key.rights:
             operation.transaction.ClearField("balance_minor")
         if (kind := self.kinds.get(operation.order.WhichOneof("kind") or "")) is not None:
@@ -115,6 +118,13 @@ class Operations:
         new.callback_url, new.context = submission.callback_url, submission.context
         new.attempt_id, new.short_code = submission.attempt_id, submission.short_code
         new.order.CopyFrom(order)
+        if submission.HasField("personal_context"):
+            new.personal_context.CopyFrom(personal := submission.personal_context)
+            if len(new.context) + len(personal.payer.encode() + personal.payee.encode()) > limits.CONTEXT_BYTES_MAX:
+                sentence = f"its length must be at most {limits.CONTEXT_BYTES_MAX}"
+                raise RefusedError(common.REASON_TOO_LARGE, "context", sentence)
+            if not (personal.payer + personal.payee).isprintable():  # Escaping could exceed a record's size.
+                raise RefusedError(common.REASON_INVALID, "personal_context", "must have only printable characters")
         if submission.expire_s and order.HasField("pay"):
             new.order.pay.expire_s = submission.expire_s
         return answer

@@ -21,6 +21,7 @@ from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
 from node.service.accounts import freezes
 from node.service.accounts.blocks import marks_for
+from node.service.accounts.closings import closing_records
 from node.service.accounts.sub_accounts import owner_of
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals import staff_rules
@@ -219,6 +220,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
         freezes.check_legal_freezes(self._store, commands)  # A proposal is checked when it is approved.
         beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
+        beside += closing_records(self._store, commands)
         at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # Proposals record their maker.
         new = [one for one in at_once if self._store.remembered(one.request_id) is None]
         freeze = freezes.Freeze(role, actor.reason if (actor := current_actor()) is not None else "")

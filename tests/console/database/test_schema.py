@@ -6,6 +6,7 @@ import sqlalchemy as sa
 from alembic.autogenerate import compare_metadata
 from alembic.runtime.migration import MigrationContext
 
+from console.access.audit_log import AuditLog
 from console.database.engine import UnusableDatabaseError
 from console.database.tables import metadata
 from console.records import Records
@@ -34,9 +35,11 @@ def test_a_released_file_keeps_every_row_and_is_then_refused_by_its_release(tmp_
     with closing(Records(tmp_path)) as records:
         assert differences(records) == []
         assert [(records.secret,)] == before["secret"]
+        entries = [tuple(entry.values())[:7] for entry in reversed(AuditLog(records, int).newest())]
+        assert entries == before["trail"]
     with closing(sqlite3.connect(tmp_path / "console.sqlite")) as db:
         assert db.execute("PRAGMA user_version").fetchone()[0] > 1
-        for table in ("factors", "passkeys", "trail"):
+        for table in ("factors", "passkeys"):
             width = len(before[table][0])
             assert [row[:width] for row in db.execute(f"SELECT * FROM {table}")] == before[table]
         for table, rows in before.items():

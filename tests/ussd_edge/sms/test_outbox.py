@@ -8,10 +8,11 @@ import contextlib
 import json
 import os
 import stat
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
+from kibubu.raft.v1 import raft_pb2
 from prometheus_client import CollectorRegistry
 
 from kibubu_client import InvalidRequestError
@@ -21,6 +22,7 @@ from tests.ussd_edge.message_centre import HANGS_UP, OK, SILENT
 from tests.ussd_edge.sms.smsc import SYSTEM_ERROR, THROTTLED, Smsc, esme
 from ussd_edge.catalogues import load_sentences
 from ussd_edge.sms.formatting import Style
+from ussd_edge.sms.gateways.file_sink import FileSink, newest_for
 from ussd_edge.sms.interface import (
     OnPart,
     Sms,
@@ -100,7 +102,7 @@ async def running(
     **settings: object,
 ) -> AsyncIterator[CollectorRegistry]:  # fmt: skip
     registry = CollectorRegistry()
-    chosen = OutboxSettings(Style(), **({"from_beginning": True} | settings))  # type: ignore[arg-type]
+    chosen = OutboxSettings(**({"style": Style(), "from_beginning": True} | settings))  # type: ignore[arg-type]
     async with books.client("outbox") as client:
         metrics = Metrics(registry, text_log)
         outbox = Outbox(client, book, gateway, WORDS_OF, chosen, metrics, clock_ns=lambda: books.now_ns + ahead_ns)
@@ -129,6 +131,39 @@ async def test_both_parties_get_a_text_with_names_and_balances(books: Books, tmp
         while book.waiting:
             await asyncio.sleep(0.005)
         assert value(registry, "kibubu_sms_texts_total", outcome="sent") == 2
+    book.close()
+
+
+@pytest.mark.parametrize("grammar", ["short", "mpesa"])
+async def test_an_erasure_removes_the_texts_to_and_about_the_person(books: Books, tmp_path: Path, grammar: str) -> None:
+    folder = tmp_path / "sms"
+    book, sink, down = OutboxStore(folder / "outbox.sqlite"), FileSink(folder / "texts.jsonl"), Gateway()
+    book.append(1, 0, [Sms("0.0.owner", "254712000009", "Kept for Baraka", books.now_ns, accounts=(9_999,))])
+
+    def is_in_files(text: bytes) -> bool:
+        return any(text in file.read_bytes() for file in folder.iterdir())
+
+    async def until(condition: Callable[[], bool]) -> None:
+        while not condition():
+            await asyncio.sleep(0.005)
+
+    await books.pay(1)
+    async with running(books, book, sink, style=Style(grammar=grammar)):
+        await until(lambda: len(newest_for(folder / "texts.jsonl", "254712000002")) == 1 and not book.waiting)
+    down.is_down = True
+    await books.pay(2, amount_minor=7_000)
+    async with running(books, book, down, style=Style(grammar=grammar)):
+        await until(lambda: book.waiting == 2)
+    book.settle([], [], too_old=book.waiting_ids()[:1])
+    assert is_in_files(b"254712000001")
+    books.node.encrypt()
+    erasure = raft_pb2.EraseAccount(account_number=books.view.parties.customer("KES", "254712000001"))
+    await books.admission.submit(commands=[raft_pb2.Command(request_id=os.urandom(16), erase_account=erasure)])
+    async with running(books, book, sink):
+        await until(lambda: book.cursor == (books.node.store.applied_position + 1, 0) and not book.waiting)
+    assert [is_in_files(one) for one in (b"Wanjiku", b"WANJIKU", b"254712000001", b"Baraka")] == [False] * 3 + [True]
+    assert (book.too_old, newest_for(folder / "texts.jsonl", "254712000002")) == (0, [])
+    await sink.close()
     book.close()
 
 

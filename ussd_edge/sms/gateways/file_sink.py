@@ -10,6 +10,8 @@ import fcntl
 import json
 import os
 from collections import OrderedDict
+from collections.abc import Set
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -44,7 +46,7 @@ class FileSink:
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
         if sms.id in self._ids:
             return
-        line = {"id": sms.id, "msisdn": sms.msisdn, "text": sms.text, "made_ns": sms.made_ns}
+        line = {"id": sms.id, "msisdn": sms.msisdn, "text": sms.text, "made_ns": sms.made_ns, "accounts": sms.accounts}
         try:
             if os.fstat(self._file.fileno()).st_size >= FILE_BYTES_MAX:
                 self._set_aside()
@@ -58,6 +60,20 @@ class FileSink:
         except OSError as error:
             raise SmsFailedError(f"the file cannot be written: {error.strerror}") from error
         self._remember(sms.id)
+
+    def erase(self, accounts: Set[int]) -> None:
+        """Blank the messages of these accounts. Their IDs stay, so that they are not written again."""
+        for path in (self._path, _aside(self._path)):
+            with suppress(FileNotFoundError), path.open("r+b") as file:
+                fcntl.flock(file, fcntl.LOCK_EX)
+                position = 0
+                for line in file.read().split(b"\n")[:-1]:
+                    sms = json.loads(line)
+                    if not accounts.isdisjoint(sms.get("accounts", ())):
+                        blank = json.dumps(sms | {"msisdn": "", "text": "", "accounts": []}).encode()
+                        os.pwrite(file.fileno(), blank.ljust(len(line)), position)  # Other shards keep appending.
+                    position += len(line) + 1
+                os.fsync(file.fileno())
 
     def _set_aside(self) -> None:
         """Rotate the full file, unless another shard has already done so."""

@@ -1,15 +1,19 @@
 """Add the tables that several consoles share, and make the audit log an append-only hash chain."""
 
+import hashlib
+import re
+
 import sqlalchemy as sa
 from alembic import op
 
-from console.database.audit_chain import FIELDS, hash_of
+from console.database.audit_chain import ANYBODY, FIELDS, SALT_BYTES, erasable_detail, hash_of
 from console.database.columns import Int64, Text
 from console.database.engine import is_postgres
 
 revision = "2"
 down_revision = "1"
 _ENTRIES_AT_ONCE = 10_000
+_NAMING = " OR ".join(f"subject LIKE '/{page}%'" for page in ("accounts/", "search", "stories/", "payments/"))
 _REFUSAL = "'the audit log is append-only'"
 
 
@@ -56,8 +60,34 @@ def upgrade() -> None:
     for column in ("subject", "person", "action"):
         op.create_index(f"trail_by_{column}", "trail", [column, "number"])
     op.create_index("trail_by_time", "trail", ["time_ns"])
+    details = op.create_table(
+        "trail_details",
+        sa.Column("number", Int64, primary_key=True, autoincrement=False),
+        sa.Column("account", Int64, primary_key=True, autoincrement=False),
+        sa.Column("salt", sa.LargeBinary, nullable=False),
+        sa.Column("text", Text, nullable=False),
+        sa.Index("trail_details_by_account", "account"),
+    )
+    _make_details_erasable(op.get_bind(), details)
     _chain_entries(op.get_bind())
     _forbid_changes(op.get_bind())
+
+
+def _make_details_erasable(db: sa.Connection, details: sa.Table) -> None:
+    """Move the details that may name a customer out of the entries.
+
+    The salts are derived from all those details, so that importing a file twice gives the same chain.
+    """
+    entries = sa.text(f"SELECT number, subject, detail FROM trail WHERE detail != '' AND ({_NAMING}) ORDER BY number")
+    seed = hashlib.sha256()
+    for entry in db.execute(entries):
+        seed.update(entry.detail.encode())
+    for number, subject, text in db.execute(entries).all():
+        salt = hashlib.sha256(seed.digest() + b"%d" % number).digest()[:SALT_BYTES]
+        account = int(found[1]) if (found := re.fullmatch("/accounts/([0-9]{1,18})", subject)) else ANYBODY
+        db.execute(details.insert(), {"number": number, "account": account, "salt": salt, "text": text})
+        moved = {"number": number, "detail": erasable_detail(salt, text)}
+        db.execute(sa.text("UPDATE trail SET detail = :detail WHERE number = :number"), moved)
 
 
 def _chain_entries(db: sa.Connection) -> None:

@@ -27,6 +27,11 @@ def upgrade() -> None:
         sa.Index("account_notes_by_status", "status", "number"),
     )
     op.create_table(
+        "erased_accounts",
+        sa.Column("account", Int64, primary_key=True, autoincrement=False),
+        sa.Column("place", Int64, primary_key=True, autoincrement=False),
+    )
+    op.create_table(
         "fraud_cases",
         sa.Column("payment_id", sa.LargeBinary, primary_key=True),
         sa.Column("analyst", Text, nullable=False),

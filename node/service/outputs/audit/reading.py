@@ -17,6 +17,7 @@ from node.ledger.commands import CHANGES, content_of
 from node.ledger.history import Document
 from node.ledger.records import OutcomeFlag, Records, asked_id
 from node.ledger.statuses import CommandStatus, PaymentStatus
+from node.service.accounts.customer_records import EXPORT
 from node.service.approvals import proposals
 from node.service.limits import AUDIT_CHANGES_SHOWN_MAX
 from node.service.rpc.audit_records import INDEX_KEY, INDEX_KIND
@@ -123,6 +124,7 @@ def _command(store: LedgerStore, opened: OpenBatch, command: raft_pb2.Command, w
     elif action == "put_document":
         put = command.put_document
         change.document = f"{put.kind}/{put.key}" if put.kind in (*kinds.KINDS, proposals.PROPOSAL.name) else put.kind
+        change.account_number = int(put.key) if put.kind == EXPORT.name else 0
     return change
 
 

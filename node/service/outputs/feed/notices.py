@@ -59,6 +59,8 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
     if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
         change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED
         return _account(command.set_pin_verifier.account_number, change, view)
+    if command.HasField("erase_account"):
+        return feed_pb2.Event(erasure=feed_pb2.ErasureEvent(account_number=command.erase_account.account_number))
     if command.HasField("block_account"):
         return _account(command.block_account.account_number, feed_pb2.ACCOUNT_CHANGE_BLOCKED, view)
     return None

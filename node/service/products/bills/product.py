@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
 from node.payments import billers
 from node.payments.tariff_changes import Changes
+from node.service.operations.paging import EVER, appended
+from node.service.payments.view import LedgerView
 from node.service.product import Product, Setting
-from node.service.products.bills.keys import BillNotes
+from node.service.products.bills.keys import BILL, BILLS, BillNotes
 from node.service.products.bills.presenting import PresentBillKind
+from node.service.products.bills.reading import Bills
 from node.service.settings.changes import DocumentChanges
 
 
@@ -21,7 +25,13 @@ def _describe_biller(present: DocumentChanges, put: raft_pb2.PutDocument) -> Cha
     return changes
 
 
+def _export(view: LedgerView, account: PersonalAccount) -> None:
+    for listed in appended(view.store, BILLS, str(account.account_number), EVER):
+        account.bills.append(Bills(view).with_paid(BILL.read_or_empty(view.store, listed.value).bill))
+
+
 PRODUCT = Product(
+    exporters=[_export],
     settings=[Setting(billers.KIND, billers.check_document, _describe_biller)],
     api_orders=lambda parts: {"present_bill": PresentBillKind(parts.view)},
     merchant_notes=[BillNotes],

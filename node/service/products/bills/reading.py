@@ -27,7 +27,6 @@ from node.service.payments.view import LedgerView
 from node.service.products.bills.keys import BILL, BILLERS, BILLS, PAYMENTS, bill_key, business_key
 from node.storage.books.ledger_store import StoredPayment
 
-_EVER = pb.Window()
 _ACCOUNTS_AT_ONCE = 4_096
 
 
@@ -61,7 +60,7 @@ class Bills:
     def _billers_of(self, key: Key, customer: int) -> Iterator[int]:
         parties.require(key, RIGHT_READ)
         sees_all = account_lookup.may_read(self._view, key, customer)
-        billers = (int(one.value) for one in paging.appended(self._store, BILLERS, str(customer), _EVER))
+        billers = (int(one.value) for one in paging.appended(self._store, BILLERS, str(customer), paging.EVER))
         return (one for one in billers if sees_all or parties.own_account(key, one))
 
     def _biller(self, account: int, currencies: set[str]) -> pb.Account | None:
@@ -78,11 +77,17 @@ class Bills:
         bills, count = await paging.page_of(self._bills(key, request, request.window), request.window)
         async for bill in paging.paced(bills):
             add_names(self._view, bill)
-            async for payment in paging.paced(self._payments(bill, _EVER)):
-                if self._view.past.moved(payment):
-                    returned_minor = self._view.past.returned_minor(id_of(payment))
-                    bill.paid_minor += int(payment.record["amount_minor"]) - returned_minor
+            async for payment in paging.paced(self._payments(bill, paging.EVER)):
+                bill.paid_minor += self._paid_minor(payment)
         return pb.ListBillsResponse(bills=bills, **count)
+
+    def with_paid(self, bill: pb.Bill) -> pb.Bill:
+        bill.paid_minor = sum(map(self._paid_minor, self._payments(bill, paging.EVER)))
+        return add_names(self._view, bill)
+
+    def _paid_minor(self, payment: StoredPayment) -> int:
+        past = self._view.past
+        return int(payment.record["amount_minor"]) - past.returned_minor(id_of(payment)) if past.moved(payment) else 0
 
     def _bills(self, key: Key, request: pb.ListBillsRequest, window: pb.Window) -> Iterator[pb.Bill | None]:
         accounts = [own.account_number for own in key.accounts if own.kind == "paybill"]
@@ -126,7 +131,7 @@ class Bills:
             return await list_entries(
                 view, key, pb.ListEntriesRequest(account=named, window=window, kinds=[PAYMENT_KIND_PAY_BILL])
             )
-        bill = next(filter(None, self._bills(key, request, _EVER)), None)
+        bill = next(filter(None, self._bills(key, request, paging.EVER)), None)
         if bill is None:
             raise RefusedError(REASON_NOT_FOUND, "reference", "no bill with this reference is visible to this API key")
         reader = bill.biller if account_lookup.may_read(view, key, bill.biller.account_number) else bill.customer

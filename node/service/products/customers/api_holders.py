@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.usage import TIER_MASK
@@ -15,6 +18,9 @@ from node.service.operations.refusals import RefusedError
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
+from node.storage.books.personal_data import Fields
+
+_REGISTRATION_KEY_CHARACTERS = 32
 
 
 class Notes(JsonRecord, frozen=True):
@@ -28,7 +34,15 @@ class Notes(JsonRecord, frozen=True):
     tier: int = 0  # the KYC tier that the business last chose
 
 
-NOTES = RecordType("account_notes", TEXT_KEY, versioned_json(Notes))
+def _personal(fields: Fields, key: str, notes: Notes) -> Notes:
+    is_registration = len(key) == _REGISTRATION_KEY_CHARACTERS
+    convert = (
+        partial(fields.of_registration, bytes.fromhex(key)) if is_registration else partial(fields.of_account, int(key))
+    )
+    return replace(notes, status_note=convert(notes.status_note), holder_note=convert(notes.holder_note))
+
+
+NOTES = RecordType("account_notes", TEXT_KEY, versioned_json(Notes), personal=_personal)
 
 
 class Subject(Struct, frozen=True):

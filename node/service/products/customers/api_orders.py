@@ -20,6 +20,7 @@ from node.ledger.statuses import PaymentStatus
 from node.service.operations import parties
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
+from node.service.operations.personal_context import refused_registration_id
 from node.service.operations.refusals import RefusedError
 from node.service.products.customers.api_changes import AccountChangeRequest
 from node.service.products.customers.api_holders import NOTES, Holders, Notes
@@ -55,12 +56,17 @@ class _AccountKind(OrderKind):
 
     async def _log_decision(self, key: Key, operation: Operation) -> None:
         fingerprint = self._log.fingerprint("Operation", operation.operation_id, operation.content_hash.hex())
+        if operation.order.HasField("register_customer"):  # This applies if the registration is refused.
+            phones = (normalised(operation.order.register_customer.msisdn, own.currency) for own in key.accounts)
+            operation.registration_id = refused_registration_id(next(filter(None, phones), ""))
         async with self._turn:
             answer = self._log.first_answer(fingerprint)
             answer = answer or await self._log.answer(fingerprint, self._decide(key, operation, fingerprint.key))
         if answer.status:
             reason, field = _REASONS.get(answer.status, (common.REASON_NOT_ALLOWED, "agent"))
             raise RefusedError(reason, field, name_of(answer.status).replace("_", " "))
+        if operation.registration_id:
+            operation.registration_id = fingerprint.key
 
     def _complete(self, key: Key, operation: Operation, party: common.Party) -> None:
         operation.state = STATE_COMPLETED

@@ -39,7 +39,7 @@ class BackOffice:
         customer = waiting.customer if waiting is not None else states.customer(phone.account)
         response = customers_pb2.GetRegistrationResponse(
             found=customer is not None,
-            registration=_message(customer) if customer is not None else None,
+            registration=registration_message(customer) if customer is not None else None,
             account_number=phone.account,
             standing=states.of(phone.currency, phone.msisdn) if phone.msisdn else None,
         )
@@ -110,7 +110,7 @@ class BackOffice:
         return Identity(kind, number, born.isoformat())
 
 
-def _message(customer: Customer) -> customers_pb2.Registration:
+def registration_message(customer: Customer) -> customers_pb2.Registration:
     fields = asdict(customer) | {"identity": asdict(customer.identity)}
     del fields["format"]
     return customers_pb2.Registration(**fields)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kibubu.customers.v1 import customers_pb2_grpc
+from kibubu.customers.v1 import customers_pb2_grpc, personal_data_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from node.payments.tariff_changes import Changes
@@ -11,6 +11,8 @@ from node.service.operations.kinds import OrderKind
 from node.service.product import NodeParts, Product, Service, Setting
 from node.service.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
 from node.service.products.customers.decisions import DecisionLog
+from node.service.products.customers.erasing import ERASURE
+from node.service.products.customers.personal_data_servicer import PersonalDataServicer
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.rpc.roles import ALL_METHODS, CARE
@@ -36,13 +38,18 @@ def _describe_settings(present: DocumentChanges, put: raft_pb2.PutDocument) -> C
 
 PRODUCT = Product(
     settings=[Setting(customer_settings.KIND, customer_settings.check_document, _describe_settings)],
-    services=[Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer)],
+    services=[
+        Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer),
+        Service(personal_data_pb2_grpc.add_PersonalDataServiceServicer_to_server, PersonalDataServicer),
+    ],
+    approval_policies=[ERASURE],
     permissions={
         "kibubu.customers.v1.CustomersService": {
             ALL_METHODS: {"operator"},
             "GetStanding Register CheckPin CheckIdNumber SetPin Cancel": {"edge"},
             "GetRegistration LookupIdNumber RecordId": {CARE},
-        }
+        },
+        "kibubu.customers.v1.PersonalDataService": {ALL_METHODS: {"operator"}},
     },
     api_orders=_api_orders,
 )

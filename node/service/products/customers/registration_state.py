@@ -33,6 +33,7 @@ from node.service.accounts.identity import ID_KINDS, read_id_number
 from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS, RESET_READY_DAYS
 from node.service.payments.usage import usage_of
 from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import LedgerStore
 
 DAY_NS = DAY_S * NS
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
@@ -46,6 +47,18 @@ class Phone(Struct, frozen=True, gc=False):
     @property
     def key(self) -> str:
         return f"{self.currency}/{self.msisdn}"
+
+
+def claims_on(store: LedgerStore, currency: str, identity: Identity) -> tuple[Claim, ...]:
+    """Return every registration that has used an identity document."""
+    found = (ID_CLAIMS.read(store, key) for key in _claims_keys(store, currency, identity))
+    return next((one.claims for one in found if one is not None), ())
+
+
+def _claims_keys(store: LedgerStore, currency: str, identity: Identity) -> list[str]:
+    """Return the key under which an ID's claims are written, and then the key from before encryption."""
+    plain, keys = identity.key(currency), store.personal.keys
+    return [plain] if keys is None else [keys.hash("identity", plain.encode()).hex(), plain]
 
 
 class CustomerStates:
@@ -150,7 +163,7 @@ class CustomerStates:
         """Return whether another account uses this ID. An unverified use does not block a customer with a verified
         ID.
         """
-        claims = self._claims(currency, customer.identity)
+        claims = claims_on(self.store, currency, customer.identity)
         holders = {self._holder(one) for one in claims if one.id_was_seen or not customer.id_was_seen}
         return bool(holders - {0, but_by})
 
@@ -158,7 +171,7 @@ class CustomerStates:
         """Return the open accounts whose current ID has this number."""
         number = read_id_number(typed_id_number)
         kinds = ((currency, Identity(kind, number, "")) for currency in CURRENCIES for kind in ID_KINDS if number)
-        return sorted({self._holder(claim) for one in kinds for claim in self._claims(*one)} - {0})
+        return sorted({self._holder(claim) for one in kinds for claim in claims_on(self.store, *one)} - {0})
 
     def first_account(self, currency: str, account: int) -> int:
         """Return the lowest number among this account and the open accounts that have the same ID."""
@@ -171,17 +184,8 @@ class CustomerStates:
     def with_claim(self, currency: str, customer: Customer, account: int = 0) -> raft_pb2.Command:
         """Return the command that makes this customer findable by their ID."""
         claim = Claim(customer.registration_id, customer.id_was_seen, account)
-        claims = IdClaims((*self._claims(currency, customer.identity), claim))
-        return ID_CLAIMS.command(self._claims_keys(currency, customer.identity)[0], claims)
-
-    def _claims(self, currency: str, identity: Identity) -> tuple[Claim, ...]:
-        found = (ID_CLAIMS.read(self.store, key) for key in self._claims_keys(currency, identity))
-        return next((one.claims for one in found if one is not None), ())
-
-    def _claims_keys(self, currency: str, identity: Identity) -> list[str]:
-        """Return the key under which an ID's claims are written, and then the key from before encryption."""
-        plain, keys = identity.key(currency), self.store.personal.keys
-        return [plain] if keys is None else [keys.hash("identity", plain.encode()).hex(), plain]
+        claims = IdClaims((*claims_on(self.store, currency, customer.identity), claim))
+        return ID_CLAIMS.command(_claims_keys(self.store, currency, customer.identity)[0], claims)
 
     def _holder(self, claim: Claim) -> int:
         """Return the claim's account, or 0 if it is closed, was never opened, or now has another KYC record."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kibubu.business.v1.accounts_pb2 import StoredConsent
 from kibubu.consents.v1 import consents_pb2_grpc
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.feed.v1 import feed_pb2
 from kibubu.feed.v1.feed_pb2 import ConsentEvent
 from kibubu.raft.v1 import raft_pb2
@@ -14,7 +15,7 @@ from node.service.product import NodeParts, Notification, Product, Service
 from node.service.products.mandates.orders import AskConsentKind, ChangeConsentKind
 from node.service.products.mandates.reading import account_of_consent, link_allows_reading
 from node.service.products.mandates.servicer import ConsentsServicer
-from node.service.products.mandates.store import CONSENT
+from node.service.products.mandates.store import CONSENT, ConsentStore
 from node.service.rpc.roles import ALL_METHODS
 
 
@@ -27,7 +28,12 @@ def _event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None
     return feed_pb2.Event(consent=notice) if notice is not None else None
 
 
+def _export(view: LedgerView, account: PersonalAccount) -> None:
+    account.consents.extend(ConsentStore(view).ever_of(account.account_number))
+
+
 PRODUCT = Product(
+    exporters=[_export],
     notifications=[Notification(CONSENT.name, _event, rank=2)],
     services=[Service(consents_pb2_grpc.add_ConsentsServiceServicer_to_server, _servicer)],
     permissions={"kibubu.consents.v1.ConsentsService": {ALL_METHODS: {"operator", "edge"}}},

@@ -19,6 +19,7 @@ from kibubu_client.country_clock import clock_of
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.operations.draft import Draft
+from node.service.operations.paging import EVER, appended
 from node.service.operations.parties import own_account
 from node.service.operations.party_names import add_names
 from node.service.operations.refusals import RefusedError
@@ -93,6 +94,12 @@ class ConsentStore:
         """Return the account's pending, active and paused consents, oldest first."""
         listed = map(self.find, self.draft.read_or_empty(_OF_PHONE, account).consent_ids)
         return [stored for stored in listed if stored is not None and self.state(stored) in OPEN]
+
+    def ever_of(self, account: int) -> list[pb.PhoneConsent]:
+        """Return every consent that the account was ever asked for, oldest first."""
+        lists = reversed([*appended(self._view.store, _OF_PHONE, account, EVER)])
+        found = map(self.find, dict.fromkeys(one for listed in lists for one in listed.value.consent_ids))
+        return [self.for_phone(stored) for stored in found if stored is not None]
 
     def state(self, stored: StoredConsent) -> pb.ConsentState.ValueType:
         consent = stored.consent

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.overdraft.v1 import overdraft_pb2_grpc
 
 from node.ledger.statuses import TransferCode
+from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
 from node.service.products.overdraft import drawing, notices, terms
 from node.service.products.overdraft.collecting import REPAYMENT, Collector
-from node.service.products.overdraft.customers import CONSENT
+from node.service.products.overdraft.customers import CONSENT, CustomerOverdraft
 from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.rpc.roles import ALL_METHODS, AUDITOR, BUSINESS, COMPLIANCE, FINANCE, STAFF
 
+
+def _export(view: LedgerView, account: PersonalAccount) -> None:
+    own = CustomerOverdraft(view, account.account_number, view.time_ns())
+    if own.debt_account or own.limit_minor:
+        account.overdraft.CopyFrom(own.described())
+
+
 PRODUCT = Product(
+    exporters=[_export],
     payment_types=[PaymentType(REPAYMENT, ("Overdraft repaid", "Overdraft repayment"))],
     payment_rules=[drawing.RULE],
     settings=[Setting(terms.TERMS.record.name, terms.TERMS.check_document, terms.describe_change)],

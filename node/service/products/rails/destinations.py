@@ -8,6 +8,7 @@ from itertools import cycle
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.service.payments.history import id_of
 from node.service.payments.outside import OutsideParty
@@ -16,6 +17,7 @@ from node.service.products.rails.plan import Bank, Institution
 from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.personal_data import Fields
 
 HOLDER_LENGTH_MAX = 60
 QUOTE_VALID_S = 600
@@ -34,6 +36,7 @@ class Destination(JsonRecord, frozen=True, kw_only=True):
     receive_minor: int = 0  # 0 if no quote promised an amount
     receive_currency: str = ""
     note: str = ""
+    payer_account: int = 0  # its key encrypts `name`, because customers often pay their own accounts elsewhere
 
     @property
     def party(self) -> OutsideParty:
@@ -43,7 +46,12 @@ class Destination(JsonRecord, frozen=True, kw_only=True):
         )  # fmt: skip
 
 
-DESTINATION = RecordType("outgoing-destination", ID_KEY, versioned_json(Destination))  # by the payment's stored ID
+def _personal(fields: Fields, _: str, destination: Destination) -> Destination:
+    return replace(destination, name=fields.of_account(destination.payer_account, destination.name))
+
+
+# By the payment's stored ID.
+DESTINATION = RecordType("outgoing-destination", ID_KEY, versioned_json(Destination), personal=_personal)
 
 
 def party_of(store: LedgerStore, stored: StoredPayment) -> OutsideParty | None:

@@ -106,6 +106,7 @@ class IncomingPayments:
             may_refuse=may_refuse, is_trust_deposit=is_deposit, batch_reference=batch, time_ns=now_ns,
             payer_name=printable(incoming.payer_name, HOLDER_LENGTH_MAX).strip(),
             payer_account=printable(incoming.payer_account, ACCOUNT_LENGTH_MAX),
+            payee_account=self._view.parties.customer(incoming.currency, incoming.payee[:PAYEE_LENGTH_MAX]),
             partner_name=self._partner(incoming.currency, incoming.partner).name or incoming.partner,
             expire_time_ns=incoming.expire_time_ns if may_refuse else 0,
         )  # fmt: skip

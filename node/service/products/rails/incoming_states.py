@@ -7,9 +7,11 @@ before. So at most one attempt succeeds, whichever leader or connector repeats t
 
 from __future__ import annotations
 
+import hashlib
 from typing import NamedTuple
 
 from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec.structs import replace
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
@@ -21,6 +23,7 @@ from node.service.payments.view import LedgerView
 from node.service.records.codecs import ID_KEY, TEXT, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.personal_data import Fields
 
 ATTEMPTS_MAX = 128  # The low byte of an ID numbers the attempts: first to the payee, and then to the suspense account.
 _ATTEMPT_MASK = 2 * ATTEMPTS_MAX - 1
@@ -39,6 +42,7 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     batch_reference: str = ""  # normalised; set if the deposit is one of several payments in a bank's entry
     payer_name: str = ""
     payer_account: str = ""
+    payee_account: int = 0  # the holder of `payee` on arrival, whose key encrypts `payer_name`; 0 if there was none
     partner_name: str = ""
     time_ns: int = 0
     expire_time_ns: int = 0  # the sender's deadline, after which it must not be credited; 0 means no deadline
@@ -60,7 +64,14 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
         return f"{index_start(owner, self.time_ns)}{self.incoming_id >> 64:016x}"
 
 
-INCOMING = RecordType("incoming-payment", ID_KEY, versioned_json(Facts))
+def _personal(fields: Fields, key: str, facts: Facts) -> Facts:
+    if facts.payee_account:
+        return replace(facts, payer_name=fields.of_account(facts.payee_account, facts.payer_name))
+    own_id = hashlib.blake2b(key.encode(), digest_size=16, person=b"incoming").digest()  # no command has this ID
+    return replace(facts, payer_name=fields.of_registration(own_id, facts.payer_name))
+
+
+INCOMING = RecordType("incoming-payment", ID_KEY, versioned_json(Facts), personal=_personal)
 # Lists the IDs in hexadecimal by time, under a partner's account number, and under a currency for its suspense account.
 INDEX = RecordType("incoming-index", TEXT_KEY, TEXT)
 

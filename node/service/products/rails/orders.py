@@ -80,6 +80,7 @@ def pay_institution(view: LedgerView, request: Request) -> Order | PaymentStatus
             destination = replace(destination, name=quote.name, receive_minor=quote.receive_minor, code=quote.code)
     elif order.terms is kinds.SEND_ABROAD and not request.is_quote:  # Otherwise the partner could choose any rate.
         order = order.refused(PaymentStatus.QUOTE_MALFORMED)
+    destination = replace(destination, payer_account=order.payer_account)
     return replace(
         order,
         payee_name=destination.name or destination.account,

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.savings.v1 import savings_pb2_grpc
 
 from node.ledger.statuses import TransferCode
+from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
 from node.service.products.savings import choices, daily, orders, terms
 from node.service.products.savings.servicer import SavingsServicer
 from node.service.rpc.roles import ALL_METHODS, STAFF
 
+
+def _export(view: LedgerView, account: PersonalAccount) -> None:
+    if (savings := choices.savings_of(view, account.account_number)).ByteSize():
+        account.savings.CopyFrom(savings)
+
+
 PRODUCT = Product(
+    exporters=[_export],
     payment_types=[
         PaymentType(orders.SAVE, ("Moved to savings", "Saved"), orders.make_order),
         PaymentType(orders.WITHDRAW, ("Moved to the wallet", "Withdrawn from savings"), orders.make_order),

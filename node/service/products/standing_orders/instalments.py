@@ -118,4 +118,6 @@ def event_of(
         number=stored.number, terms=stored.terms, state=state, payee_name=payee_name(view, stored),
         fee_minor=stored.fee_max_minor, next_day=day,
     )  # fmt: skip
-    return pb.StandingOrderEvent(occasion=occasion, order=order, account_number=stored.account_number)
+    return pb.StandingOrderEvent(
+        occasion=occasion, order=order, account_number=stored.account_number, payee_account=stored.payee_account
+    )

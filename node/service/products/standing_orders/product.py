@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
@@ -15,7 +16,7 @@ from node.service.products.standing_orders.instalments import NOTICE, event_of, 
 from node.service.products.standing_orders.run import OrderRun
 from node.service.products.standing_orders.servicer import StandingOrdersServicer
 from node.service.products.standing_orders.settings import SETTINGS, settings_now
-from node.service.products.standing_orders.store import ORDER, key_of
+from node.service.products.standing_orders.store import ORDER, OrderStore, key_of
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, STAFF
 
 
@@ -30,7 +31,7 @@ def _noticed(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
     event = NOTICE.decode(put.body)
     place = pb.StoredOrder(account_number=event.account_number, number=event.order.number, terms=event.order.terms)
     if (stored := ORDER.read(view.store, key_of(place))) is not None:
-        event.order.payee_name = payee_name(view, stored)
+        event.order.payee_name, event.payee_account = payee_name(view, stored), stored.payee_account
     return _addressed(view, event)
 
 
@@ -40,7 +41,12 @@ def _state_changed(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Even
     return _addressed(view, event_of(view, stored, pb.OCCASION_STATE_CHANGED, stored.state, day))
 
 
+def _export(view: LedgerView, account: PersonalAccount) -> None:
+    account.standing_orders.extend(OrderStore(view).ever_of(account.account_number))
+
+
 PRODUCT = Product(
+    exporters=[_export],
     settings=[Setting(SETTINGS.record.name, SETTINGS.check_document)],
     notifications=[
         Notification(ORDER.name, _state_changed),

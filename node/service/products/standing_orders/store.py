@@ -12,6 +12,7 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.plan import content_hash
 from node.service.operations.draft import Draft
+from node.service.operations.paging import EVER, appended
 from node.service.payments.order import OK
 from node.service.payments.stages.intake import order_to_quote
 from node.service.payments.stages.pricing import priced
@@ -56,6 +57,12 @@ class OrderStore:
 
     def of_account(self, account: int) -> list[pb.StoredOrder]:
         return [self.draft.read_or_empty(ORDER, key) for key in self.draft.read_or_empty(LIST, account).keys]
+
+    def ever_of(self, account: int) -> list[pb.StandingOrder]:
+        """Return every order that the account has had, including those that its list has dropped."""
+        keys = {key for listed in appended(self._view.store, LIST, account, EVER) for key in listed.value.keys}
+        orders = sorted((self.draft.read_or_empty(ORDER, key) for key in keys), key=lambda one: one.number)
+        return [*map(self.shown, orders)]
 
     def open_of(self, account: int) -> list[pb.StoredOrder]:
         return [one for one in self.of_account(account) if not self.is_over(one)]

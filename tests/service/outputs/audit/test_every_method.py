@@ -24,7 +24,7 @@ from tests.service.one_node import PIN
 from tests.service.operations.instruments import asking
 from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
-from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
+from tests.service.products.customers.counter import ID_NUMBER, OTHER_PHONE, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
 from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
 from tests.service.products.savings.bank import offer
@@ -140,6 +140,13 @@ async def customers(bank: Watched) -> None:
     await bank.write("Cancel", **own())
     identity = {"id_number": "87651234", "birth_date": "1980-01-31"}
     await bank.write("RecordId", request_id=bank.new_id(), account_number=bank.me.account, identity=identity)
+    await bank.write("ExportCustomer", person={"account_number": bank.me.account})
+    bank.node.encrypt()
+    await bank.call(
+        "Register", **own(msisdn=OTHER_PHONE, name="Imani Otieno", identity=identity | {"id_number": "7654321"})
+    )
+    await bank.call("Cancel", **own(msisdn=OTHER_PHONE))
+    await bank.write("ProposeErasure", person={"msisdn": OTHER_PHONE, "currency": "KES"})
     await bank.write("SetLegalFreeze", account_number=bank.me.account, is_frozen=True)
 
 

@@ -370,6 +370,9 @@ class Operation(_message.Message):
     CANCELLER_FIELD_NUMBER: _builtins.int
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     SHORT_CODE_FIELD_NUMBER: _builtins.int
+    PERSONAL_CONTEXT_FIELD_NUMBER: _builtins.int
+    HAS_DETAILS_FIELD_NUMBER: _builtins.int
+    REGISTRATION_ID_FIELD_NUMBER: _builtins.int
     ACCOUNT_FIELD_NUMBER: _builtins.int
     CONSENT_FIELD_NUMBER: _builtins.int
     BILL_FIELD_NUMBER: _builtins.int
@@ -408,6 +411,10 @@ class Operation(_message.Message):
     """from the Submission that created the operation"""
     short_code: _builtins.str
     """from the Submission"""
+    has_details: _builtins.bool
+    """internal: the personal details are in a record of their own"""
+    registration_id: _builtins.bytes
+    """internal: identifies the key of a registration's personal details"""
     @_builtins.property
     def order(self) -> Global___Order:
         """as it was submitted"""
@@ -422,6 +429,10 @@ class Operation(_message.Message):
 
     @_builtins.property
     def spending(self) -> Global___Spending: ...
+    @_builtins.property
+    def personal_context(self) -> Global___PersonalContext:
+        """from the Submission"""
+
     @_builtins.property
     def account(self) -> _accounts_pb2.Account:
         """What an order from accounts.proto created or changed, as of the operation's last update."""
@@ -462,14 +473,17 @@ class Operation(_message.Message):
         canceller: _builtins.str = ...,
         attempt_id: _builtins.bytes = ...,
         short_code: _builtins.str = ...,
+        personal_context: Global___PersonalContext | None = ...,
+        has_details: _builtins.bool = ...,
+        registration_id: _builtins.bytes = ...,
         account: _accounts_pb2.Account | None = ...,
         consent: _accounts_pb2.Consent | None = ...,
         bill: _accounts_pb2.Bill | None = ...,
         batch: _accounts_pb2.PayoutBatch | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "batch", b"batch", "bill", b"bill", "consent", b"consent", "order", b"order", "refusal", b"refusal", "spending", b"spending", "transaction", b"transaction"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "batch", b"batch", "bill", b"bill", "consent", b"consent", "order", b"order", "personal_context", b"personal_context", "refusal", b"refusal", "spending", b"spending", "transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "account_number", b"account_number", "attempt_id", b"attempt_id", "batch", b"batch", "bill", b"bill", "business", b"business", "callback_url", b"callback_url", "canceller", b"canceller", "checker", b"checker", "consent", b"consent", "content_hash", b"content_hash", "context", b"context", "create_time_ns", b"create_time_ns", "decision", b"decision", "dialect", b"dialect", "end_time_ns", b"end_time_ns", "ended_at_once", b"ended_at_once", "expire_time_ns", b"expire_time_ns", "format", b"format", "idempotency_key", b"idempotency_key", "key_id", b"key_id", "maker", b"maker", "operation_id", b"operation_id", "order", b"order", "refusal", b"refusal", "request_number", b"request_number", "short_code", b"short_code", "spending", b"spending", "state", b"state", "transaction", b"transaction", "wait", b"wait"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "account_number", b"account_number", "attempt_id", b"attempt_id", "batch", b"batch", "bill", b"bill", "business", b"business", "callback_url", b"callback_url", "canceller", b"canceller", "checker", b"checker", "consent", b"consent", "content_hash", b"content_hash", "context", b"context", "create_time_ns", b"create_time_ns", "decision", b"decision", "dialect", b"dialect", "end_time_ns", b"end_time_ns", "ended_at_once", b"ended_at_once", "expire_time_ns", b"expire_time_ns", "format", b"format", "has_details", b"has_details", "idempotency_key", b"idempotency_key", "key_id", b"key_id", "maker", b"maker", "operation_id", b"operation_id", "order", b"order", "personal_context", b"personal_context", "refusal", b"refusal", "registration_id", b"registration_id", "request_number", b"request_number", "short_code", b"short_code", "spending", b"spending", "state", b"state", "transaction", b"transaction", "wait", b"wait"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -629,6 +643,7 @@ class Submission(_message.Message):
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     SHORT_CODE_FIELD_NUMBER: _builtins.int
     EXPIRE_S_FIELD_NUMBER: _builtins.int
+    PERSONAL_CONTEXT_FIELD_NUMBER: _builtins.int
     dialect: _builtins.str
     """at most 32 characters"""
     idempotency_key: _builtins.str
@@ -659,6 +674,10 @@ class Submission(_message.Message):
         the key needs one of these, even to store a refused order
         """
 
+    @_builtins.property
+    def personal_context(self) -> Global___PersonalContext:
+        """counts towards the size limit of `context`"""
+
     def __init__(
         self,
         *,
@@ -675,14 +694,40 @@ class Submission(_message.Message):
         attempt_id: _builtins.bytes = ...,
         short_code: _builtins.str = ...,
         expire_s: _builtins.int = ...,
+        personal_context: Global___PersonalContext | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "order", b"order"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "order", b"order", "personal_context", b"personal_context"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "expire_s", b"expire_s", "idempotency_key", b"idempotency_key", "is_content_whole", b"is_content_whole", "keeps_refusals", b"keeps_refusals", "order", b"order", "rights", b"rights", "short_code", b"short_code"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "expire_s", b"expire_s", "idempotency_key", b"idempotency_key", "is_content_whole", b"is_content_whole", "keeps_refusals", b"keeps_refusals", "order", b"order", "personal_context", b"personal_context", "rights", b"rights", "short_code", b"short_code"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Submission: _TypeAlias = Submission  # noqa: Y015
+
+@_typing.final
+class PersonalContext(_message.Message):
+    """The parts of a dialect's context that describe people. They are encrypted, and are empty after an erasure."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYER_FIELD_NUMBER: _builtins.int
+    PAYEE_FIELD_NUMBER: _builtins.int
+    payer: _builtins.str
+    payee: _builtins.str
+    """also the customer of a RegisterCustomer order"""
+    def __init__(
+        self,
+        *,
+        payer: _builtins.str = ...,
+        payee: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["payee", b"payee", "payer", b"payer"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PersonalContext: _TypeAlias = PersonalContext  # noqa: Y015
 
 @_typing.final
 class Answer(_message.Message):

@@ -634,6 +634,7 @@ class Event(_message.Message):
     TOKEN_FIELD_NUMBER: _builtins.int
     SAVINGS_FIELD_NUMBER: _builtins.int
     OVERDRAFT_FIELD_NUMBER: _builtins.int
+    ERASURE_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
@@ -690,6 +691,10 @@ class Event(_message.Message):
     def overdraft(self) -> _overdraft_pb2.OverdraftEvent:
         """a notice: a customer opted in or out, borrowed or repaid"""
 
+    @_builtins.property
+    def erasure(self) -> Global___ErasureEvent:
+        """a notice, which every shard receives: an account's personal data was erased"""
+
     def __init__(
         self,
         *,
@@ -710,12 +715,13 @@ class Event(_message.Message):
         token: _rails_pb2.Token | None = ...,
         savings: _savings_pb2.SavingsEvent | None = ...,
         overdraft: _overdraft_pb2.OverdraftEvent | None = ...,
+        erasure: Global___ErasureEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "standing_order", b"standing_order", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "erasure", b"erasure", "manual_debit", b"manual_debit", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "standing_order", b"standing_order", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "standing_order", b"standing_order", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "erasure", b"erasure", "manual_debit", b"manual_debit", "offset", b"offset", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "standing_order", b"standing_order", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "standing_order", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings", "overdraft"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "standing_order", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings", "overdraft", "erasure"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -824,6 +830,27 @@ class ConsentEvent(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConsentEvent: _TypeAlias = ConsentEvent  # noqa: Y015
+
+@_typing.final
+class ErasureEvent(_message.Message):
+    """A notice that a reader must delete its copies of an account holder's name, ID number and date of birth."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ErasureEvent: _TypeAlias = ErasureEvent  # noqa: Y015
 
 @_typing.final
 class PayRequestEvent(_message.Message):

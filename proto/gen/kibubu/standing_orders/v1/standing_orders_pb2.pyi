@@ -328,6 +328,7 @@ class StandingOrderEvent(_message.Message):
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     MSISDN_FIELD_NUMBER: _builtins.int
     LANGUAGE_FIELD_NUMBER: _builtins.int
+    PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     occasion: Global___Occasion.ValueType
     status_name: _builtins.str
@@ -336,6 +337,8 @@ class StandingOrderEvent(_message.Message):
     msisdn: _builtins.str
     """the account's current phone number; empty = none"""
     language: _builtins.str
+    payee_account: _builtins.int
+    """0 for savings, and from an older node"""
     @_builtins.property
     def order(self) -> Global___StandingOrder:
         """next_day is the due day that the notice is about"""
@@ -350,10 +353,11 @@ class StandingOrderEvent(_message.Message):
         account_number: _builtins.int = ...,
         msisdn: _builtins.str = ...,
         language: _builtins.str = ...,
+        payee_account: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "format", b"format", "language", b"language", "msisdn", b"msisdn", "occasion", b"occasion", "order", b"order", "status_name", b"status_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "format", b"format", "language", b"language", "msisdn", b"msisdn", "occasion", b"occasion", "order", b"order", "payee_account", b"payee_account", "status_name", b"status_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,58 @@
+"""This module applies the ledger's erasures to the console's records and search index.
+
+The index learns of each erasure from the change feed. The records note which erasures they have applied, so a console
+that was down, or whose records were restored from a backup, catches up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import sqlalchemy as sa
+
+from console.access.audit_log import AuditLog
+from console.database.columns import upsert
+from console.database.tables.access import pending_uploads, trail_details
+from console.database.tables.care import account_notes, erased_accounts
+from console.index import tables
+from console.index.search_index import SearchIndex
+from console.records import Records
+
+
+def _delete_notes(db: sa.Connection, account: int) -> None:
+    db.execute(account_notes.delete().where(account_notes.c.account == account))
+
+
+ERASERS: list[Callable[[sa.Connection, int], None]] = [_delete_notes]
+"""Each removes what some tables hold about one account. Those tables also belong in SCRUBBED."""
+SCRUBBED = [account_notes, trail_details, pending_uploads]
+
+
+class Erasures:
+    def __init__(self, records: Records, index: SearchIndex, time_ns: Callable[[], int]) -> None:
+        self._records, self._index, self._audit_log = records, index, AuditLog(records, time_ns)
+
+    def apply(self) -> bool:
+        """Apply the erasures that the index lists. Return False if a reader was in the way, so that a repeat is needed.
+
+        An erasure counts as applied only when no file has remains of the data, so a crash causes a repeat too.
+        """
+        with self._index.writing() as db:
+            listed = db.execute(tables.erasures.select()).all()
+        with self._records.reading() as db:
+            applied = {(row.account, row.place) for row in db.execute(erased_accounts.select())}
+        if new := [row for row in listed if (row.account, row.place) not in applied]:
+            for row in new:
+                self._erase(row.account)
+            if not self._records.scrub(SCRUBBED):
+                return False
+            with self._records.transaction() as db:
+                upsert(db, erased_accounts, [{"account": row.account, "place": row.place} for row in new])
+        return all(row.is_scrubbed for row in listed) or self._index.scrub()
+
+    def _erase(self, account: int) -> None:
+        with self._records.transaction() as db:
+            for erase in ERASERS:
+                erase(db, account)
+            db.execute(pending_uploads.delete())  # An unchecked file may name anybody, and can be uploaded again.
+            self._audit_log.erase_details(account)

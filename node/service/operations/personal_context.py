@@ -1,0 +1,87 @@
+"""Stores what a business's request says about people apart from its operation, encrypted with their keys.
+
+Few operations have such details, so the others are read and written without any decryption.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from functools import partial
+
+from kibubu.business.v1.operations_pb2 import Operation, PersonalContext
+from msgspec.structs import replace
+
+from node.ledger.ruleset import SAFEGUARDS
+from node.service.operations.party_names import is_looked_up
+from node.service.records.codecs import BYTES_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
+from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.personal_data import Fields
+
+
+class Details(JsonRecord, frozen=True):
+    """An operation's personal details. A text belongs to the given account or, if that is 0, to the registration."""
+
+    registration_id: bytes
+    payer_account: int = 0
+    payee_account: int = 0
+    payer: str = ""
+    payee: str = ""
+    registered_name: str = ""
+    shown_name: str = ""  # of a registration that had opened no account yet
+
+
+def _personal(fields: Fields, _: str, details: Details) -> Details:
+    of_registration = partial(fields.of_registration, details.registration_id)
+    of_payer, of_payee = (
+        partial(fields.of_account, account) if account else of_registration
+        for account in (details.payer_account, details.payee_account)
+    )
+    return replace(
+        details, payer=of_payer(details.payer), payee=of_payee(details.payee),
+        registered_name=of_registration(details.registered_name), shown_name=of_registration(details.shown_name),
+    )  # fmt: skip
+
+
+DETAILS = RecordType("operation-details", BYTES_KEY, versioned_json(Details), personal=_personal)  # by operation ID
+
+
+def refused_registration_id(msisdn: str) -> bytes:
+    """Return the ID under whose key a phone's refused registrations are encrypted, so that an erasure finds them."""
+    return hashlib.blake2b(msisdn.encode(), digest_size=16, person=b"refused").digest()
+
+
+def take_details(store: LedgerStore, operation: Operation) -> Details | None:
+    """Remove a new operation's personal details and return them. During an upgrade, they stay for the older nodes."""
+    if not (operation.registration_id or operation.HasField("personal_context")) or store.rules < SAFEGUARDS:
+        return None
+    payer, payee = (
+        party.account_number if is_looked_up(store, party.account_number) else 0
+        for party in (operation.transaction.payer, operation.transaction.payee)
+    )
+    context, account = operation.personal_context, operation.account
+    details = Details(
+        operation.registration_id or operation.operation_id, payer or payee, payee or payer, context.payer,
+        context.payee, operation.order.register_customer.name, "" if account.party.account_number else account.name,
+    )  # fmt: skip
+    operation.ClearField("personal_context")
+    if operation.order.HasField("refused") and not operation.registration_id:
+        return None  # The request is too malformed to say whose details these are, so they could never be erased.
+    _set_names(operation, details, "", "")
+    operation.has_details = True
+    return details
+
+
+def add_details(store: LedgerStore, operation: Operation) -> None:
+    """Put an operation's details back for showing it, and remove the fields that are internal."""
+    if operation.has_details and (details := DETAILS.read(store, operation.operation_id)) is not None:
+        operation.personal_context.CopyFrom(PersonalContext(payer=details.payer, payee=details.payee))
+        _set_names(operation, details, details.registered_name, details.shown_name)
+    operation.has_details, operation.registration_id = False, b""
+
+
+def _set_names(operation: Operation, details: Details, registered_name: str, shown_name: str) -> None:
+    if details.registered_name:
+        operation.order.register_customer.name = registered_name
+    if details.shown_name:
+        operation.account.name = operation.account.party.name = shown_name
