@@ -27,6 +27,9 @@ from console.business import search as business_search
 from console.business import statements as business_statements
 from console.care import accounts, payment_pages, search, statements
 from console.care import savings as care_savings
+from console.compliance.cases import case_pages
+from console.compliance.goaml import report_pages as goaml_pages
+from console.compliance.goaml import settings_pages
 from console.compliance.returns import incidents, return_pages
 from console.compliance.supervisor import keep_worker_running
 from console.erasure import Erasures
@@ -56,7 +59,7 @@ _MODULES = (
     business_batches, business_search, business_statements, settlement, poster,
     suspense, partners, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
-    statement_import, standing_orders,
+    statement_import, standing_orders, case_pages, goaml_pages, settings_pages,
     care_savings, finance_savings,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}

@@ -41,6 +41,10 @@ JOB_KEPT_S = UPLOAD_KEPT_S = 86_400.0
 PERSON_UPLOADS_MAX = 5  # files that one user has uploaded for checking
 AUDIT_ANCHOR_EVERY_S = 60.0
 
+CASE_NOTE_BYTES_MAX = 2_000  # for a note, the reason of a decision, or the grounds of a report
+FLOW_PAYMENTS_MAX = 2_000  # in the picture of a case's money flows
+REPORT_READ_S_MAX = 20.0  # for reading the payments of a goAML report from the search index
+
 BANK_LINES_MAX = 100_000  # in one file
 MATCH_DAYS_MAX = 3  # between a bank line and the ledger's entry
 SUGGESTION_DAYS_MAX = 31  # between a bank line and a ledger entry that has a similar reference

@@ -23,8 +23,9 @@ MENUS = {
     ),
     AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
     COMPLIANCE: (
+        ("/compliance/cases", N_("Cases")),
         _PAYMENTS, _SEARCH, _RETURNS,
-        ("/compliance/log", N_("Compliance log")),
+        ("/compliance/settings", N_("Settings")), ("/compliance/log", N_("Compliance log")),
     ),
     BY_TOKEN: (_HELD,),
     FINANCE: (

@@ -31,7 +31,7 @@ pages = Pages()
 # PINs of four different digits, without those that the ledger refuses as too easy.
 TEMPORARY_PINS = sorted(set(map("".join, permutations("0123456789", 4))) - {"0123", "1234", "4321", "2580"})
 _STATEMENT_LINES, _VISITS_SHOWN = 15, 10
-_ID_KINDS = {
+ID_KINDS = {
     "national_id": N_("National ID"), "passport": N_("Passport"), "alien_id": N_("Foreign resident's ID"),
     "refugee_id": N_("Refugee ID"), "voter_card": N_("Voter's card"), "driving_licence": N_("Driving licence"),
 }  # fmt: skip
@@ -77,7 +77,7 @@ def _account(ctx: RequestContext) -> Response:
         not_made=not_made, registration=registration, visits=visits, flags=AccountFlag(account.flags), FLAG=AccountFlag,
         is_blocked=registration.standing.pin_state == customers_pb2.PIN_STATE_BLOCKED, is_care=is_care,
         may_freeze=is_holder and ctx.role in (CARE, ANALYST), tiers=_tiers(ctx, letters) if is_care else {},
-        is_holder=is_holder, notes=notes.of_account(ctx, number), NOTE_STATES=notes.STATES, ID_KINDS=_ID_KINDS,
+        is_holder=is_holder, notes=notes.of_account(ctx, number), NOTE_STATES=notes.STATES, ID_KINDS=ID_KINDS,
     )  # fmt: skip
 
 
@@ -183,7 +183,7 @@ def _close(ctx: RequestContext) -> Response:
 def _correct_id(ctx: RequestContext) -> Response:
     number, reason = account_in_path(ctx).account_number, ctx.needed("corrected_id_reason")
     identity = customers_pb2.Identity(
-        id_kind=ctx.choice("id_kind", _ID_KINDS), id_number=ctx.needed("id_number"), birth_date=ctx.needed("born")
+        id_kind=ctx.choice("id_kind", ID_KINDS), id_number=ctx.needed("id_number"), birth_date=ctx.needed("born")
     )
     answer = ctx.ask(customers_pb2.RecordIdRequest(request_id=ctx.request_id, account_number=number, identity=identity))
     if answer.proposal_id:

@@ -168,6 +168,10 @@ def _named(db: sa.Connection, query: sa.Select[Any]) -> Rows:
     )
 
 
+def payments_where(db: sa.Connection, *conditions: sa.ColumnElement[bool]) -> Rows:
+    return _named(db, tables.payments.select().where(*conditions))
+
+
 def payments_of(
     db: sa.Connection, accounts: Sequence[int], span: Span, *, amount_minor: int = 0,
     count: int = ROWS_SHOWN_MAX + 1, only_with_receipt: bool = False,

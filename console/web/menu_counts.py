@@ -14,13 +14,15 @@ from kibubu.business.v1 import operations_pb2
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.config.v1 import config_pb2
 
+from console.compliance.cases.alerts import OPEN, REPORTING
 from console.database.tables.bank import bank_adjustments
 from console.database.tables.care import account_notes, user_requests
+from console.database.tables.cases import cases
 from console.errors import RefusedError
 from console.limits import ADJUSTMENT_DAYS_MAX, COUNT_DEADLINE_S, COUNT_FRESH_S, USER_REQUEST_DAYS
 from console.navigation import READ_ONLY
 from console.web.context import RequestContext
-from kibubu_admin.access.console_users import BUSINESS, CARE, FINANCE, OPERATIONS, secret_of
+from kibubu_admin.access.console_users import BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS, secret_of
 from kibubu_admin.calls import method_for
 from kibubu_client.errors import KibubuError
 
@@ -30,7 +32,7 @@ _PAGES = {"fraud": "/payments"}  # by approval policy; the others are listed und
 def menu_counts(ctx: RequestContext) -> dict[str, int]:
     """Return the counts by the path of their menu item. Those of the ledger are missing if it does not respond."""
     if ctx.role in ("", *READ_ONLY):
-        return {}
+        return _in_database(ctx)
     cache, key = ctx.parts.menu_counts, f"{ctx.role} {ctx.login.member.person.key_id}"
     until_s, counts = cache.get(key, (0.0, {}))
     if until_s <= time.monotonic():
@@ -68,6 +70,8 @@ def _of_business(ctx: RequestContext) -> dict[str, int]:
 def _in_database(ctx: RequestContext) -> dict[str, int]:
     if ctx.role == CARE:
         path, wanted = "/complaints", account_notes.c.status == "open"
+    elif ctx.role == COMPLIANCE:
+        path, wanted = "/compliance/cases", cases.c.status.in_((OPEN, REPORTING))
     elif ctx.role in (OPERATIONS, FINANCE):
         since_ns = ctx.parts.time_ns() - USER_REQUEST_DAYS * 86_400 * 10**9
         path, wanted = "/users", (user_requests.c.status == "pending") & (user_requests.c.time_ns > since_ns)

@@ -16,7 +16,8 @@ from console.database.engine import take_lock
 from console.database.tables.cases import case_accounts, case_alerts, cases
 
 KINDS = SANCTIONS, MONITORING, THRESHOLD = "sanctions", "monitoring", "threshold"
-OPEN = "open"  # the only status in which a case accepts further alerts
+# The statuses of a case. Only an open case accepts further alerts.
+OPEN, REPORTING, REPORTED, DISMISSED = "open", "reporting", "reported", "dismissed"
 LOCK = "compliance cases"
 
 

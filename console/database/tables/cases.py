@@ -15,6 +15,7 @@ cases = sa.Table(
     sa.Column("opened_ns", Int64, nullable=False),
     sa.Column("officer", Text, nullable=False, server_default=""),
     sa.Column("closed_ns", Int64, nullable=False, server_default="0"),
+    sa.Column("due_ns", Int64),  # the deadline, once the case is closed
     sa.Index("cases_by_account", "account", "number"),
     sa.Index("cases_by_status", "status", "kind", "opened_ns"),
 )
@@ -55,7 +56,7 @@ goaml_reports = sa.Table(
     "goaml_reports",
     metadata,
     sa.Column("case_number", Int64, primary_key=True, autoincrement=False),
-    sa.Column("entered", sa.JSON, nullable=False),  # what the officer has typed, as a Draft
+    sa.Column("entered", sa.JSON, nullable=False),  # what the officer has typed, by field
     sa.Column("content", sa.LargeBinary),  # the validated XML; a change of the draft removes it
     sa.Column("is_downloaded", sa.Boolean, nullable=False),
     sa.Column("reference", Text, nullable=False, server_default=""),  # the regulator's

@@ -20,6 +20,7 @@ def upgrade() -> None:
         sa.Column("opened_ns", Int64, nullable=False),
         sa.Column("officer", Text, nullable=False, server_default=""),
         sa.Column("closed_ns", Int64, nullable=False, server_default="0"),
+        sa.Column("due_ns", Int64),
         sa.Index("cases_by_account", "account", "number"),
         sa.Index("cases_by_status", "status", "kind", "opened_ns"),
     )

@@ -1,0 +1,1 @@
+"""This package turns cases into goAML reports, the XML files that financial intelligence units accept."""

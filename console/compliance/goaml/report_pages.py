@@ -1,0 +1,130 @@
+"""This module serves a case's report, which is drafted, validated, downloaded and then marked as filed.
+
+The validated file is stored, so the console keeps exactly what the regulator received. Kibubu does not send it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import Any
+
+import sqlalchemy as sa
+from starlette.responses import Response
+
+from console.care.accounts import ID_KINDS
+from console.compliance.cases import casework, evidence, labels, settings
+from console.compliance.cases.alerts import LOCK, REPORTED, REPORTING, THRESHOLD, alerts_of
+from console.compliance.cases.case_pages import CASE, OFFICERS
+from console.compliance.cases.casework import Case, path_of
+from console.compliance.goaml import document, draft
+from console.compliance.goaml.profile import read_profile
+from console.compliance.goaml.schema import Problem, fit_and_check, load_schema
+from console.database.columns import upsert
+from console.database.tables.cases import case_accounts, goaml_reports
+from console.errors import RefusedError, not_found
+from console.languages import N_
+from console.web.context import RequestContext
+from console.web.downloads import attachment
+from console.web.routes import Pages
+
+pages = Pages()
+_CHANGED = N_("The report has changed. Validate it and download it again.")
+_REFERENCE_BYTES_MAX = 100
+
+
+def _report_of(db: sa.Connection, case: Case) -> sa.Row[Any]:
+    if (report := db.execute(goaml_reports.select().filter_by(case_number=case.number)).first()) is None:
+        raise not_found()
+    return report
+
+
+def _update(db: sa.Connection, case: Case, **values: object) -> None:
+    db.execute(goaml_reports.update().filter_by(case_number=case.number).values(**values))
+
+
+def _digest(report: sa.Row[Any]) -> str:
+    return hashlib.sha256(report.content).hexdigest() if report.content else ""
+
+
+@pages.get(f"{CASE}/report", OFFICERS)
+def _report(ctx: RequestContext, problems: Sequence[Problem] = ()) -> Response:
+    with ctx.parts.records.reading() as db:
+        case = casework.case_in_path(ctx, db)
+        report = _report_of(db, case)
+    holder = evidence.holders_of(ctx, [case.account]).get(case.account)
+    return ctx.page(
+        "compliance/report.html", case=case, here=path_of(case.number), report=report, digest=_digest(report),
+        registered=draft.registered_values(holder), problems=[(draft.field_of(one), one) for one in problems],
+        draft=draft, choices={"gender": draft.GENDERS, "id_kind": ID_KINDS}, names=labels,
+        may_edit=case.status == REPORTING and case.officer in ("", ctx.login.name),
+    )  # fmt: skip
+
+
+@pages.post(f"{CASE}/report", OFFICERS, back=_report)
+def _save(ctx: RequestContext) -> Response:
+    """Save the draft, which discards a validated file, and validate it if the officer asks for that."""
+    entered = draft.entered_in_form(ctx)
+    with ctx.parts.records.transaction(LOCK) as db:
+        case = casework.own_case(ctx, db, (REPORTING,))
+        if entered != _report_of(db, case).entered:
+            _update(db, case, entered=entered, content=None, is_downloaded=False)
+            ctx.record("changed", f"{path_of(case.number)}/report")
+    if ctx.text("step") != "validate":
+        return ctx.done(f"{path_of(case.number)}/report", N_("The draft was saved."))
+    if not (problems := _validate(ctx, case, entered)):
+        return ctx.done(f"{path_of(case.number)}/report", N_("The report is valid. Download it and file it."))
+    ctx.problem = ctx.say(N_("The draft was saved, but it is not valid yet."))
+    response = _report(ctx, problems)
+    response.status_code = 400
+    return response
+
+
+def _validate(ctx: RequestContext, case: Case, entered: dict[str, str]) -> list[Problem]:
+    """Build the report, and store it if it is valid."""
+    with ctx.parts.records.reading() as db:
+        alerts = alerts_of(db, case.number)
+        schema, profile = settings.newest(db, settings.SCHEMA), settings.newest(db, settings.PROFILE)
+    if schema is None or profile is None:
+        raise RefusedError(N_("The draft was saved. To validate it, upload the goAML schema and profile in Settings."))
+    facts = draft.report_of(ctx, case, alerts, entered, read_profile(profile.content))
+    problems = fit_and_check(load_schema(schema.content), tree := document.build(facts))
+    if case.kind != THRESHOLD and "narrative" not in {*entered, *map(draft.field_of, problems)}:
+        problems.insert(0, Problem(("report", "reason"), ""))  # A suspicion needs grounds, whatever the schema says.
+    if problems:
+        return problems
+    parties = {party.account for one in facts.transactions for party in (one.payer, one.payee)} - {0}
+    links = [{"account": account, "case_number": case.number, "is_subject": False} for account in sorted(parties)]
+    with ctx.parts.records.transaction(LOCK) as db:
+        if _report_of(db, casework.own_case(ctx, db, (REPORTING,))).entered != entered:
+            raise RefusedError(_CHANGED)
+        _update(db, case, content=document.serialised(tree), is_downloaded=False)
+        upsert(db, case_accounts, links, keeping=["is_subject"])
+        ctx.record("validated_report", f"{path_of(case.number)}/report", _digest(_report_of(db, case)))
+    return []
+
+
+@pages.get(f"{CASE}/report.xml", OFFICERS)
+def _download(ctx: RequestContext) -> Response:
+    with ctx.parts.records.transaction(LOCK) as db:
+        case = casework.case_in_path(ctx, db)
+        if (report := _report_of(db, case)).content is None:
+            raise RefusedError(_CHANGED)
+        _update(db, case, is_downloaded=True)
+        ctx.record("downloaded", f"{path_of(case.number)}/report", _digest(report))
+    return attachment(report.content, "application/xml", f"goaml-case-{case.number}.xml")
+
+
+@pages.post(f"{CASE}/report/filed", OFFICERS, back=_report)
+def _mark_as_filed(ctx: RequestContext) -> Response:
+    reference = ctx.needed("reference", _REFERENCE_BYTES_MAX)
+    with ctx.parts.records.transaction(LOCK) as db:
+        if not casework.is_resent(ctx, db):
+            case = casework.own_case(ctx, db, (REPORTING,))
+            if (report := _report_of(db, case)).content is None or ctx.text("digest") != _digest(report):
+                raise RefusedError(_CHANGED)
+            if not report.is_downloaded:
+                raise RefusedError(N_("Download the report and file it with the regulator first."))
+            _update(db, case, reference=reference)
+            casework.set_status(ctx, db, case, REPORTED, reference)
+    return ctx.done(f"{path_of(int(ctx.in_path('case')))}/report", N_("The report is marked as filed."))
