@@ -30,6 +30,7 @@ COMMANDS = {
     "completion": ".completion:completion",
     "connector": ".connector:connector",
     "console": ".console:console",
+    "doctor": ".doctor:doctor",
     "document": ".documents:document",
     "down": ".local:down",
     "feed": ".feed:feed",
@@ -37,6 +38,7 @@ COMMANDS = {
     "host": ".host:host",
     "hsm": ".hsm:hsm",
     "kill": ".local:kill",
+    "logs": ".logs:logs",
     "overdraft": ".overdraft:overdraft",
     "pause": ".local:pause",
     "pay": ".pay:pay",
@@ -76,7 +78,8 @@ SECTIONS = {
     "Wallet services": ("savings", "overdraft"),
     "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate", "hsm"),
-    "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive", "connector"),
+    "Check a cluster": ("status", "doctor", "logs", "verify"),
+    "Operations": ("restart", "host", "backup", "restore", "backups", "archive", "connector"),
     "Testing and measuring": ("bench", "chaos", "simulate"),
 }
 

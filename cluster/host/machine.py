@@ -10,6 +10,7 @@ import socket
 import statistics
 import tempfile
 import time
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from pathlib import Path
@@ -40,16 +41,23 @@ def is_synchronised() -> bool:
 
 
 def clock(manifest: Manifest) -> list[Finding]:
-    found = (
-        [] if is_synchronised() else [Finding(WARNING, "clock", "is not synchronised with a time server", _SET_CLOCK)]
-    )
+    found = list(own_clock())
     if (behind_s := manifest.create_time_ns / 1e9 - time.time()) > CLOCK_APART_S_MAX:
         text = f"is at least {behind_s:,.0f} s behind that of the machine that made the bundle"
         found.append(Finding(PROBLEM, "clock", text, _SET_CLOCK))
-    for host, address in manifest.clocks.items():
+    return or_ok([*found, *clocks_apart(manifest.clocks)], "clock", "synchronised")
+
+
+def own_clock() -> Iterator[Finding]:
+    if not is_synchronised():
+        yield Finding(WARNING, "clock", "is not synchronised with a time server", _SET_CLOCK)
+
+
+def clocks_apart(metrics_addresses: Mapping[str, str]) -> Iterator[Finding]:
+    """Compare this machine's clock with those of these hosts."""
+    for host, address in metrics_addresses.items():
         if (apart_s := _apart_s(address)) > CLOCK_APART_S_MAX:
-            found.append(Finding(PROBLEM, "clock", f"differs by {apart_s:,.0f} s from that of {host}", _SET_CLOCK))
-    return or_ok(found, "clock", "synchronised")
+            yield Finding(PROBLEM, "clock", f"differs by {apart_s:,.0f} s from that of {host}", _SET_CLOCK)
 
 
 def _apart_s(address: str) -> float:
@@ -76,7 +84,7 @@ def disk(folder: Path, reserve_mib: int) -> list[Finding]:
     return found
 
 
-def of_room(folder: Path, free_bytes: int, reserve_mib: int) -> Finding:
+def of_room(folder: Path | str, free_bytes: int, reserve_mib: int) -> Finding:
     text = f"{free_bytes / (1 << 30):,.1f} GiB free in {folder}"
     if free_bytes < reserve_mib << 20:
         return Finding(PROBLEM, "disk", text, f"make room: with less than {reserve_mib} MiB a node takes no payments")

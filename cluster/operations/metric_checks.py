@@ -1,0 +1,151 @@
+"""Finds problems of backups, providers, certificates and encryption in the metrics of running processes.
+
+The checks read one sample, so they need no Prometheus. Their limits follow the alert rules.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from cluster.host import releases
+from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
+
+BACKUP_AGE_S_MAX = 48 * 3_600
+CHECKED_BACKUP_AGE_S_MAX = 3 * 3_600
+CERTIFICATE_LEFT_S_MIN = 30 * 86_400
+SMS_WAIT_S_MAX = 120
+_BACKUPS = "docs/operate/hosts/backups.md"
+
+
+@dataclass(frozen=True, slots=True)
+class Process:
+    name: str
+    address: str  # Its `listen.metrics`.
+    remedy: str  # What to do if it does not answer.
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    process: str
+    labels: Mapping[str, str]
+    value: float
+
+
+class Metrics:
+    """The samples of several processes. `pages` has None for a process that did not answer."""
+
+    def __init__(self, pages: Mapping[Process, str | None]) -> None:
+        self.silent: list[Process] = []
+        self.process_count = len(pages)
+        self._samples: dict[str, list[Sample]] = {}
+        for process, page in pages.items():
+            try:
+                found = [one for family in text_string_to_metric_families(page or "") for one in family.samples]
+            except ValueError:  # Another program listens on that port.
+                found = []
+            if not found:
+                self.silent.append(process)
+            for one in found:
+                self._samples.setdefault(one.name, []).append(Sample(process.name, one.labels, one.value))
+
+    def of(self, name: str) -> list[Sample]:
+        return self._samples.get(name, [])
+
+    def highest(self, name: str) -> float:
+        return max((sample.value for sample in self.of(name)), default=0)
+
+
+def scrape(processes: Sequence[Process]) -> Metrics:
+    with ThreadPoolExecutor() as threads:
+        answers = threads.map(releases.metrics_at, [process.address for process in processes])
+        return Metrics(
+            {process: answer[0] if answer else None for process, answer in zip(processes, answers, strict=True)}
+        )
+
+
+def findings_of(metrics: Metrics, *, is_whole_cluster: bool) -> list[Finding]:
+    """Run all checks. A topic is left out if no process that answered has metrics about it."""
+    silent = [
+        Finding(PROBLEM, "processes", f"{one.name} does not answer at {one.address}", one.remedy)
+        for one in metrics.silent
+    ]
+    found = [
+        *or_ok(silent, "processes", f"all {metrics.process_count} answer"),
+        *_certificates(metrics),
+        *_encryption(metrics),
+    ]
+    if metrics.of("kibubu_backup_timestamp_seconds"):
+        found += or_ok(list(_backups(metrics, is_whole_cluster=is_whole_cluster)), "backups", "up to date")
+    if any(
+        map(metrics.of, ("kibubu_connector_breaker_open", "kibubu_partner_prepaid_minor", "kibubu_sms_oldest_seconds"))
+    ):
+        found += or_ok(list(_providers(metrics)), "providers", "no failures or low balances are reported")
+    return found
+
+
+def _certificates(metrics: Metrics) -> Iterator[Finding]:
+    for one in metrics.of("kibubu_certificate_expires_timestamp_seconds"):
+        if (left_s := one.value - time.time()) < CERTIFICATE_LEFT_S_MIN:
+            text = f"{one.process} uses a certificate that is valid until {datetime.fromtimestamp(one.value, UTC):%F}"
+            yield Finding(
+                WARNING if left_s > 0 else PROBLEM, "certificates", text, "renew it: docs/operate/hosts/keys.md"
+            )
+    for one in metrics.of("kibubu_file_refused"):
+        if one.value:
+            text = f"{one.process} has refused its new files of `{one.labels['setting']}`"
+            yield Finding(PROBLEM, "certificates", text, "its log says why; correct the files before it next starts")
+
+
+def _encryption(metrics: Metrics) -> Iterator[Finding]:
+    if metrics.of("kibubu_personal_data_encrypted") and not metrics.highest("kibubu_personal_data_encrypted"):
+        remedy = "give every node the master key, and restart it: docs/operate/upgrading.md"
+        yield Finding(WARNING, "settings", "personal data is not encrypted", remedy)
+
+
+def _backups(metrics: Metrics, *, is_whole_cluster: bool) -> Iterator[Finding]:
+    now_s, checked_s = time.time(), metrics.highest("kibubu_backup_checked_timestamp_seconds")
+    taken_s = max(checked_s, metrics.highest("kibubu_backup_timestamp_seconds"))
+    owner = "the ledger" if is_whole_cluster else "this node"
+    # An old backup is still complete if the ledger has not changed since.
+    is_complete = metrics.highest("kibubu_backup_checked_position") >= metrics.highest("kibubu_raft_applied_position")
+    if metrics.highest("kibubu_backup_store_damaged"):
+        yield Finding(
+            PROBLEM, "backups", "the store has damaged copies", "run `kibubu backups repair` on a node's host"
+        )
+    if not taken_s:
+        remedy = f"run `kibubu backup FOLDER` for a local cluster, or schedule backups on hosts: {_BACKUPS}"
+        yield Finding(WARNING, "backups", f"{owner} has no backup", remedy)
+    elif checked_s and not is_complete and now_s - checked_s > CHECKED_BACKUP_AGE_S_MAX:
+        text = f"the last verified backup of {owner} is {(now_s - checked_s) / 3_600:,.0f} hours old"
+        yield Finding(PROBLEM, "backups", text, f"read `kibubu logs backup` on a node's host; see {_BACKUPS}")
+    elif not checked_s and now_s - taken_s > BACKUP_AGE_S_MAX:
+        text = f"the last backup of {owner} ends {(now_s - taken_s) / 86_400:,.0f} days ago"
+        yield Finding(WARNING, "backups", text, "take a new one: docs/operate/backup.md")
+
+
+def _providers(metrics: Metrics) -> Iterator[Finding]:
+    for one in metrics.of("kibubu_connector_breaker_open"):
+        if one.value:
+            text = f"calls to {one.labels['partner']} keep failing, so the connector has paused them"
+            yield Finding(PROBLEM, "providers", text, f"read the log of {one.process}, and contact the partner")
+    limits = {_partner(one): one.value for one in metrics.of("kibubu_partner_prepaid_low_minor")}
+    balances = {_partner(one): one.value for one in metrics.of("kibubu_partner_prepaid_minor")}
+    for (partner, currency), balance_minor in balances.items():
+        if balance_minor < limits.get((partner, currency), balance_minor):
+            text = f"the prepaid {currency} balance with {partner} is low"
+            yield Finding(WARNING, "providers", text, "top it up before payments through it are refused")
+    for one in metrics.of("kibubu_sms_oldest_seconds"):
+        if one.value > SMS_WAIT_S_MAX:
+            text = f"an SMS has waited for {one.value:,.0f} s"
+            remedy = f"read the log of {one.process}, and check the SMS provider's credentials and balance"
+            yield Finding(PROBLEM, "providers", text, remedy)
+
+
+def _partner(sample: Sample) -> tuple[str, str]:
+    return sample.labels["partner"], sample.labels["currency"]

@@ -1,0 +1,146 @@
+"""Tests that `kibubu doctor` finds planted faults, gives a remedy for each, and passes a healthy cluster."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from email.utils import formatdate
+from pathlib import Path
+
+import pytest
+from kibubu.admin.v1.admin_pb2 import GetStatusResponse
+
+from cluster.host import checking, machine, releases
+from cluster.host.findings import OK, PROBLEM, WARNING, Finding
+from cluster.operations import doctor, metric_checks
+from cluster.operations.metric_checks import Metrics, Process, findings_of
+from cluster.setup.config_files import prepare
+from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout
+from kibubu_admin.nodes import processes
+from tests.cluster.command import result_of
+from tests.cluster.host.plans import install, made, run
+
+NOW_S = 1_800_000_000
+HEALTHY = {
+    "kibubu_raft_applied_position": 9,
+    "kibubu_backup_timestamp_seconds": NOW_S - 60,
+    "kibubu_backup_checked_timestamp_seconds": NOW_S - 3 * 3_600,
+    "kibubu_backup_checked_position": 8,
+    "kibubu_backup_store_damaged": 0,
+    "kibubu_certificate_expires_timestamp_seconds": NOW_S + 30 * 86_400,
+    'kibubu_file_refused{setting="tls"}': 0,
+    "kibubu_personal_data_encrypted": 1,
+    'kibubu_connector_breaker_open{partner="telco"}': 0,
+    'kibubu_partner_prepaid_minor{partner="telco",currency="KES"}': 500,
+    'kibubu_partner_prepaid_low_minor{partner="telco",currency="KES"}': 500,
+    "kibubu_sms_oldest_seconds": 120,
+}
+TAKEN, CHECKED = "kibubu_backup_timestamp_seconds", "kibubu_backup_checked_timestamp_seconds"
+
+
+def page(changes: dict[str, int]) -> str:
+    return "".join(f"{name} {value}\n" for name, value in (HEALTHY | changes).items())
+
+
+def faults(findings: list[Finding]) -> list[tuple[str, str]]:
+    assert all(one.remedy for one in findings if one.level != OK)
+    return [(one.level, one.topic) for one in findings if one.level != OK]
+
+
+def examined(layout: Layout) -> tuple[int, list[Finding]]:
+    result = result_of(layout, "doctor", "-o", "json")
+    return result.exit_code, [Finding(**one) for one in json.loads(result.stdout)["findings"]]
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, None),
+        ({CHECKED: NOW_S - 3 * 3_600 - 1}, (PROBLEM, "backups")),
+        ({CHECKED: 1, "kibubu_backup_checked_position": 9}, None),
+        ({CHECKED: 0, TAKEN: 0}, (WARNING, "backups")),
+        ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600}, None),
+        ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600 - 1}, (WARNING, "backups")),
+        ({"kibubu_backup_store_damaged": 1}, (PROBLEM, "backups")),
+        ({"kibubu_certificate_expires_timestamp_seconds": NOW_S + 1}, (WARNING, "certificates")),
+        ({"kibubu_certificate_expires_timestamp_seconds": NOW_S}, (PROBLEM, "certificates")),
+        ({'kibubu_file_refused{setting="tls"}': 1}, (PROBLEM, "certificates")),
+        ({"kibubu_personal_data_encrypted": 0}, (WARNING, "settings")),
+        ({'kibubu_connector_breaker_open{partner="telco"}': 1}, (PROBLEM, "providers")),
+        ({'kibubu_partner_prepaid_minor{partner="telco",currency="KES"}': 499}, (WARNING, "providers")),
+        ({"kibubu_sms_oldest_seconds": 121}, (PROBLEM, "providers")),
+    ],
+)
+def test_each_fault_in_the_metrics_is_found(monkeypatch: pytest.MonkeyPatch, changes: dict, expected: tuple) -> None:
+    monkeypatch.setattr(time, "time", lambda: NOW_S)
+    found = findings_of(Metrics({Process("n1", "", "start it"): page(changes)}), is_whole_cluster=True)
+    assert faults(found) == ([expected] if expected else [])
+
+
+@pytest.mark.parametrize("answer", [None, "", "<html>another program</html>"])
+def test_silent_process_is_a_problem_and_nothing_else_is_called_ok(answer: str | None) -> None:
+    found = findings_of(Metrics({Process("n1", "", "start it"): answer}), is_whole_cluster=True)
+    assert [(one.level, one.topic) for one in found] == [(PROBLEM, "processes")]
+
+
+def test_every_metric_that_is_read_exists() -> None:
+    manual = (PROJECT_ROOT / "docs/reference/metrics.md").read_text(encoding="utf-8")
+    names = set(re.findall(r'"(kibubu_\w+)"', Path(metric_checks.__file__).read_text(encoding="utf-8")))
+    assert len(names) > 10
+    assert [name for name in names if f"`{name}`" not in manual] == []
+
+
+def test_stopped_cluster_has_its_files_checked(tmp_path: Path) -> None:
+    prepare(layout := Layout(tmp_path, 23_000))
+    layout.master_key_file.chmod(0o644)
+    layout.session_key_file.unlink()
+    (layout.certificates / "node-n1.crt").replace(layout.certificates / "node-n2.crt")
+    code, found = examined(layout)
+    topics = [one.topic for one in found if one.level == PROBLEM and one.topic != "disk"]
+    assert (code, topics) == (1, ["certificates"] * 2 + ["keys"] * 2 + ["processes"])
+    assert faults(found)
+
+
+def test_workstation_examines_every_process_of_the_plan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def metrics_at(address: str) -> tuple[str, str] | None:
+        date = formatdate(time.time() + 90 * address.startswith("127.0.7.3"), usegmt=True)
+        return None if address.startswith("127.0.7.4") else ("process_cpu_seconds_total 1\n", date)
+
+    statuses = {one: GetStatusResponse(storage_free_bytes=1 << 20, settings={"fraud.rules": one}) for one in "ab"}
+    for module in (releases, machine):
+        monkeypatch.setattr(module, "metrics_at", metrics_at)
+    monkeypatch.setattr(doctor, "wait_for_healthy_nodes", lambda *_: [])
+    monkeypatch.setattr(doctor, "node_statuses", lambda *_: statuses)
+    monkeypatch.setattr(doctor.fraud_mode, "read", lambda _: "watch")
+    plan = made(tmp_path)
+    shown = run("--cluster", tmp_path / "cluster.toml", "doctor", fails=True)
+    for fault in ("s from that of c", "edge on front does not answer", "fraud.rules differs", "folder of a", "watches"):
+        assert re.search(rf"{fault}.*\n +-> ", shown), shown
+    staff = ("--cluster", tmp_path / "staff/baraka/cluster.toml", "doctor")
+    assert "were not checked" in run(*staff, fails=True)
+    assert "edge on front" in run(*staff, "--plan", plan, fails=True)
+
+
+def test_host_adds_its_running_services_to_host_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    install(made(tmp_path / "plan"), "b", tmp_path)
+    monkeypatch.setattr(checking, "check", lambda _: [Finding(WARNING, "clock", "is off", "set it")])
+    monkeypatch.setattr(releases, "metrics_at", lambda _: None)
+    found = doctor.of_host(tmp_path)
+    assert faults(found) == [(WARNING, "clock"), (PROBLEM, "processes")]
+    assert "systemctl start kibubu-node" in found[-1].remedy
+
+
+@pytest.mark.cluster
+@pytest.mark.usefixtures("operator")
+def test_running_cluster_passes_until_a_process_dies(cluster: Layout) -> None:
+    def problems() -> list[str]:
+        found = examined(cluster)[1]
+        assert {"clock", "disk", "certificates", "nodes", "settings", "backups", "providers"} <= {
+            one.topic for one in found
+        }
+        return [one.text for one in found if one.level == PROBLEM and one.topic != "disk"]  # The disk may be busy.
+
+    assert problems() == []
+    processes.kill(cluster.pid_file(EDGE))
+    assert problems() == [f"edge does not answer at {cluster.metrics_address(EDGE)}"]
