@@ -1,7 +1,8 @@
 """Lists the optional dependencies (extras) of a host, and explains what to install when one is missing.
 
 The kibubu-host distribution is built from this table (packaging/host), with the versions in pyproject.toml. A
-dependency that belongs to no extra is always installed.
+dependency that belongs to no extra is always installed. The kibubu distribution always has what `kibubu up` needs, and
+its own extras in pyproject.toml have the same names as here.
 """
 
 from __future__ import annotations
@@ -10,8 +11,9 @@ import json
 import shlex
 import sys
 from importlib import metadata
+from typing import Any
 
-HOST_DISTRIBUTION = "kibubu-host"
+MAIN_DISTRIBUTION, HOST_DISTRIBUTION = "kibubu", "kibubu-host"
 _KERNELS = ("numba", "llvmlite")
 _MODEL = (*_KERNELS, "catboost", "scipy", "jinja2")
 _SERVER = ("uvloop", "opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-http")
@@ -86,22 +88,31 @@ def _extras_of_importers(error: ModuleNotFoundError) -> list[str]:
 
 
 def _how_to_install(extras: str) -> str:
-    """Return the pip command for these extras.
+    """Return the command that adds these extras to the installed distribution.
 
     It always names a source, since an index may have an unrelated package.
     """
-    source = _installed_from()
-    wanted = f"{HOST_DISTRIBUTION}[{extras}] @ {source}" if source else f"./packaging/host[{extras}]"
+    name = MAIN_DISTRIBUTION if any(metadata.distributions(name=MAIN_DISTRIBUTION)) else HOST_DISTRIBUTION
+    origin = _origin_of(name)
+    if origin.get("dir_info", {}).get("editable"):
+        return f"this needs the extra [{extras}]; install it in the checkout:\n  make setup"
+    source = _url_of(origin)
+    folder = "." if name == MAIN_DISTRIBUTION else "./packaging/host"
+    wanted = f"{name}[{extras}] @ {source}" if source else f"{folder}[{extras}]"
     command = shlex.join([sys.executable, "-m", "pip", "install", wanted])
     return f"this needs the extra [{extras}]; install it{'' if source else ' from the sources of Kibubu'}:\n  {command}"
 
 
-def _installed_from() -> str:
-    """Return the URL from which kibubu-host was installed (PEP 610), or "" if it is unknown."""
+def _origin_of(distribution: str) -> dict[str, Any]:
+    """Return the record of where a distribution was installed from (PEP 610), which is empty if that is unknown."""
     try:
-        origin = json.loads(metadata.distribution(HOST_DISTRIBUTION).read_text("direct_url.json") or "{}")
+        origin: dict[str, Any] = json.loads(metadata.distribution(distribution).read_text("direct_url.json") or "{}")
     except metadata.PackageNotFoundError:
-        return ""
+        return {}
+    return origin
+
+
+def _url_of(origin: dict[str, Any]) -> str:
     url = str(origin.get("url", ""))
     if repository := origin.get("vcs_info"):
         url = f"{repository['vcs']}+{url}@{repository['commit_id']}"

@@ -21,7 +21,8 @@ class Metadata(MetadataHookInterface):
     def update(self, metadata: dict[str, Any]) -> None:
         project = tomllib.loads((_ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
         extras = runpy.run_path(str(_ROOT / "kibubu_admin" / "extras.py"))["LIBRARIES"]
-        pins = {re.split(r"[\[=]", pin)[0]: pin for pin in project["dependencies"]}
+        of_extras = [pin for extra, pins in project["optional-dependencies"].items() if extra != "dev" for pin in pins]
+        pins = {re.split(r"[\[=]", pin)[0]: pin for pin in (*project["dependencies"], *of_extras)}
         optional = {name for names in extras.values() for name in names}
         metadata.update({key: project[key] for key in ("version", "requires-python", "classifiers")})
         metadata["dependencies"] = [pin for name, pin in pins.items() if name not in optional]

@@ -77,6 +77,15 @@ def test_it_installs_and_its_kernels_compile_and_run_with_every_python(python):
         installed_from(source, python)
 
 
+@pytest.mark.unhurried
+def test_training_is_an_extra_whose_installation_is_printed(tmp_path):
+    environment = installed_from("wheel", sys.executable)
+    names = {path.name for path in site_packages(environment).iterdir()}
+    assert not names & {"polars", "lightgbm", "sklearn", "tigerbeetle", "nats", "confluent_kafka", "pkcs11"}
+    printed = Person(environment, tmp_path).types("kibubu fraud train", status=1)
+    assert printed.endswith(f"-m pip install 'kibubu[training] @ {wheel('kibubu').as_uri()}'\n")
+
+
 @pytest.mark.cluster
 @pytest.mark.parametrize("source", SOURCES)
 def test_up_a_payment_down(tmp_path, source):

@@ -38,7 +38,9 @@ def test_the_wheel_has_every_file_of_every_package():
 
 def test_a_host_with_all_extras_has_the_whole_application():
     assert files_of(wheel("kibubu-host")) == files_of(wheel("kibubu"))
-    assert {line.partition(";")[0] for line in requirements_of(wheel("kibubu-host"))} == set(PROJECT["dependencies"])
+    of_extras = [pin for extra, pins in PROJECT["optional-dependencies"].items() if extra != "dev" for pin in pins]
+    of_host = {line.partition(";")[0] for line in requirements_of(wheel("kibubu-host"))}
+    assert of_host == {*PROJECT["dependencies"], *of_extras}
 
 
 def test_the_client_takes_no_common_name_and_pins_nothing():
