@@ -28,7 +28,6 @@ PACKAGES = (
     "kibubu_process",
     "kibubu_tables",
     "kibubu_admin",
-_FOREIGN |= {"--append-only", "--addr", "--htpasswd"}  # of rclone
     "ussd_edge",
     "api_edge",
     "fraud",
@@ -48,6 +47,7 @@ _RUN_ON_HOSTS = re.compile(r"^```sh\n# on .*?^```$", re.MULTILINE | re.DOTALL)  
 _FOREIGN = {"--data-urlencode", "--help"}  # curl's; every command's
 _FOREIGN |= {"--rm", "--from-file", "--dry-run", "--server-side", "--replicas"}  # of docker and kubectl
 _FOREIGN |= {"--init-token", "--free", "--label"}  # of softhsm2-util
+_FOREIGN |= {"--append-only", "--addr", "--htpasswd"}  # of rclone
 
 
 @cache
