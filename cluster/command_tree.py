@@ -89,6 +89,8 @@ def _equip(command: click.Command) -> None:
     if isinstance(command, click.Group):
         for inner in command.commands.values():
             _equip(inner)
+        if command.invoke_without_command and command.callback is not None:
+            command.callback = _with_bar(command.callback)
     elif command.callback is not None:
         command.callback = _with_bar(command.callback)
 

@@ -22,6 +22,7 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "ip": "iproute2",
     "kill": "procps",
     "mkfs.ext4": "e2fsprogs",
+    "nats-server": "nats-server",
     "nft": "nftables",
     "npm": "npm",  # Installs axe-core, which checks the console's accessibility.
     "nsenter": "util-linux",

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
+from cluster.commands.feed_publish import publish
 from cluster.commands.shared_options import usual_caller
 from cluster.environment import existing_layout
 from cluster.json_fields import fields_of
@@ -25,7 +26,7 @@ NAMES_CACHED_MAX = 10_000
 _NameOf = Callable[[int], str] | None
 
 
-@click.command()
+@click.group(invoke_without_command=True)
 @click.option(
     "--from",
     "position",
@@ -48,8 +49,19 @@ _NameOf = Callable[[int], str] | None
 def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
     """Print the change feed as JSON lines.
 
-    Each committed event is printed once, in order.
+    Each committed event is printed once, in order. To send the events to a message broker, use `kibubu feed publish`.
     """
+    context = click.get_current_context()
+    if context.invoked_subcommand is None:
+        _print(position, follow=follow, payments=payments, names=names)
+    elif (position, follow, payments, names) != (1, False, True, None):
+        raise click.UsageError(f"options of `{context.invoked_subcommand}` must come after it")
+
+
+feed.add_command(publish)
+
+
+def _print(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
     import asyncio
 
     from kibubu_admin.reports import display_names

@@ -30,11 +30,14 @@ def commands() -> str:
 
 def _described(name: str, command: click.Command) -> Iterator[str]:
     yield from (" ".join(f"{command.help or ''} {command.epilog or ''}".split()), "")
-    if isinstance(command, click.Group):
-        for part, one in sorted(command.commands.items()):
-            if not one.hidden:
-                yield from (f"### kibubu {name.partition(' ')[2]} {part}", "", *_described(f"{name} {part}", one))
-        return
+    if not isinstance(command, click.Group) or command.invoke_without_command:
+        yield from _usage(name, command)
+    for part, one in sorted(getattr(command, "commands", {}).items()):
+        if not one.hidden:
+            yield from (f"### kibubu {name.partition(' ')[2]} {part}", "", *_described(f"{name} {part}", one))
+
+
+def _usage(name: str, command: click.Command) -> Iterator[str]:
     context = click.Context(command, info_name=name)
     pieces = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
     yield from ("```", " ".join([name, *pieces]), "```", "")

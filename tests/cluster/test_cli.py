@@ -140,7 +140,7 @@ def commands(of: click.Group = main, path: tuple[str, ...] = ()) -> Iterator[tup
     for name, command in of.commands.items():
         if isinstance(command, click.Group):
             yield from commands(command, (*path, name))
-        else:
+        if not isinstance(command, click.Group) or command.invoke_without_command:
             yield (*path, name), command
 
 

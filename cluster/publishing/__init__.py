@@ -1,0 +1,1 @@
+"""Publishes the change feed to Kafka or NATS JetStream, for `kibubu feed publish`."""
