@@ -177,7 +177,7 @@ class CustomerStates:
         """Return the lowest number among this account and the open accounts that have the same ID."""
         if (customer := self.customer(account)) is None:
             return account
-        claims = self._claims(currency, customer.identity)
+        claims = claims_on(self.store, currency, customer.identity)
         others = {self._holder(one) for one in claims if one.registration_id != customer.registration_id}
         return min({account, *others} - {0})
 
