@@ -30,6 +30,7 @@ from console.care import savings as care_savings
 from console.compliance.cases import case_pages
 from console.compliance.goaml import report_pages as goaml_pages
 from console.compliance.goaml import settings_pages
+from console.compliance.monitoring import threshold_pages
 from console.compliance.returns import incidents, return_pages
 from console.compliance.supervisor import keep_worker_running
 from console.erasure import Erasures
@@ -59,7 +60,7 @@ _MODULES = (
     business_batches, business_search, business_statements, settlement, poster,
     suspense, partners, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
-    statement_import, standing_orders, case_pages, goaml_pages, settings_pages,
+    statement_import, standing_orders, case_pages, goaml_pages, settings_pages, threshold_pages,
     care_savings, finance_savings,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}

@@ -25,6 +25,7 @@ MENUS = {
     COMPLIANCE: (
         ("/compliance/cases", N_("Cases")),
         _PAYMENTS, _SEARCH, _RETURNS,
+        ("/compliance/thresholds", N_("Monitoring thresholds")),
         ("/compliance/settings", N_("Settings")), ("/compliance/log", N_("Compliance log")),
     ),
     BY_TOKEN: (_HELD,),
