@@ -32,7 +32,7 @@ from console.compliance.goaml import report_pages as goaml_pages
 from console.compliance.goaml import settings_pages
 from console.compliance.monitoring import threshold_pages
 from console.compliance.returns import incidents, return_pages
-from console.compliance.supervisor import keep_worker_running
+from console.compliance_supervisor import keep_worker_running
 from console.erasure import Erasures
 from console.errors import not_found
 from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust

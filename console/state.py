@@ -13,7 +13,7 @@ from console.access.factors import Factors
 from console.access.login_throttle import LoginThrottle
 from console.access.logins import Logins
 from console.access.roster import Roster
-from console.compliance.supervisor import checked_until_ns
+from console.compliance_supervisor import checked_until_ns
 from console.config import ConsoleConfig
 from console.index.search_index import SearchIndex
 from console.jobs import Jobs

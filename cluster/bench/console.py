@@ -52,7 +52,7 @@ _POSTGRESQL_SETTINGS = (
     "checkpoint_timeout=15min", "random_page_cost=1.1",
 )  # fmt: skip
 _GENERATING_SETTINGS = ("fsync=off", "wal_level=minimal", "max_wal_senders=0", "autovacuum=off")
-_FOLLOWED, _PAYERS = 100_000, 2_000
+FOLLOWED, PAYERS = 100_000, 2_000
 _SEARCHES = (
     "0712000001", "123456", "wanjiku", "wan", "wanjiku kakimu", "kakim", "nobody here", "500", "500 yesterday",
     "1,234.00 yesterday", "0712000001 500", "wanjiku 500 yesterday", "123456 777.77 yesterday", "123456 777.77",
@@ -65,8 +65,8 @@ _PAGES = {
 }
 
 
-async def _pay(client: Client, phones: list[str]) -> None:
-    for _ in range(_FOLLOWED // len(phones)):
+async def pay_in_circle(client: Client, phones: list[str]) -> None:
+    for _ in range(FOLLOWED // len(phones)):
         payments = (
             Payment(payment_id=new_id(), kind=PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee,
                     amount_minor=20_000, currency="KES")
@@ -122,10 +122,10 @@ def _cpu_s(server: psutil.Process) -> float:
 
 
 @contextmanager
-def _place(
+def database_in(
     folder: Path, is_postgresql: bool, settings: Sequence[str] = ()
 ) -> Iterator[tuple[Path | Postgres, Callable[[], float]]]:
-    """Yield the place of the index, and a function that returns the CPU time of its server."""
+    """Yield the place of a database, and a function that returns the CPU time of its server."""
     if not is_postgresql:
         yield folder, lambda: 0.0
         return
@@ -150,8 +150,8 @@ def _measure_with_cluster(given: argparse.Namespace, folder: Path, place: Path |
         processes.stop(layout.pid_file(REVIEW))
         console_users.seed_demo(layout, caller)
         fraud_mode.change(caller, fraud_mode.WATCH, "bench")
-        phones = make_customers(caller, _PAYERS)
-        run_with_client(layout, lambda client: _pay(client, phones))
+        phones = make_customers(caller, PAYERS)
+        run_with_client(layout, lambda client: pay_in_circle(client, phones))
         asyncio.run(_measure_following(layout, _empty_place(place, folder, layout)))
         if given.whole_ledger:
             ids = IdSource()
@@ -175,14 +175,17 @@ def main(arguments: Sequence[str] | None = None) -> None:
     given = parser.parse_args(arguments)
     folder = given.folder.absolute() / f"{given.accounts}-{given.payments}"
     folder.mkdir(parents=True, exist_ok=True)
-    with _place(folder, given.postgresql, _GENERATING_SETTINGS) as (place, _), closing(SearchIndex(place)) as index:
+    with (
+        database_in(folder, given.postgresql, _GENERATING_SETTINGS) as (place, _),
+        closing(SearchIndex(place)) as index,
+    ):
         _take_over(index)
         if not index.as_of_ns:
             fill(index, given.accounts, given.payments, partial(print, flush=True))
         index.release_lease()
     size_gb = sum(path.stat().st_size for path in folder.rglob("*") if "pg_wal" not in path.parts) / 1e9
     print(f"{given.accounts:,} accounts, {given.payments:,} payments: {size_gb:.1f} GB")
-    with _place(folder, given.postgresql) as (place, server_cpu_s):
+    with database_in(folder, given.postgresql) as (place, server_cpu_s):
         with closing(SearchIndex(place)) as index:
             _take_over(index)
             for line in measure_queries(index, given.accounts):

@@ -111,7 +111,7 @@ class Worker:
         try:
             while True:
                 try:
-                    if await in_thread(self._take_lease):
+                    if await in_thread(self.take_lease):
                         await self._work(turn)
                     else:
                         await asyncio.sleep(RENEW_EVERY_S)
@@ -138,7 +138,7 @@ class Worker:
             _log.warning("the compliance checks are interrupted: %s", trouble)
         self._trouble = trouble
 
-    def _take_lease(self) -> bool:
+    def take_lease(self) -> bool:
         with self.records.transaction() as db:
             start = {"number": 1, "position": 1, "offset": 0, "as_of_ns": 0, "began_ns": self.time_ns()}
             insert_new(db, cursor, start | {"follower": "", "renewed_ms": 0})
@@ -183,7 +183,7 @@ class Worker:
             async with reading_ahead(feed, PAGES_AT_ONCE_MAX) as ahead:
                 while True:
                     pages, began_s = await ahead.take(), time.monotonic()
-                    start = await self._process(checks, pages, start)
+                    start = await self.process(checks, pages, start)
                     if pages[-1].next_position > pages[-1].applied_position and len(pages) < PAGES_AT_ONCE_MAX:
                         await asyncio.sleep(began_s + COMMIT_EVERY_S - time.monotonic())
         except AheadOfLogError as error:
@@ -201,7 +201,7 @@ class Worker:
                 self._report(error)
                 await asyncio.sleep(RETRY_S)
 
-    async def _process(
+    async def process(
         self, checks: Sequence[Check], pages: Sequence[feed_pb2.FollowResponse], start: tuple[int, int]
     ) -> tuple[int, int]:
         """Examine and commit pages that begin at `start`, and return where the next page begins."""

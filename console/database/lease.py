@@ -28,7 +28,7 @@ class Lease:
         self._is_own = table.c.follower.in_(["", self.holder])
 
     def take(self, silence_s: float | None) -> bool:
-        """Take the lease unless its holder has renewed it within `silence_s`. With None, take it in any case."""
+        """Take the lease unless its holder has renewed it within `silence_s`. With None, always take it."""
         table = self._table
         is_free: sa.ColumnElement[bool] = sa.true()
         if silence_s is not None:

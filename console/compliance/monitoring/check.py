@@ -90,7 +90,7 @@ def _read(events: Sequence[feed_pb2.Event], touched: _Touched, fresh_from_s: int
 
 
 def _describe(touched: _Touched, number: int, found: compliance_pb2.AccountOwner | None, now_s: int) -> None:
-    """Copy the ledger's facts into an account's record. `found` is None for an account of the operator."""
+    """Copy the ledger's facts into an account's record. For an account of the operator, nothing is found."""
     found = found or compliance_pb2.AccountOwner()
     activity, created_s = touched[number], found.create_time_ns // 10**9
     if activity.created_s not in (0, created_s):  # a restore has given the number to another account

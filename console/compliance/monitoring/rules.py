@@ -203,8 +203,10 @@ class Rules:
             and passed_minor * 100 >= received_minor * t.pass_through_percent
             and self._may_alert(PASS_THROUGH, person, since_s)
         ):
-            figures = {"total_minor": passed_minor, "received_minor": received_minor}
-            self._alert(PASS_THROUGH, line, line.owner, sorted([*ins, *outs]), **figures)
+            entries = sorted([*ins, *outs])
+            self._alert(
+                PASS_THROUGH, line, line.owner, entries, total_minor=passed_minor, received_minor=received_minor
+            )
 
     def _dormant(self, account: int, line: Activity, entry: Entry) -> None:
         """Look for large payments from an account that has made none for months."""

@@ -7,8 +7,8 @@ import pytest
 import sqlalchemy as sa
 
 from console.compliance import worker
-from console.compliance.supervisor import checked_until_ns
 from console.compliance.worker import Check, Worker
+from console.compliance_supervisor import checked_until_ns
 from console.database.tables.monitoring import compliance_cursor
 from kibubu_client import TlsFiles
 from kibubu_client.leader import LeaderCaller
