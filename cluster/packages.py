@@ -1,7 +1,7 @@
 """Installs the Debian packages that Kibubu can use: Prometheus, and for tests Redis, Chromium and fault injectors.
 
 Missing packages are installed only when running as root with apt. Otherwise a message names what is missing, and
-everything else still runs.
+everything else still runs. The programs that test deploy/ come from conda-forge, if micromamba is installed.
 """
 
 from __future__ import annotations
@@ -36,9 +36,16 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "systemd-analyze": "systemd",
     **EDGE_TEST_PACKAGES,
 }
+CONDA_PACKAGES = {  # Debian lacks these programs, or has versions that are too old.
+    "docker-compose": "docker-compose",
+    "helm": "kubernetes-helm=4",
+}
+TEST_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kibubu-tests"
+CONDA_PREFIX = TEST_CACHE / "conda"
 _POLICY = Path("/usr/sbin/policy-rc.d")
 _APT_LISTS = Path("/var/lib/apt/lists")
 _APT_TIMEOUT_S = 300
+_CONDA_TIMEOUT_S = 900
 
 
 def missing_programs(wanted: Mapping[str, str]) -> list[str]:
@@ -61,6 +68,25 @@ def ensure_packages(wanted: Mapping[str, str] = DEBIAN_PACKAGES) -> list[str]:
     return [f"installed {', '.join(packages)} with apt"]
 
 
+def conda_program(name: str) -> str | None:
+    """Return the path of one of the `CONDA_PACKAGES` programs, from `CONDA_PREFIX` or else from the PATH."""
+    return shutil.which(name, path=CONDA_PREFIX / "bin") or shutil.which(name)
+
+
+def ensure_conda_packages() -> list[str]:
+    """Install the `CONDA_PACKAGES` if a program is missing, and return the lines to show."""
+    missing = ", ".join(program for program in CONDA_PACKAGES if conda_program(program) is None)
+    if not missing:
+        return []
+    if shutil.which("micromamba") is None:
+        return [f"{missing}: not installed, and installing them needs micromamba: continuing without them"]
+    action = "install" if (CONDA_PREFIX / "conda-meta").is_dir() else "create"
+    command = ["micromamba", action, "-qy", "-p", str(CONDA_PREFIX), "--override-channels", "-c", "conda-forge"]
+    if problem := _problem_of([*command, *sorted(set(CONDA_PACKAGES.values()))], os.environ, _CONDA_TIMEOUT_S):
+        return [f"micromamba could not install {missing} ({problem}): continuing without"]
+    return [f"installed {missing} with micromamba, in {CONDA_PREFIX}"]
+
+
 def is_offered(maker: str) -> bool:
     """Return whether this user is root and apt has this vendor's repository. Asking apt itself would take a second."""
     return os.geteuid() == 0 and any(_APT_LISTS.glob(f"*{maker}*_Packages*"))
@@ -72,15 +98,18 @@ def _install(packages: list[str]) -> str:
     commands = (["apt-get", "update", "-qq"], ["apt-get", "install", "-qq", "-y", "--no-install-recommends", *packages])
     with _no_service_starts():
         for command in commands:
-            try:
-                done = subprocess.run(
-                    command, env=environment, capture_output=True, text=True, timeout=_APT_TIMEOUT_S, check=False
-                )
-            except (OSError, subprocess.TimeoutExpired) as error:
-                return str(error)
-            if done.returncode:
-                return (done.stderr.strip().splitlines() or ["no reason given"])[-1]
+            if problem := _problem_of(command, environment, _APT_TIMEOUT_S):
+                return problem
     return ""
+
+
+def _problem_of(command: list[str], environment: Mapping[str, str], timeout_s: int) -> str:
+    """Run a command. Return its error message, or "" on success."""
+    try:
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=timeout_s, check=False)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return str(error)
+    return (done.stderr.strip().splitlines() or ["no reason given"])[-1] if done.returncode else ""
 
 
 @contextmanager
@@ -98,5 +127,5 @@ def _no_service_starts() -> Iterator[None]:
 
 
 if __name__ == "__main__":
-    for line in ensure_packages({**DEBIAN_PACKAGES, **TEST_PACKAGES}):
+    for line in (*ensure_packages({**DEBIAN_PACKAGES, **TEST_PACKAGES}), *ensure_conda_packages()):
         print(line)

@@ -1,4 +1,6 @@
-# Three nodes, sidecar, USSD edge, Prometheus and Grafana on one machine: docs/operate/hosts/containers.md.
+# The whole platform on one machine: docs/operate/hosts/containers.md. The nodes, the fraud sidecar, the USSD edge,
+# Prometheus and Grafana always start. Each other service has a profile, and the profile `all` starts them all.
+# compose.backups.yaml adds the ledger's backups.
 name: kibubu
 
 x-confined: &confined
@@ -52,6 +54,47 @@ services:
       test: [CMD, python, -c, "import urllib.request; urllib.request.urlopen('http://127.0.0.1:7151/healthz')"]
       interval: 10s
 
+  sms:
+    <<: *confined
+    image: kibubu-edge:0.2.0
+    profiles: [all, sms]
+    command: [python, -m, ussd_edge.sms, --config, /etc/kibubu/sms/config.toml]
+    volumes: ["sms-config:/config", "sms-data:/var/lib/kibubu"]
+
+  api:
+    <<: *confined
+    image: kibubu-edge:0.2.0
+    profiles: [all, api]
+    command: [python, -m, api_edge, --config, /etc/kibubu/api/config.toml]
+    volumes: ["api-config:/config"]
+    ports: ["127.0.0.1:7181:7181"]
+
+  connectors:
+    <<: *confined
+    image: kibubu-edge:0.2.0
+    profiles: [all, connectors]
+    command: [python, -m, connectors, --config, /etc/kibubu/connectors/config.toml]
+    volumes: ["connectors-config:/config"]
+    ports: ["127.0.0.1:7145:7145"]
+
+  # The console, which also runs compliance monitoring.
+  review:
+    <<: *confined
+    image: kibubu-fraud:0.2.0
+    profiles: [all, review]
+    command: [python, -m, console, --config, /etc/kibubu/review/config.toml]
+    volumes: ["review-config:/config", "review-data:/var/lib/kibubu"]
+    ports: ["127.0.0.1:7171:7171"]
+
+  console-backup:
+    <<: *confined
+    image: kibubu-fraud:0.2.0
+    profiles: [all, console-backup]
+    env_file: ["${KIBUBU_PLAN:?the folder of the plan}/console-backup.env"]
+    entrypoint: [sh, -c, 'sleep 300; while :; do nice "$$@" & sleep 3600; wait; done', hourly]
+    command: [python, -m, console.maintenance, --config, /etc/kibubu/review/config.toml, store]
+    volumes: ["review-config:/config:ro", "review-data:/var/lib/kibubu"]
+
   # The `kibubu` command within the cluster's network. Only `docker compose run desk ...` starts it.
   desk:
     <<: *confined
@@ -96,4 +139,10 @@ volumes:
   fraud-config:
   fraud-data:
   edge-config:
+  sms-config:
+  sms-data:
+  api-config:
+  connectors-config:
+  review-config:
+  review-data:
   prometheus:

@@ -1,23 +1,39 @@
-# A pod for running `kibubu` inside the cluster's network. Start it only when needed. It keeps keys in memory.
+# Generated from deploy/chart by `python -m tests.install.deploy.chart`.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: desk}
 spec:
   replicas: 0
-  selector: {matchLabels: {app: desk}}
+  selector:
+    matchLabels: {app: desk}
   template:
-    metadata: {labels: {app: desk}}
+    metadata:
+      labels: {app: desk, app.kubernetes.io/part-of: kibubu}
     spec:
-      automountServiceAccountToken: false
       enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      automountServiceAccountToken: false
       terminationGracePeriodSeconds: 1
-      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
-        - name: desk
-          image: kibubu-node
-          command: [sleep, infinity]
-          workingDir: /tmp
-          env: [{name: KIBUBU_CLUSTER, value: /tmp/cluster.toml}]
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts: [{name: tmp, mountPath: /tmp}]
-      volumes: [{name: tmp, emptyDir: {medium: Memory}}]
+      - name: desk
+        image: kibubu-node:0.2.0
+        command: [sleep, infinity]
+        workingDir: /tmp
+        env:
+        - {name: KIBUBU_CLUSTER, value: /tmp/cluster.toml}
+        volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+      volumes:
+      - name: tmp
+        emptyDir: {medium: Memory}

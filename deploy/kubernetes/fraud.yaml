@@ -1,52 +1,107 @@
-apiVersion: apps/v1
-kind: Deployment
+# Generated from deploy/chart by `python -m tests.install.deploy.chart`.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
 metadata: {name: fraud}
 spec:
-  replicas: 1
-  selector: {matchLabels: {app: fraud}}
-  template:
-    metadata: {labels: {app: fraud}}
-    spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
-      securityContext: {runAsNonRoot: true, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
-      initContainers:
-        - name: install
-          image: kibubu-fraud
-          args: &install [kibubu, host, install, "/bundles/fraud.tar", --root, /config]
-          volumeMounts: &bundles [{name: bundles, mountPath: /bundles, readOnly: true}, {name: config, mountPath: /config}]
-          securityContext: &confined {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-      containers:
-        - name: fraud
-          image: kibubu-fraud
-          command: [python, -m, fraud.serve, --config, /etc/kibubu/fraud/config.toml]
-          ports: [{name: grpc, containerPort: 7141}, {name: metrics, containerPort: 7143}]
-          startupProbe: {tcpSocket: {port: grpc}, failureThreshold: 30}
-          livenessProbe: {httpGet: {port: metrics, path: /metrics}, timeoutSeconds: 10, failureThreshold: 6}
-          readinessProbe: {tcpSocket: {port: grpc}}
-          resources: {requests: {cpu: "1", memory: 512Mi}}
-          securityContext: *confined
-          volumeMounts:
-            - {name: config, mountPath: /config, readOnly: true}
-            - {name: data, mountPath: /var/lib/kibubu}
-            - {name: tmp, mountPath: /tmp}
-        - name: renew  # installs the secret each minute, so new certificates and keys need no restart
-          image: kibubu-fraud
-          command: [sh, -c, 'trap "exit 0" TERM; while sleep 60 & wait; do "$@" > /dev/null; done', renew]
-          args: *install
-          volumeMounts: *bundles
-          resources: {requests: {cpu: 20m, memory: 96Mi}}
-          securityContext: *confined
-      volumes:
-        - {name: bundles, secret: {secretName: fraud}}
-        - {name: config, emptyDir: {medium: Memory}}
-        - {name: tmp, emptyDir: {}}
-        - {name: data, emptyDir: {}}
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: fraud}
 ---
 apiVersion: v1
 kind: Service
 metadata: {name: fraud}
 spec:
   selector: {app: fraud}
-  ports: [{name: grpc, port: 7141}, {name: metrics, port: 7143}]
+  ports:
+  - {name: grpc, port: 7141}
+  - {name: metrics, port: 7143}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: fraud}
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {app: fraud}
+  template:
+    metadata:
+      labels: {app: fraud, app.kubernetes.io/part-of: kibubu}
+    spec:
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+      - topologyKey: kubernetes.io/hostname
+        maxSkew: 1
+        whenUnsatisfiable: ScheduleAnyway
+        labelSelector:
+          matchLabels: {app: fraud}
+      initContainers:
+      - name: install
+        args: [kibubu, host, install, /bundles/fraud.tar, --root, /config]
+        image: kibubu-fraud:0.2.0
+        volumeMounts:
+        - {name: bundles, mountPath: /bundles, readOnly: true}
+        - {name: config, mountPath: /config}
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+      containers:
+      - name: fraud
+        image: kibubu-fraud:0.2.0
+        command: [python, -m, fraud.serve, --config, /etc/kibubu/fraud/config.toml]
+        ports:
+        - {name: grpc, containerPort: 7141}
+        - {name: metrics, containerPort: 7143}
+        resources:
+          requests: {cpu: '1', memory: 512Mi}
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+        volumeMounts:
+        - {name: config, mountPath: /config, readOnly: true}
+        - {name: data, mountPath: /var/lib/kibubu}
+        - {name: tmp, mountPath: /tmp}
+        startupProbe:
+          tcpSocket: {port: grpc}
+          failureThreshold: 60
+        livenessProbe:
+          httpGet: {port: metrics, path: /metrics}
+          timeoutSeconds: 10
+          failureThreshold: 6
+        readinessProbe:
+          tcpSocket: {port: grpc}
+      - name: renew
+        command: [sh, -c, trap "exit 0" TERM; while sleep 60 & wait; do "$@" > /dev/null; done, renew]
+        args: [kibubu, host, install, /bundles/fraud.tar, --root, /config]
+        resources:
+          requests: {cpu: 20m, memory: 96Mi}
+        image: kibubu-fraud:0.2.0
+        volumeMounts:
+        - {name: bundles, mountPath: /bundles, readOnly: true}
+        - {name: config, mountPath: /config}
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+      volumes:
+      - name: bundles
+        secret: {secretName: fraud, defaultMode: 288}
+      - name: config
+        emptyDir: {medium: Memory}
+      - name: tmp
+        emptyDir: {}
+      - name: data
+        emptyDir: {}

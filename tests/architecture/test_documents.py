@@ -46,6 +46,8 @@ _COMMAND = re.compile(r"(?:^|&& |`)(?:\.venv/bin/)?(kibubu [^`\n]*?)(?= &&| \||`
 _RUN_ON_HOSTS = re.compile(r"^```sh\n# on .*?^```$", re.MULTILINE | re.DOTALL)  # by a real shell, in tests/hosts
 _FOREIGN = {"--data-urlencode", "--help"}  # curl's; every command's
 _FOREIGN |= {"--rm", "--from-file", "--dry-run", "--server-side", "--replicas"}  # of docker and kubectl
+_FOREIGN |= {"--current", "--namespace", "--from-env-file", "--for", "--timeout", "--entrypoint"}  # also of those two
+_FOREIGN |= {"--set", "--take-ownership", "--force-conflicts"}  # of helm
 _FOREIGN |= {"--init-token", "--free", "--label"}  # of softhsm2-util
 _FOREIGN |= {"--append-only", "--addr", "--htpasswd"}  # of rclone
 

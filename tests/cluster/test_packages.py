@@ -16,10 +16,14 @@ ROOT = Path(__file__).resolve().parents[2]
 
 def test_on_a_machine_without_apt_one_line_says_what_is_left_out(tmp_path: Path) -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "cluster.packages"], cwd=ROOT, env=os.environ | {"PATH": str(tmp_path)},
+        [sys.executable, "-m", "cluster.packages"], cwd=ROOT,
+        env=os.environ | {"PATH": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)},
         capture_output=True, text=True, timeout=60, check=True,
     )  # fmt: skip
-    assert done.stdout.splitlines() == [
+    *of_apt, of_conda = done.stdout.splitlines()
+    assert "helm" in of_conda
+    assert "needs micromamba" in of_conda
+    assert of_apt == [
         f"{program} is not installed, and installing it needs root and apt: continuing without it"
         for program in {**packages.DEBIAN_PACKAGES, **packages.TEST_PACKAGES}
     ]
@@ -73,3 +77,18 @@ def test_apt_installs_or_its_reason_is_told(
         assert rest[0].startswith("install")
         assert all(package in rest[0] for package in packages.DEBIAN_PACKAGES.values())
     assert not policy.exists()  # it forbids services to start, and only for as long as apt runs
+
+
+@pytest.mark.parametrize(
+    ("script", "said"), [("exit 0", "installed docker-compose, "), ("echo 'no network' >&2; exit 1", "(no network)")]
+)
+def test_micromamba_installs_from_conda_forge_only_or_its_error_is_shown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, said: str
+) -> None:
+    tried = apt(tmp_path, script)
+    (tmp_path / "apt-get").rename(tmp_path / "micromamba")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(packages, "CONDA_PREFIX", tmp_path / "conda")
+    (line,) = packages.ensure_conda_packages()
+    assert said in line
+    assert f"create -qy -p {tmp_path}/conda --override-channels -c conda-forge " in tried.read_text(encoding="utf-8")

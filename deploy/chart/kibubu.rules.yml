@@ -1,0 +1,1 @@
+../../cluster/prometheus/kibubu.rules.yml

@@ -1,0 +1,214 @@
+"""Checks what the Helm chart renders, and which values it refuses."""
+
+import functools
+import re
+import subprocess
+import sys
+
+import pytest
+import yaml
+
+from cluster.host import bundle, installing
+from cluster.host.services import SERVICES
+from tests.install.deploy.chart import (
+    RefusedError,
+    command_of,
+    kustomize_manifests,
+    make_plan,
+    named,
+    pod_templates,
+    render,
+)
+from tests.install.environments import ROOT, run
+
+pytestmark = [pytest.mark.long, pytest.mark.unhurried]
+INGRESS, PROMETHEUS = {"kibubu-ingress": "true"}, {"kibubu-metrics": "true"}  # Labels of other namespaces.
+
+
+@functools.cache
+def everything():
+    return render("smpp.replicas=1", "connectors.inboundPorts={8443}", "node.count=5")
+
+
+def test_the_kustomize_manifests_are_generated_from_the_chart():
+    for path, text in kustomize_manifests().items():
+        assert path.read_text() == text, "run `python -m tests.install.deploy.chart`"
+
+
+def test_the_kustomize_manifests_run_one_edge_and_mount_one_bundle_in_each_node():
+    objects = [one for text in kustomize_manifests().values() for one in yaml.safe_load_all(text)]
+    assert named(objects, "edge", "Deployment")["spec"]["replicas"] == 1
+    pod = pod_templates(objects)["node"]["spec"]
+    mounts = [one for container in (*pod["initContainers"], *pod["containers"]) for one in container["volumeMounts"]]
+    assert [one.get("subPathExpr") for one in mounts if one["name"] == "bundles"] == ["$(POD).tar"]
+
+
+def test_the_schemas_of_kubernetes_accept_the_rendered_chart(tmp_path):
+    objects = [one for one in everything() if not one["apiVersion"].startswith("monitoring.coreos.com")]
+    objects.append(named(render("restoreMode=true"), "console-restore", "Deployment"))
+    (tmp_path / "chart.yaml").write_text(yaml.safe_dump_all(objects))
+    run(f"{sys.prefix}/bin/kubernetes-validate", "--strict", tmp_path / "chart.yaml")
+
+
+def test_each_pod_refers_only_to_its_own_bundle():
+    templates = pod_templates(everything())
+    assert {f"node-{index}" for index in range(5)} < set(templates)
+    for name, template in templates.items():
+        secrets = [one["secret"] for one in template["spec"].get("volumes", ()) if "secret" in one]
+        host = {"console-backup": "review"}.get(name, name)
+        has_none = name == "desk" or name.startswith("backup-")
+        assert secrets == ([] if has_none else [{"secretName": host, "defaultMode": 0o440}])
+
+
+def test_nodes_never_share_a_machine_and_never_restart_together():
+    objects = everything()
+    for index in range(5):
+        spec = named(objects, f"node-{index}", "StatefulSet")["spec"]
+        assert spec["updateStrategy"] == {"type": "OnDelete"}
+        affinity = spec["template"]["spec"]["affinity"]["podAntiAffinity"]
+        [rule] = affinity["requiredDuringSchedulingIgnoredDuringExecution"]
+        assert rule["labelSelector"]["matchLabels"] == {"app": "node"}
+        assert spec["template"]["metadata"]["labels"]["app"] == "node"
+        assert spec["template"]["spec"]["shareProcessNamespace"]
+    budget = named(objects, "node", "PodDisruptionBudget")["spec"]
+    assert budget == {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "node"}}}
+    schedules = [one["spec"]["schedule"] for one in objects if one["kind"] == "CronJob"]
+    assert schedules == [f"{minute} * * * *" for minute in (0, 12, 24, 36, 48, 55)]
+
+
+def rules_for(objects, labels, direction):
+    specs = [one["spec"] for one in objects if one["kind"] == "NetworkPolicy"]
+    specs = [spec for spec in specs if spec["podSelector"]["matchLabels"].items() <= labels.items()]
+    assert any(direction.title() in spec["policyTypes"] for spec in specs), "the pod is not isolated"
+    return [rule for spec in specs for rule in spec.get(direction) or ()]
+
+
+def permits(rules, selector, labels, port):
+    """Evaluate rules as Kubernetes does: an empty list of peers or ports matches everything."""
+    for rule in rules:
+        peers, ports = rule.get("from") or rule.get("to"), [one["port"] for one in rule.get("ports", ())]
+        selectors = [peer[selector]["matchLabels"] for peer in peers or () if selector in peer]
+        if (not ports or port in ports) and (not peers or any(one.items() <= labels.items() for one in selectors)):
+            return True
+    return False
+
+
+def callers_of(objects, app, port):
+    pods = {one["metadata"]["labels"]["app"]: one["metadata"]["labels"] for one in pod_templates(objects).values()}
+    ingress = rules_for(objects, pods[app], "ingress")
+    inside = {
+        name
+        for name, labels in pods.items()
+        if permits(ingress, "podSelector", labels, port)
+        and permits(rules_for(objects, labels, "egress"), "podSelector", pods[app], port)
+    }
+    outside = {"ingress": INGRESS, "prometheus": PROMETHEUS, "anybody": {}}
+    return inside | {name for name, labels in outside.items() if permits(ingress, "namespaceSelector", labels, port)}
+
+
+def test_the_network_policies_open_each_port_only_to_its_callers():
+    objects = everything()
+    expected = {
+        ("node", 7111): {"node", "edge", "sms", "api", "connectors", "review", "desk"},
+        ("node", 7112): {"node"},
+        ("fraud", 7141): {"node", "desk"},
+        ("edge", 7151): {"ingress", "smpp"},
+        ("api", 7181): {"ingress"},
+        ("review", 7171): {"ingress"},
+        ("connectors", 7145): {"ingress"},
+        ("connectors", 8443): {"ingress"},
+        ("desk", 7111): set(),
+    }
+    expected |= {
+        (name, one.ports["metrics"]): {"prometheus", "node", "review", "desk"} for name, one in SERVICES.items()
+    }
+    assert {key: callers_of(objects, *key) for key in expected} == expected
+    assert (
+        callers_of(render("prometheus.enabled=false", options=("--set-json=networkPolicy.publicFrom=[]",)), "api", 7181)
+        == set()
+    )
+
+
+def test_the_network_policies_let_only_some_pods_connect_outside():
+    templates = pod_templates(everything())
+
+    def open_ports(name):
+        rules = rules_for(everything(), templates[name]["metadata"]["labels"], "egress")
+        return {port for port in (53, 443, 5432, 6379) if permits(rules, "ipBlock", {}, port)}
+
+    assert open_ports("fraud") == open_ports("desk") == {53}
+    assert open_ports("node-0") == {53, 443}
+    assert open_ports("edge") == {53, 6379}
+    assert open_ports("console-backup") == {53, 443, 5432}
+    assert open_ports("connectors") == open_ports("backup-node-0") == {53, 443, 5432, 6379}
+
+
+def test_prometheus_gets_the_alert_rules_and_the_labels_that_they_need():
+    objects = everything()
+    rules = yaml.safe_load((ROOT / "cluster/prometheus/kibubu.rules.yml").read_text())
+    assert named(objects, "kibubu", "PrometheusRule")["spec"] == rules
+    for name, service in SERVICES.items():
+        [endpoint] = named(objects, name, "PodMonitor")["spec"]["podMetricsEndpoints"]
+        assert endpoint["relabelings"][0] == {"action": "replace", "targetLabel": "job", "replacement": service.job}
+    _, label = named(objects, "node", "PodMonitor")["spec"]["podMetricsEndpoints"][0]["relabelings"]
+    assert [re.fullmatch(label["regex"], pod)[1] for pod in ("node-0-0", "node-0", "node-4-0")] == ["node-0"] * 2 + [
+        "node-4"
+    ]
+
+
+def test_the_nodes_can_have_a_newer_image_than_the_other_services():
+    templates = pod_templates(render("node.imageTag=0.3.0"))
+    tags = {name: one["spec"]["containers"][0]["image"].rpartition(":")[2] for name, one in templates.items()}
+    assert (tags["node-1"], tags["edge"], tags["review"]) == ("0.3.0", "0.2.0", "0.2.0")
+
+
+@pytest.mark.parametrize(("name", "server"), [("edge", "redis"), ("review", "postgresql")])
+def test_a_pod_does_not_start_unless_its_bundle_names_the_server_of_the_values(tmp_path, name, server):
+    def check(folder, objects):
+        _, container = pod_templates(objects)[name]["spec"]["initContainers"]
+        command = [word.replace("/etc/kibubu", f"{folder}/etc/kibubu") for word in command_of(container)]
+        return subprocess.run(command, capture_output=True, text=True)
+
+    for folder, parts in ((tmp_path / "without", ()), (tmp_path / "with", ("plan-stores.toml",))):
+        folder.mkdir()
+        plan = make_plan(folder, "plan.toml", "plan-services.toml", *parts)
+        installing.install(bundle.unpack(plan.bundle_file(name).read_bytes()), folder)
+    assert check(tmp_path / "with", everything()).returncode == 0
+    for refused in (
+        check(tmp_path / "without", everything()),
+        check(tmp_path / "with", render(f"{server}.host=other")),
+    ):
+        assert refused.returncode == 1
+        assert f"{server}.host is " in refused.stderr
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("image.registry=", "image.registry: must name"),
+        ("image.registry=https://registry.example.org", "image.registry: must name"),
+        ("image.tag=a b", "/image/tag"),
+        ("redis.host=", "redis.host: is required for more than one"),
+        ("redis.host=redis://:secret@redis", "redis.host: must be a host name"),
+        ("redis.ports={70000}", "/redis/ports"),
+        ("postgresql.host=", "postgresql.host: is required"),
+        ("node.count=4", "/node/count"),
+        ("node.storage.size=100", "/node/storage/size"),
+        ("edge.replicas=-1", "/edge/replicas"),
+        ("edge.replica=3", "'replica' not allowed"),
+        ("smpp.replicas=1,edge.replicas=0", "edge.replicas: must be at least 1"),
+        ("connectors.inboundPorts={443}", "connectors.inboundPorts: 443"),
+        ("connectors.inboundPorts={7146}", "connectors.inboundPorts: 7146"),
+        ("backup.hours=0 * * * *", "backup.hours: must be"),
+        ("backup.consoleSecret=backup", "backup.consoleSecret: must differ"),
+        ("restoreMode=true,backup.enabled=false", "restoreMode: needs"),
+    ],
+)
+def test_bad_values_are_refused_by_name(setting, message):
+    with pytest.raises(RefusedError, match=re.escape(message)):
+        render(setting)
+
+
+def test_all_missing_values_are_reported_together():
+    with pytest.raises(RefusedError, match=r"(?s)image\.registry.*redis\.host.*postgresql\.host.*prometheus\.enabled"):
+        render(required=(), options=())
