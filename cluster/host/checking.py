@@ -130,7 +130,7 @@ def _hsm(root: Path) -> Iterator[Finding]:
     """Load the keys as the node's user, because root may reach a token that the node cannot."""
     if "hsm" not in releases.configuration_of(NODE, root):
         return
-    command = [
+    command: list[str | Path] = [
         under(root, PROGRAM) / "bin" / "python",
         "-m",
         "node.check_keys",
