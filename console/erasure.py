@@ -11,6 +11,7 @@ from collections.abc import Callable
 import sqlalchemy as sa
 
 from console.access.audit_log import AuditLog
+from console.compliance.cases import erasing
 from console.database.columns import upsert
 from console.database.tables.access import pending_uploads, trail_details
 from console.database.tables.care import account_notes, erased_accounts
@@ -23,9 +24,9 @@ def _delete_notes(db: sa.Connection, account: int) -> None:
     db.execute(account_notes.delete().where(account_notes.c.account == account))
 
 
-ERASERS: list[Callable[[sa.Connection, int], None]] = [_delete_notes]
+ERASERS: list[Callable[[sa.Connection, int], None]] = [_delete_notes, erasing.erase_account]
 """Each removes what some tables hold about one account. Those tables also belong in SCRUBBED."""
-SCRUBBED = [account_notes, trail_details, pending_uploads]
+SCRUBBED = [account_notes, trail_details, pending_uploads, *erasing.TABLES]
 
 
 class Erasures:

@@ -21,7 +21,8 @@ _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
 _TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads)
 # A console fills these before anybody has used it.
 _REPLACED = (access.secret, monitoring.compliance_cursor, monitoring.monitoring_state)
-_SECRET = ("case", "compliance", "goaml", "monitor", "sanction")  # the tables whose sizes would reveal cases
+# The beginnings of the names of the tables whose sizes would reveal compliance cases.
+_SECRET = ("case", "compliance", "goaml", "monitor", "sanction", "trail_details")
 Counts = dict[str, int]  # rows, by table, without the secret tables
 
 

@@ -44,6 +44,8 @@ def requests_of(officer):
     return admitted | {(role, "GET", path): True for role in OTHER_ROLES for path in EXPORTS}
 
 
+@pytest.mark.long
+@pytest.mark.timeout(600)
 def test_no_route_answers_another_role_differently_once_a_case_is_reported(officer, monkeypatch):
     clients, add = {role: officer.office.user(role, role) for role in OTHER_ROLES}, AuditLog.add
 

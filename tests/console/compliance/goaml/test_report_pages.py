@@ -4,12 +4,12 @@ import pytest
 import sqlalchemy as sa
 from kibubu.compliance.v1.compliance_pb2 import GetOutsidePaymentRequest, GetOutsidePaymentResponse
 
-from console.compliance.cases import erasing
 from console.compliance.cases.alerts import THRESHOLD
 from console.compliance.goaml.profile import SAMPLE
 from console.compliance.goaml.schema import load_schema
 from console.database.tables import metadata
-from console.index.tables import accounts
+from console.erasure import Erasures
+from console.index.tables import accounts, erasures
 from console.web.context import RequestContext
 from kibubu_admin.vocabulary import AccountKind
 from tests.console.compliance.officer import DRAFT, SCHEMA_FILE
@@ -61,8 +61,10 @@ class TestOnBothDatabases:
         ]  # fmt: skip
 
         def stored_after_erasing(account):
-            with officer.parts.records.transaction() as db:
-                erasing.erase_account(db, account)
+            with officer.parts.index.writing() as db:
+                db.execute(erasures.insert(), {"account": account, "place": account, "is_scrubbed": True})
+            assert Erasures(officer.parts.records, officer.parts.index, officer.parts.time_ns).apply()
+            with officer.parts.records.reading() as db:
                 tables = (one for one in metadata.tables.values() if one.name.startswith(("case", "goaml", "compl")))
                 return repr([tuple(row) for table in tables for row in db.execute(sa.select(table))])
 
