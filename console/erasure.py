@@ -11,7 +11,7 @@ from collections.abc import Callable
 import sqlalchemy as sa
 
 from console.access.audit_log import AuditLog
-from console.compliance.cases import erasing
+from console.compliance import erasing
 from console.database.columns import upsert
 from console.database.tables.access import pending_uploads, trail_details
 from console.database.tables.care import account_notes, erased_accounts

@@ -14,7 +14,6 @@ from kibubu.business.v1 import operations_pb2
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.config.v1 import config_pb2
 
-from console.compliance.cases.alerts import OPEN, REPORTING
 from console.database.tables.bank import bank_adjustments
 from console.database.tables.care import account_notes, user_requests
 from console.database.tables.cases import cases
@@ -71,7 +70,7 @@ def _in_database(ctx: RequestContext) -> dict[str, int]:
     if ctx.role == CARE:
         path, wanted = "/complaints", account_notes.c.status == "open"
     elif ctx.role == COMPLIANCE:
-        path, wanted = "/compliance/cases", cases.c.status.in_((OPEN, REPORTING))
+        path, wanted = "/compliance/cases", cases.c.status.in_(("open", "reporting"))
     elif ctx.role in (OPERATIONS, FINANCE):
         since_ns = ctx.parts.time_ns() - USER_REQUEST_DAYS * 86_400 * 10**9
         path, wanted = "/users", (user_requests.c.status == "pending") & (user_requests.c.time_ns > since_ns)

@@ -48,7 +48,11 @@ def _digest(report: sa.Row[Any]) -> str:
 
 
 @pages.get(f"{CASE}/report", OFFICERS)
-def _report(ctx: RequestContext, problems: Sequence[Problem] = ()) -> Response:
+def _report(ctx: RequestContext) -> Response:
+    return _page(ctx, ())
+
+
+def _page(ctx: RequestContext, problems: Sequence[Problem]) -> Response:
     with ctx.parts.records.reading() as db:
         case = casework.case_in_path(ctx, db)
         report = _report_of(db, case)
@@ -75,7 +79,7 @@ def _save(ctx: RequestContext) -> Response:
     if not (problems := _validate(ctx, case, entered)):
         return ctx.done(f"{path_of(case.number)}/report", N_("The report is valid. Download it and file it."))
     ctx.problem = ctx.say(N_("The draft was saved, but it is not valid yet."))
-    response = _report(ctx, problems)
+    response = _page(ctx, problems)
     response.status_code = 400
     return response
 
