@@ -35,7 +35,7 @@ def _person(account: str | None, id_number: str | None, id_kind: str, currency: 
     if bool(account) == bool(id_number):
         raise click.UsageError("Give either ACCOUNT or --id-number.")
     if not account:
-        return Person(id_number=id_number, id_kind=id_kind, currency=currency)
+        return Person(id_number=id_number or "", id_kind=id_kind, currency=currency)
     if not account.startswith("#"):
         return Person(msisdn=account.removeprefix("msisdn:"), currency=currency)
     if not (account[1:].isascii() and account[1:].isdecimal() and len(account) < 20 and int(account[1:])):

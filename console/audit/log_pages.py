@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
-import sqlalchemy as sa
 from starlette.responses import Response
 
 from console import labels
@@ -30,7 +29,7 @@ _LINKED = ("accounts", "stories")  # the pages that everybody who reads the log 
 _DAYS, _EXPORT_PAGE_ROWS = 30, 5_000
 
 
-def _form(ctx: RequestContext, entries: paging.Paged[sa.RowMapping] | None = None, **period: object) -> Response:
+def _form(ctx: RequestContext, entries: paging.Paged[Entry] | None = None, **period: object) -> Response:
     is_of_analysts = ctx.role == ANALYST
     return ctx.page(
         "audit/log.html", entries=entries, OUTCOMES=_OUTCOMES, is_of_analysts=is_of_analysts, link_of=_link_of,

@@ -49,7 +49,7 @@ def _notes(records: Database, account: int) -> list[dict[str, Any]]:
 
 def _receipts(db: sa.Connection, account: int, since_ns: int) -> dict[tuple[int, str], str]:
     """Return the receipts of the account's recent payments, by the place and the party of each possible SMS."""
-    c, receipts = tables.payments.c, {}
+    c, receipts = tables.payments.c, dict[tuple[int, str], str]()
     for party in ("payer", "payee"):
         is_recent = (c.time_ns >= since_ns) | (c.end_ns >= since_ns)
         for row in db.execute(sa.select(c.place, c.end_place, c.receipt).where(c[party] == account, is_recent)):

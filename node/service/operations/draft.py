@@ -21,6 +21,8 @@ AUTHOR = "api"
 class Draft(Transaction):
     """A transaction over operations, which can also hold the payment pipeline's claims."""
 
+    _store: LedgerStore
+
     def __init__(self, store: LedgerStore, now_ns: int, claims: set[int] | None = None) -> None:
         super().__init__(store, now_ns, AUTHOR)
         self._claims, self._claimed = claims if claims is not None else set(), set[int]()

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TypeVar
 
 from kibubu.business.v1.accounts_pb2 import BatchRow, Bill, Consent, StoredBatchPart, StoredBill, StoredConsent
-from kibubu.business.v1.callbacks_pb2 import Event
+from kibubu.business.v1.callbacks_pb2 import Delivery, Event
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation
 
@@ -39,7 +39,7 @@ def without_names(store: LedgerStore, record: N) -> N:
             party.name = ""
     if isinstance(copy, Operation) and is_looked_up(store, copy.account.party.account_number):
         copy.account.name = ""
-    return copy  # type: ignore[return-value]
+    return copy
 
 
 def add_names(view: LedgerView, record: N) -> N:
@@ -52,11 +52,16 @@ def add_names(view: LedgerView, record: N) -> N:
     return record
 
 
-def remove_payer_name(store: LedgerStore, event: Event) -> None:
+def customers_in(store: LedgerStore, operation: Operation) -> list[int]:
+    return [party.account_number for party in _parties(operation) if is_looked_up(store, party.account_number)]
+
+
+def remove_payer_name(store: LedgerStore, delivery: Delivery) -> None:
     """Remove a customer's name from a callback about an incoming payment, before the callback is stored."""
+    event = delivery.event
     incoming = event.validation if event.HasField("validation") else event.confirmation
     if is_looked_up(store, incoming.payer_account):
-        incoming.payer_name = ""
+        incoming.payer_name, delivery.customer_accounts[:] = "", [incoming.payer_account]
 
 
 def add_payer_name(view: LedgerView, event: Event) -> None:

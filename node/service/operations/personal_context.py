@@ -6,9 +6,12 @@ Few operations have such details, so the others are read and written without any
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 from functools import partial
+from operator import attrgetter
 
 from kibubu.business.v1.operations_pb2 import Operation, PersonalContext
+from msgspec import field
 from msgspec.structs import replace
 
 from node.ledger.ruleset import SAFEGUARDS
@@ -17,6 +20,11 @@ from node.service.records.codecs import BYTES_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
+
+_NOTES = (
+    "order.change_account.status_note", "order.change_account.holder_note",
+    "account.status_note", "account.holder.note",
+)  # fmt: skip
 
 
 class Details(JsonRecord, frozen=True):
@@ -29,6 +37,7 @@ class Details(JsonRecord, frozen=True):
     payee: str = ""
     registered_name: str = ""
     shown_name: str = ""  # of a registration that had opened no account yet
+    notes: dict[str, str] = field(default_factory=dict)  # the agent's, by their paths in the operation
 
 
 def _personal(fields: Fields, _: str, details: Details) -> Details:
@@ -40,6 +49,7 @@ def _personal(fields: Fields, _: str, details: Details) -> Details:
     return replace(
         details, payer=of_payer(details.payer), payee=of_payee(details.payee),
         registered_name=of_registration(details.registered_name), shown_name=of_registration(details.shown_name),
+        notes={path: of_registration(text) for path, text in details.notes.items()},
     )  # fmt: skip
 
 
@@ -63,11 +73,12 @@ def take_details(store: LedgerStore, operation: Operation) -> Details | None:
     details = Details(
         operation.registration_id or operation.operation_id, payer or payee, payee or payer, context.payer,
         context.payee, operation.order.register_customer.name, "" if account.party.account_number else account.name,
+        {path: text for path in _NOTES if (text := attrgetter(path)(operation))},
     )  # fmt: skip
     operation.ClearField("personal_context")
     if operation.order.HasField("refused") and not operation.registration_id:
         return None  # The request is too malformed to say whose details these are, so they could never be erased.
-    _set_names(operation, details, "", "")
+    _set_texts(operation, details, lambda _: "")
     operation.has_details = True
     return details
 
@@ -76,12 +87,13 @@ def add_details(store: LedgerStore, operation: Operation) -> None:
     """Put an operation's details back for showing it, and remove the fields that are internal."""
     if operation.has_details and (details := DETAILS.read(store, operation.operation_id)) is not None:
         operation.personal_context.CopyFrom(PersonalContext(payer=details.payer, payee=details.payee))
-        _set_names(operation, details, details.registered_name, details.shown_name)
+        _set_texts(operation, details, str)
     operation.has_details, operation.registration_id = False, b""
 
 
-def _set_names(operation: Operation, details: Details, registered_name: str, shown_name: str) -> None:
-    if details.registered_name:
-        operation.order.register_customer.name = registered_name
-    if details.shown_name:
-        operation.account.name = operation.account.party.name = shown_name
+def _set_texts(operation: Operation, details: Details, convert: Callable[[str], str]) -> None:
+    names = dict.fromkeys(("account.name", "account.party.name"), details.shown_name)
+    for path, text in (details.notes | names | {"order.register_customer.name": details.registered_name}).items():
+        if text:  # Setting an absent field would change the kind of the order.
+            parent, _, name = path.rpartition(".")
+            setattr(attrgetter(parent)(operation), name, convert(text))

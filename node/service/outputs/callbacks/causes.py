@@ -19,6 +19,7 @@ from node.ledger.layout import O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL
 from node.ledger.records import TransferFlag, asked_id
 from node.ledger.statuses import CommandStatus, PaymentKind, TransferCode
 from node.service.operations import stored as operations
+from node.service.operations.party_names import customers_in
 from node.service.operations.stored import OPERATION
 from node.service.outputs.callbacks.records import VERDICT
 from node.service.outputs.callbacks.registrations import RETURNS, Registrations, incoming_between
@@ -138,7 +139,9 @@ class Causes:
             if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
                 # The ID includes the end time. After a restore, the operation may end again with another result, and
                 # the receiver must not discard that as a duplicate.
-                delivery = Delivery()
+                delivery = Delivery(
+                    customer_accounts=customers_in(self._store, operation), registration_id=operation.registration_id
+                )
                 delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
                 event, operation_id = delivery.event, operation.operation_id
                 event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"

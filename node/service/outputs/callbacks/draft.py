@@ -62,7 +62,7 @@ class DeliveryDraft(Transaction):
 
     def add(self, outbox: Outbox, delivery: pb.Delivery) -> None:
         """Number and store a delivery, and queue it. One that already has a state has ended, and is only stored."""
-        remove_payer_name(self._store, delivery.event)
+        remove_payer_name(self._store, delivery)
         outbox.deliveries = delivery.number = outbox.deliveries + 1
         outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, self.now_ns)
         if not delivery.state:

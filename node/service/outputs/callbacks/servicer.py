@@ -58,14 +58,14 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
                 deliveries, response.next_after_number = history.page(request, size)
             response.deliveries.extend(deliveries)
             for delivery in response.deliveries:
-                add_payer_name(self._view, delivery.event)
+                self._show(delivery)
         return response
 
     async def GetDelivery(self, request: pb.GetDeliveryRequest, context: Any) -> pb.GetDeliveryResponse:
         async with self._answering(response := pb.GetDeliveryResponse(), context):
             history = self._history(self._caller(request, context))
             response.delivery.CopyFrom(history.one(request.number))
-            add_payer_name(self._view, response.delivery.event)
+            self._show(response.delivery)
             response.attempts.extend(history.attempts(request.number))
         return response
 
@@ -173,6 +173,10 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     def _has_validation(self, account: int) -> bool | None:
         owned = self._keys.business_account(account)
         return owned.has_validation if owned is not None else False
+
+    def _show(self, delivery: pb.Delivery) -> None:
+        add_payer_name(self._view, delivery.event)
+        delivery.customer_accounts[:], delivery.registration_id = [], b""
 
     def _history(self, caller: _Caller) -> DeliveryHistory:
         return DeliveryHistory(self._store, caller.business, caller.key)

@@ -77,6 +77,8 @@ class _AccountKind(OrderKind):
             operation.account.party.account_number = 0  # It is the caller's own value, and would reveal a name.
             return
         operation.account.CopyFrom(self._holders.described(subject))
+        if subject.customer is not None:
+            operation.registration_id = subject.customer.registration_id
         if subject.is_looked_after_by(key):
             self._holders.add_notes(operation.account, subject)
             operation.account_number = subject.customer.agent_account if subject.customer else subject.account

@@ -34,7 +34,7 @@ class Person(NamedTuple):
 
 
 def find_person(store: LedgerStore, wanted: pb.Person) -> Person:
-    """Return the person. Raise InvalidRequestError if there is none or there are several. Call this in a thread."""
+    """Return the person. Raise InvalidRequestError unless exactly one matches. Call this in a thread."""
     if sum(map(bool, (wanted.account_number, wanted.msisdn, wanted.id_number))) != 1:
         raise InvalidRequestError("person: give exactly one of account_number, msisdn and id_number")
     if account := wanted.account_number:

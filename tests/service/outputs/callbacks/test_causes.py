@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 from kibubu.business.v1.callbacks_pb2 import Incoming
 from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
+from node.service.outputs.callbacks.records import DELIVERY
 from tests.service.api_keys.made import put_key
 from tests.service.outputs.callbacks.office import URL, Office
 from tests.service.town import UGX
@@ -95,3 +97,19 @@ async def test_an_operation_that_ends_anew_after_a_restore_has_another_webhook_i
     for end_time_ns in (1, 2):
         office.end_operations(operation_id=b"o" * 16, end_time_ns=end_time_ns)
     assert len({one.event.id for one in await office.drain()}) == 2
+
+
+async def test_the_body_of_an_attempt_is_encrypted_and_erased_with_the_payer(office: Office) -> None:
+    office.town.node.encrypt()
+    await office.register()
+    await office.pay()
+    body, store = "Zawadi Ng\u0169g\u0129".encode()[:-1], office.town.node.store
+    (parcel,) = await office.claim()
+    await office.report([parcel], body=body)
+    await office.catch_up()
+    (stored,) = store.stored_documents(DELIVERY.name, "", 10)
+    assert b"Zawadi" not in stored.body
+    assert DELIVERY.read(store, stored.key).last_attempt.body == body
+    erasure = raft_pb2.EraseAccount(account_number=office.customer.account)
+    await office.leader.admission.submit(commands=[raft_pb2.Command(request_id=b"e" * 16, erase_account=erasure)])
+    assert DELIVERY.read(store, stored.key).last_attempt.body == b""

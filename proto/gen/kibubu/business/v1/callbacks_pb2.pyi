@@ -216,6 +216,8 @@ class Delivery(_message.Message):
     ATTEMPTS_FIELD_NUMBER: _builtins.int
     LAST_ATTEMPT_FIELD_NUMBER: _builtins.int
     TURN_FIELD_NUMBER: _builtins.int
+    CUSTOMER_ACCOUNTS_FIELD_NUMBER: _builtins.int
+    REGISTRATION_ID_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """numbered from 1 for each business, without gaps"""
     account_number: _builtins.int
@@ -232,12 +234,17 @@ class Delivery(_message.Message):
     attempts: _builtins.int
     turn: _builtins.int
     """incremented each time the delivery is queued, so that a report counts only once"""
+    registration_id: _builtins.bytes
     @_builtins.property
     def event(self) -> Global___Event:
         """for an operation, only its ID is set"""
 
     @_builtins.property
     def last_attempt(self) -> Global___Attempt: ...
+    @_builtins.property
+    def customer_accounts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Internal: whom the bodies of the attempts may name. Their keys encrypt those bodies."""
+
     def __init__(
         self,
         *,
@@ -252,10 +259,12 @@ class Delivery(_message.Message):
         attempts: _builtins.int = ...,
         last_attempt: Global___Attempt | None = ...,
         turn: _builtins.int = ...,
+        customer_accounts: _abc.Iterable[_builtins.int] | None = ...,
+        registration_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["event", b"event", "last_attempt", b"last_attempt"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "attempts", b"attempts", "due_time_ns", b"due_time_ns", "event", b"event", "failures", b"failures", "key_id", b"key_id", "last_attempt", b"last_attempt", "number", b"number", "queue_time_ns", b"queue_time_ns", "state", b"state", "turn", b"turn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "attempts", b"attempts", "customer_accounts", b"customer_accounts", "due_time_ns", b"due_time_ns", "event", b"event", "failures", b"failures", "key_id", b"key_id", "last_attempt", b"last_attempt", "number", b"number", "queue_time_ns", b"queue_time_ns", "registration_id", b"registration_id", "state", b"state", "turn", b"turn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
