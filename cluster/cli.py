@@ -44,6 +44,7 @@ COMMANDS = {
     "pay": ".pay:pay",
     "proposal": ".proposal:proposal",
     "rails": ".rails:rails",
+    "sanctions": ".sanctions:sanctions",
     "savings": ".savings:savings",
     "receipt": ".books:receipt",
     "repeat-rule": ".pay:repeat_rule",
@@ -80,6 +81,7 @@ SECTIONS = {
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate", "hsm"),
     "Check a cluster": ("status", "doctor", "logs", "verify"),
     "Operations": ("restart", "host", "backup", "restore", "backups", "archive", "connector"),
+    "Compliance": ("sanctions",),
     "Testing and measuring": ("bench", "chaos", "simulate"),
 }
 

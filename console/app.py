@@ -28,6 +28,8 @@ from console.business import statements as business_statements
 from console.care import accounts, payment_pages, search, statements
 from console.care import savings as care_savings
 from console.compliance.cases import case_pages
+from console.compliance.cases.alerts import SANCTIONS
+from console.compliance.cases.kinds import VIEWS
 from console.compliance.goaml import report_pages as goaml_pages
 from console.compliance.goaml import settings_pages
 from console.compliance.monitoring import threshold_pages

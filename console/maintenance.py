@@ -1,6 +1,6 @@
-"""Back up, import, export or verify the console's records: `python -m console.maintenance --config FILE ACTION`.
+"""Maintain the console's records: `python -m console.maintenance --config FILE ACTION`.
 
-`kibubu console` and a host's backup timer run this program. It prints its result as JSON.
+`kibubu console`, `kibubu sanctions` and a host's backup timer run this program. It prints its result as JSON.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from console.access.audit_anchors import anchors_in_ledger, verify
 from console.care.export import export
+from console.compliance.sanctions import lists
+from console.compliance.sanctions.files import read_list
 from console.config import ConsoleConfig, load_config
 from console.database.engine import Database, Postgres
 from console.database.schema import require_newest
@@ -34,6 +36,8 @@ from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client import KibubuError
 from kibubu_process.append_only import is_append_only
 from kibubu_process.config import ConfigError
+from kibubu_tables.problems import TableError
+from kibubu_tables.table import ReadOptions
 
 _TAG = "kibubu-console"
 _KEPT = ("--keep-hourly=48", "--keep-daily=35", "--keep-monthly=120")
@@ -115,6 +119,20 @@ def export_accounts(config: ConsoleConfig, accounts: list[int]) -> dict[str, Any
         return export(records, index, config.file.watch.outboxes, accounts, time.time_ns())
 
 
+def import_sanctions(
+    config: ConsoleConfig, paths: list[Path], *, name: str, person: str, sheet: str, encoding: str, allow_removals: bool
+) -> dict[str, Any]:
+    found, unread = read_list(paths, ReadOptions(encoding=encoding, sheet=sheet))
+    with closing(_existing(config)) as records:
+        done = lists.import_list(records, found, name, person, time.time_ns(), allows_removals=allow_removals)
+    return done._asdict() | {"unread_columns": unread}
+
+
+def sanctions_status(config: ConsoleConfig) -> dict[str, Any]:
+    with closing(_existing(config)) as records, records.reading() as db:
+        return lists.status(db)
+
+
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m console.maintenance", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the console's TOML configuration file")
@@ -127,10 +145,16 @@ def main(arguments: list[str] | None = None) -> int:
     subparser.add_argument("--since-ns", type=int, default=0)
     (subparser := actions.add_parser("export")).set_defaults(action=export_accounts)
     subparser.add_argument("accounts", type=int, nargs="+")
+    actions.add_parser("sanctions-status").set_defaults(action=sanctions_status)
+    (subparser := actions.add_parser("sanctions-import")).set_defaults(action=import_sanctions)
+    subparser.add_argument("paths", type=Path, nargs="+")
+    subparser.add_argument("--allow-removals", action="store_true")
+    for option in ("--name", "--person", "--sheet", "--encoding"):
+        subparser.add_argument(option, default="")
     given = vars(parser.parse_args(arguments))
     try:
         print(json.dumps(given.pop("action")(load_config(given.pop("config")), **given)))  # noqa: T201
-    except (MaintenanceError, ConfigError, SQLAlchemyError, KibubuError, OSError) as error:
+    except (MaintenanceError, ConfigError, SQLAlchemyError, KibubuError, TableError, OSError) as error:
         print(" ".join(str(getattr(error, "orig", error)).split()), file=sys.stderr)  # noqa: T201
         return 1
     return 0

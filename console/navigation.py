@@ -23,7 +23,7 @@ MENUS = {
     ),
     AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
     COMPLIANCE: (
-        ("/compliance/cases", N_("Cases")),
+        ("/compliance/cases", N_("Cases")), ("/compliance/sanctions", N_("Sanctions")),
         _PAYMENTS, _SEARCH, _RETURNS,
         ("/compliance/thresholds", N_("Monitoring thresholds")),
         ("/compliance/settings", N_("Settings")), ("/compliance/log", N_("Compliance log")),

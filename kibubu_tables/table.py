@@ -240,6 +240,8 @@ def _check_above(table: Table, above: list[Line]) -> None:
     for line in above:
         cells = [table.text(line, column) for column in needed]
         for row in table.lines[:1]:
+            if len(line.cells) == 1 < len(row.cells) and not any(_shape(cells)):
+                continue  # a title, which resembles a row if a name is the only required column
             if all(cells) and _shape(cells) == _shape(table.text(row, column) for column in needed):
                 raise TableError(
                     f"line {line.number}: looks like a row, but is above the header: move it below the "

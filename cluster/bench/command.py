@@ -19,7 +19,7 @@ from kibubu_admin.vocabulary import BATCH_ROWS_MAX
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
 _WIDTH = 240
-_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth", "outgoing")
+_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth", "outgoing", "sanctions")
 GROWTH_ACCOUNTS = 100_000
 
 
@@ -71,6 +71,10 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
     "--fraud-cost", is_flag=True, help="Compare payments with and without the fraud check, and time its call."
 )
 @click.option("--outgoing", is_flag=True, help="Measure outgoing payments through one connector process.")
+@click.option(
+    "--sanctions", is_flag=True,
+    help="Screen a million generated customers (or --accounts) against 20,000 names, without a cluster.",
+)  # fmt: skip
 @click.option(
     "--growth", is_flag=True,
     help=f"Check that ten times the accounts (up to {GROWTH_ACCOUNTS:,}, or --accounts), batch size or callers "
@@ -127,6 +131,9 @@ def bench(
         return
     if options["fraud_cost"]:
         _fraud_cost(options)
+        return
+    if options["sanctions"]:
+        _sanctions(options)
         return
     if options["outgoing"]:
         _outgoing(options)
@@ -232,6 +239,16 @@ def _outgoing(options: dict[str, Any]) -> None:
     except (ClusterError, SeedError, RuntimeError) as error:
         raise click.ClickException(str(error)) from error
     _report_files(report.write([], options["output"], outgoing=[one.as_json() for one in rows]))
+
+
+def _sanctions(options: dict[str, Any]) -> None:
+    from cluster.bench import report
+    from cluster.bench.sanctions import CUSTOMERS, LISTED_NAMES, measure_screening
+
+    is_given = click.get_current_context().get_parameter_source("accounts") is not click.core.ParameterSource.DEFAULT
+    result = measure_screening(options["accounts"] if is_given else CUSTOMERS, LISTED_NAMES)
+    click.echo("\n".join(result.lines()))
+    _report_files(report.write([], options["output"], sanctions=result.as_json()))
 
 
 def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:

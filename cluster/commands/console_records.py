@@ -18,7 +18,7 @@ from kibubu_admin.layout import PROJECT_ROOT, REVIEW
 
 _HOST_CONFIG = Path("/etc/kibubu/review/config.toml")
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-_CONFIG = click.option(
+CONFIG = click.option(
     "--config",
     type=click.Path(dir_okay=False, path_type=Path),
     help="The console's configuration file. The default is this host's, or else the local cluster's.",
@@ -27,7 +27,7 @@ _CONFIG = click.option(
 
 @click.command(short_help="Copy the console's records into a file.")
 @_FILE
-@_CONFIG
+@CONFIG
 def backup(file: Path, config: Path | None) -> None:
     """Copy the console's records into FILE, which must be new. The consoles may keep running."""
     done = call_console(config, "backup", str(file.absolute()))
@@ -36,7 +36,7 @@ def backup(file: Path, config: Path | None) -> None:
 
 @click.command("import", short_help="Move a console.sqlite to PostgreSQL, or restore a backup.")
 @_FILE
-@_CONFIG
+@CONFIG
 def import_records(file: Path, config: Path | None) -> None:
     """Copy FILE, a console.sqlite or a backup, into the console's empty database. Stop all consoles first.
 
@@ -54,7 +54,7 @@ def import_records(file: Path, config: Path | None) -> None:
     metavar="TIME",
     help="Ignore older anchors, as after a restore. In UTC, such as 2027-01-31 or 2027-01-31T09:00:00Z.",
 )
-@_CONFIG
+@CONFIG
 def verify_audit_log(since: datetime | None, config: Path | None) -> None:
     """Check the console's audit log against its hash chain and its anchors in the ledger."""
     since_ns = int(since.replace(tzinfo=UTC).timestamp()) * 10**9 if since else 0

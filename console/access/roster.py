@@ -87,7 +87,7 @@ class Roster:
         return (self._analysts if is_by_token else self._people).members()[0].get(name)
 
     def own_caller(self) -> Caller:
-        """Return a caller with the console's own certificate, which only reads."""
+        """Return a caller with the console's own certificate, whose calls leave no audit record in the ledger."""
         own = self._config.file.tls
         tls = TlsPaths(own.ca, own.cert, own.key)
         return Caller(self._config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True)

@@ -17,6 +17,7 @@ from pathlib import Path
 from sqlalchemy.exc import SQLAlchemyError
 
 from console.compliance.monitoring.check import TransactionMonitoring
+from console.compliance.sanctions.screening import Screening
 from console.compliance.worker import Check, Worker
 from console.config import ConsoleConfig, load_config
 from console.records import Records
@@ -26,7 +27,7 @@ from kibubu_process.observability import start_observability
 from kibubu_process.reloading import survive_sighup
 from kibubu_process.start import refuse, until_stopped
 
-CHECKS: Sequence[Callable[[Worker], Check]] = (TransactionMonitoring,)
+CHECKS: Sequence[Callable[[Worker], Check]] = (TransactionMonitoring, Screening)
 _NICENESS = 5  # on a busy host, the console's pages come first
 
 

@@ -22,4 +22,5 @@ def outside_payment(store: LedgerStore, stored: StoredPayment) -> feed_pb2.Outsi
         account_number=int(record["payee_account" if party.is_payer else "payer_account"]),
         amount_minor=int(record["amount_minor"]), currency=currency.letters if currency else "",
         name=party.name, number=party.number, institution=party.institution,
+        position=stored.position, offset=stored.offset,
     )  # fmt: skip

@@ -462,6 +462,8 @@ class OutsidePayment(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
     INSTITUTION_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     receipt: _builtins.str
     timestamp_ns: _builtins.int
@@ -475,6 +477,9 @@ class OutsidePayment(_message.Message):
     number: _builtins.str
     """the outside party's phone, meter or account number"""
     institution: _builtins.str
+    position: _builtins.int
+    """with offset: the payment's event"""
+    offset: _builtins.int
     def __init__(
         self,
         *,
@@ -488,10 +493,12 @@ class OutsidePayment(_message.Message):
         name: _builtins.str = ...,
         number: _builtins.str = ...,
         institution: _builtins.str = ...,
+        position: _builtins.int = ...,
+        offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "currency", b"currency", "institution", b"institution", "is_incoming", b"is_incoming", "name", b"name", "number", b"number", "payment_id", b"payment_id", "receipt", b"receipt", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "currency", b"currency", "institution", b"institution", "is_incoming", b"is_incoming", "name", b"name", "number", b"number", "offset", b"offset", "payment_id", b"payment_id", "position", b"position", "receipt", b"receipt", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,85 @@
+"""This module supplies the evidence of a sanctions alert to the case page, and carries out the officer's decision."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from kibubu.compliance.v1 import compliance_pb2 as pb
+
+from console.compliance.cases.alerts import StoredAlert
+from console.compliance.cases.views import AlertDecision, AlertView
+from console.compliance.sanctions import freezes, lists, subjects
+from console.errors import RefusedError
+from console.languages import N_
+from console.web.context import RequestContext
+from kibubu_admin.calls import ask_leader
+from kibubu_client import reason
+
+
+def _holders(ctx: RequestContext, **selection: Any) -> list[pb.AccountHolder]:
+    return list(ctx.ask(pb.ListAccountHoldersRequest(**selection)).holders)
+
+
+def _accounts(ctx: RequestContext, stored: StoredAlert) -> list[pb.AccountHolder]:
+    """Return the alert's account and then the same person's other accounts, or nothing if it is no customer's."""
+    found = _holders(ctx, account_numbers=[stored.alert.account])
+    # After a restore, the number may belong to somebody who registered after the alert.
+    if not found or found[0].create_time_ns != stored.alert.figures.get("opened_ns", found[0].create_time_ns):
+        return []
+    if identity := freezes.identity_of(found[0]):
+        others = _holders(ctx, id_number=found[0].id_number)
+        found += (
+            one
+            for one in others
+            if freezes.identity_of(one) == identity and one.account_number != found[0].account_number
+        )
+    return found
+
+
+def _evidence(ctx: RequestContext, stored: StoredAlert) -> Mapping[str, object]:
+    figures, accounts, payment = stored.alert.figures, _accounts(ctx, stored), None
+    with ctx.parts.records.reading() as db:
+        entry = lists.entry_of(db, str(figures["list"]), str(figures["digest"]))
+        is_listed = lists.is_listed(db, str(figures["list"]), entry.reference)
+    if stored.alert.rule == subjects.OUTSIDE_RULE:
+        payment = ctx.ask(pb.GetOutsidePaymentRequest(payment_id=bytes.fromhex(str(figures["payment_id"])))).payment
+    details = subjects.fingerprint(ctx.parts.records.secret, accounts[0]) if accounts else ""
+    return {
+        "entry": entry, "is_listed": is_listed, "accounts": accounts, "payment": payment,
+        "has_changed": figures.get("details", details) != details,
+    }  # fmt: skip
+
+
+def _freeze(ctx: RequestContext, stored: StoredAlert) -> None:
+    """Freeze at once. If the ledger is away, the worker does it later, because the decision is stored first."""
+    if not (accounts := _accounts(ctx, stored)):
+        raise RefusedError(N_("This alert has no customer's account to freeze."))
+    figures = stored.alert.figures
+    match = {"alert": stored.number, "case_number": stored.case_number}
+    match_and_entry = {**match, "list_name": figures["list"], "reference": figures["reference"]}
+    with ctx.parts.records.transaction(freezes.LOCK) as db:
+        freezes.add_freezes(db, match_and_entry, accounts, ctx.parts.time_ns())
+    # With the officer's own certificate, the ledger's audit log would show auditors that there is a case.
+    with ctx.parts.roster.own_caller() as console, reason(""):
+        for holder in accounts:
+            ask_leader(console, pb.SetLegalFreezeRequest(account_number=holder.account_number, is_frozen=True))
+
+
+def _confirm(ctx: RequestContext, stored: StoredAlert) -> None:
+    if stored.alert.rule != subjects.OUTSIDE_RULE:
+        raise RefusedError(N_("A customer who is on a list must be frozen."))
+
+
+VIEW = AlertView(
+    "compliance/sanctions_alert.html",
+    _evidence,
+    [
+        AlertDecision(subjects.CLEAR, N_("Clear as a false match"), N_("False match"), lambda ctx, stored: None),
+        AlertDecision(
+            "confirm", N_("Confirm and freeze"), N_("Confirmed and frozen"), _freeze,
+            N_("No money can enter or leave the customer's accounts until two compliance officers lift the freeze."),
+        ),
+        AlertDecision("confirm_only", N_("Confirm the outside party only"), N_("Outside party confirmed"), _confirm),
+    ],
+)  # fmt: skip

@@ -1,0 +1,86 @@
+"""Which names, dates of birth and ID numbers open a case. All names are invented."""
+
+import pytest
+
+from cluster.bench.sanctions import measure_screening
+from cluster.bench.sanctions_names import TUNING, People
+from console.compliance.sanctions import matching
+from console.compliance.sanctions.entries import make_entry, read_born
+from console.compliance.sanctions.matching import Listed, Matcher, Subject
+from tests.console.compliance.sanctions.test_files import read
+
+ENTRIES = [one for files in (["un.xml"], ["sdn.xml"], ["domestic.csv"]) for one in read(*files).entries]
+MATCHER = Matcher(Listed("sample", entry) for entry in ENTRIES)
+
+
+@pytest.mark.parametrize(
+    ("subject", "reference"),
+    [
+        (Subject(("Abdirahman Youssef Kardamani",)), "ZZi.001"),
+        (Subject(("Qardamani, Abdul Rahman",)), "ZZi.001"),
+        (Subject(("Abdi Rahman Yusuf Qardamani",)), "ZZi.001"),
+        (Subject(("Cabdiraxmaan Yuusuf Qardamaani",)), "ZZi.001"),
+        (Subject(("Sheikh Yusuf bin Qardamnai",)), "ZZi.001"),
+        (Subject(("عبدالرحمن قردماني",)), "ZZi.001"),
+        (Subject(("Somebody Else", "Tolvanezi Rahman")), "ZZi.001"),
+        (Subject(("Abdirahman Yusuf Qardamani",), "1999-01-01"), "ZZi.001"),  # the whole name outweighs the date
+        (Subject(("Rahman Tolvanezi",), "1999-01-01"), None),
+        (Subject(("Peter Yusuf Qardamani",), "1971-03-14"), "ZZi.001"),
+        (Subject(("Peter Yusuf Qardamani",)), None),
+        (Subject(("Yusuf Otieno",), "1971-03-14"), None),
+        (Subject(("Abu Zarkesh",)), None),  # a weak alias needs the date of birth too
+        (Subject(("Abu Zarkesh",), "1971-03-14"), "ZZi.001"),
+        (Subject(("Grace Otieno",), "1990-01-01", "zp-0041977"), "ZZi.001"),
+        (Subject(("Mbakurenzi",)), "ZZi.002"),
+        (Subject(("Paul Mbakurenzi",)), None),
+        (Subject(("Евгений Кравошенко",), "1969-05-05"), "99001"),
+        (Subject(("Evgueni Kravochenko",)), "99001"),
+        (Subject(("Tèmítọ́pẹ́ Adékọ́láwun",)), "99004"),
+        (Subject(("THERESE OKUNDABI",), "1979-12-31"), "KE-002"),
+        (Subject(("Veldrano Marine Limited",)), "ZZe.001"),
+        (Subject(("Veldrano Marine",), is_person=True), None),
+        (Subject(("",)), None),
+        (Subject(("254712000001 ?",)), None),
+    ],
+)
+def test_a_subject_matches_only_the_expected_entry(subject, reference):
+    assert [one.listed.entry.reference for one in MATCHER.matches(subject)] == [reference] * bool(reference)
+
+
+def test_two_common_names_inside_a_longer_one_need_the_date_of_birth():
+    families = [f"{first}{second}zani" for first in ("bar", "dul", "fem", "gis", "kot") for second in "bdfk"]
+    entries = (
+        make_entry(one, f"Mohamed Ali {one}", is_person=True, born=read_born(f"{1950 + 3 * at}-05-06"))
+        for at, one in enumerate(families)
+    )
+    matcher = Matcher(Listed("sample", entry) for entry in entries)
+    assert not matcher.matches(Subject(("Muhammad Ali",)))
+    assert [one.listed.entry.reference for one in matcher.matches(Subject(("Muhammad Ali",), "1950-05-06"))] == [
+        "barbzani"
+    ]
+
+
+def test_candidate_selection_misses_nothing_that_scoring_every_name_finds(monkeypatch):
+    people = People(TUNING, seed=7)
+    listed = [people.person(is_listed=True) for _ in range(200)]
+    born = [read_born(one.birth_date[: (10, 4, 0)[at % 3]]) for at, one in enumerate(listed)]
+    matcher = Matcher(
+        Listed("sample", make_entry(str(at), one.name, is_person=True, born=born[at]))
+        for at, one in enumerate(listed)
+    )  # fmt: skip
+    subjects = [
+        Subject((people.written_differently(one),), (one.birth_date, "", "1980-01-01")[at // 3 % 3])
+        for at, one in enumerate(listed)
+    ]
+    selected = [matcher.matches(one) for one in subjects]
+    monkeypatch.setattr(matching.Matcher, "_candidates", lambda self, *_: self._names)
+    assert [matcher.matches(one) for one in subjects] == selected
+    assert sum(map(bool, selected)) > 100
+
+
+def test_the_benchmark_reports_high_recall_and_few_false_matches():
+    result = measure_screening(300, 300, TUNING)
+    recall, false_matches = result.rates["recall"], result.rates["false_matches"]
+    assert recall.matched.total() > 270
+    assert false_matches.matched.total() < 9
+    assert "generated" in result.lines()[-1]

@@ -1,0 +1,71 @@
+"""A compliance officer imports a list, decides alerts, and lifts a freeze."""
+
+import re
+
+import pytest
+from kibubu.compliance.v1.compliance_pb2 import AccountHolder
+
+from console.compliance.cases.alerts import open_case
+from console.compliance.sanctions import freezes, lists, subjects
+from console.compliance.sanctions.matching import Matcher
+from node.service.accounts.freezes import has_legal_freeze
+from tests.console.compliance.sanctions.test_files import SAMPLES
+
+pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
+PAGE, NAME = "/compliance/sanctions", "Barasa Wamulitse"
+
+
+def upload(client, name, content=None, **fields):
+    client.get(PAGE)
+    return client.post(PAGE, files={"file": (name, content or (SAMPLES / name).read_bytes())}, **fields)
+
+
+def raise_alert(office):
+    """Rename a customer, and raise the alert that the worker would. Return the case's path."""
+    bank, records = office.bank, office.served.parts.records
+    update = {"request_id": bank.new_id(), "account_number": bank.me.account, "set_name": NAME}
+    office.run(bank.call("UpdateAccounts", "operator/juma", updates=[update]))
+    page = office.run(bank.call("ListAccountHolders", "review/review", account_numbers=[bank.me.account]))
+    holder: AccountHolder = page.holders[0]
+    with records.transaction() as db:
+        (match,) = Matcher(lists.current_entries(db)).matches(subjects.subject_of(holder))
+        return f"/compliance/cases/{open_case(db, subjects.holder_alert(records.secret, holder, match), 1)}"
+
+
+def test_only_a_compliance_officer_imports_a_list_and_a_short_file_needs_permission(office):
+    officer, care = office.user("amina", "compliance"), office.user("neema", "care")
+    assert "nobody is screened" in officer.get(PAGE)
+    assert "does not have access" in care.get(PAGE)
+    assert "Imported UN: 3 entries added" in upload(officer, "un.xml")
+    assert "Imported KE: 4 entries added" in upload(officer, "domestic.csv", list="ke")
+    short = b"".join((SAMPLES / "domestic.csv").read_bytes().splitlines(keepends=True)[:2])
+    assert "would remove 3 of 4 entries" in upload(officer, "domestic.csv", short, list="KE")
+    assert "3 removed" in upload(officer, "domestic.csv", short, list="KE", allow_removals="on")
+
+
+def test_a_confirmed_match_freezes_at_once_and_only_two_officers_lift_it(office):
+    first, second = office.user("amina", "compliance"), office.user("baraka", "compliance")
+    upload(first, "domestic.csv", list="KE")
+    case, bank = raise_alert(office), office.bank
+    shown = first.get(case)
+    assert all(text in shown for text in (NAME, "Barasa Nyondekwa Wamulitse", "1984-06-23", "KE-001"))
+    decide = {"alert": 1, "why_1": "Seen in person."}
+    assert "must be frozen" in first.post(f"{case}/alerts", decision="confirm_only", **decide)
+    first.post(f"{case}/alerts", decision="confirm", **decide)
+    assert not has_legal_freeze(bank.store, bank.me.account)
+    assert "Confirmed and frozen" in first.confirm()
+    assert has_legal_freeze(bank.store, bank.me.account)
+    assert not office.run(bank.listed(method="SetLegalFreeze"))
+    seen_by_care = office.user("neema", "care").get(f"/accounts/{bank.me.account}")
+    assert not re.search("(?i)sanction|complian|amina|in person", seen_by_care)
+
+    def lift(client, step, **fields):
+        client.get(PAGE)
+        said = client.post(f"{PAGE}/lift", alert=1, step=step, **fields)
+        with office.served.parts.records.reading() as db:
+            return said, [bool(row.lifted_ns) for row in freezes.all_freezes(db)]
+
+    assert lift(second, "approve")[1] == [False]
+    assert "amina: Delisted." in lift(first, "request", why="Delisted.")[0]
+    assert lift(first, "approve")[1] == [False]
+    assert lift(second, "approve")[1] == [True]

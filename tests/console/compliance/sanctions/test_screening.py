@@ -1,0 +1,176 @@
+"""Screening behind one node, over gRPC and with the console's own role."""
+
+import pytest
+import sqlalchemy as sa
+from kibubu.compliance.v1.compliance_pb2 import AccountHolder
+from kibubu.rails.v1 import rails_pb2
+
+from console.compliance.cases.alerts import alerts_of
+from console.compliance.sanctions import freezes, lists, screening, subjects
+from console.compliance.sanctions.entries import SanctionsList, make_entry
+from console.compliance.sanctions.screening import Screening
+from console.database.tables.cases import case_alerts, cases
+from console.database.tables.sanctions import sanctions_freezes, sanctions_progress
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
+from node.service.product import NodeParts
+from node.service.products.customers.public import CustomerStates
+from node.service.products.rails import routes
+from node.service.products.rails.incoming import IncomingPayments
+from tests.console.compliance.test_worker import books, until, working  # noqa: F401
+
+pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
+LISTED, OTHER = "Barasa Nyondekwa Wamulitse", "Salim Mwachengula"
+
+
+class Site:
+    def __init__(self, made, records):
+        self.books, self.node, self.records = made, made.node, records
+
+    def import_list(self, *names, aliases=()):
+        entries = [make_entry(name, name, is_person=True, aliases=aliases) for name in names]
+        lists.import_list(self.records, SanctionsList("KE", "", entries), "", "amina", 1, allows_removals=True)
+
+    def open(self, name):
+        return self.node.account("walletid", f"w{self.node.store.accounts_total}", name=name)
+
+    def record_id(self, account, name, number="27104458", born="1984-06-23"):
+        customer = Customer(bytes([account]) * 16, "", name, Identity("national_id", number, born), 0, 0)
+        claim = CustomerStates(self.books.view).with_claim("KES", customer, account)
+        for command in (claim, CUSTOMER.command(account, customer)):
+            self.node.command(put_document=command.put_document)
+
+    def alerts(self):
+        with self.records.reading() as db:
+            return [one.alert for case in db.scalars(sa.select(cases.c.number)).all() for one in alerts_of(db, case)]
+
+    def change(self, statement):
+        with self.records.transaction() as db:
+            db.execute(statement)
+
+    def is_frozen(self, account):
+        return bool(self.node.store.columns.item(account, Column.FLAGS) & AccountFlag.FROZEN)
+
+    async def screened(self):
+        """Wait until the worker has caught up, and return the account of each alert."""
+
+        def is_done():
+            with self.records.reading() as db:
+                position = db.scalar(sa.select(sanctions_progress.c.position))
+                return lists.status(db)["finished_ns"] and position > self.node.store.applied_position
+
+        await until(is_done)
+        return sorted(one.account for one in self.alerts())
+
+
+@pytest.fixture
+def site(books, records, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(screening, "LOOK_EVERY_S", 0.01)
+    return Site(books, records)
+
+
+async def test_a_name_opens_a_case_whenever_it_appears_and_freezes_nothing(site):
+    before, renamed = site.open("Wamulitse Barasa"), site.open("Grace Otieno")
+    async with working(site.books, site.records, Screening):
+        site.import_list(LISTED)
+        assert await site.screened() == [before]
+        new, later = site.open(LISTED), site.open(OTHER)
+        site.node.command(set_name={"account_number": renamed, "name": "Baraza Wamulitse"})
+        assert await site.screened() == [before, renamed, new]
+        site.import_list(LISTED, OTHER)
+        assert await site.screened() == [before, renamed, new, later]
+    assert not any(map(site.is_frozen, (before, renamed, new, later)))
+    assert "Grace" not in repr(site.alerts())
+
+
+async def test_a_cleared_match_returns_only_when_the_entry_or_the_customer_changes(site):
+    account = site.open(LISTED)
+    site.import_list(LISTED)
+    async with working(site.books, site.records, Screening):
+        await site.screened()
+        site.change(case_alerts.update().values(decision=subjects.CLEAR))
+        site.import_list(LISTED, OTHER)
+        site.node.command(set_name={"account_number": account, "name": LISTED})
+        assert await site.screened() == [account]
+        site.import_list(LISTED, aliases=["Barry Wamulitse"])
+        assert await site.screened() == [account] * 2
+        site.record_id(account, LISTED)
+        assert await site.screened() == [account] * 3
+
+
+async def test_screening_everybody_resumes_where_it_was_interrupted(site, monkeypatch):
+    accounts, seen, screen = [site.open(LISTED) for _ in range(6)], [], Screening._screen
+
+    def failing_once(self, holders, payments, reached):
+        seen.extend(one.account_number for one in holders)
+        if accounts[3] in seen and seen.count(accounts[3]) == 1:
+            raise OSError("killed")
+        screen(self, holders, payments, reached)
+
+    monkeypatch.setattr(screening, "PAGE_ACCOUNTS", 1)
+    monkeypatch.setattr(Screening, "_screen", failing_once)
+    site.import_list(LISTED)
+    async with working(site.books, site.records, Screening):
+        assert await site.screened() == accounts
+    assert [seen.count(one) for one in accounts] == [1, 1, 1, 2, 1, 1]
+
+
+async def test_each_payment_from_a_listed_outside_party_raises_an_alert_until_it_is_cleared(site):
+    site.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
+    plan = b'currency = "KES"\neffective = 2021-01-01T00:00:00Z\npartners.hub.receives = true'
+    site.node.command(
+        put_document={"kind": "rails", "key": routes.check_document("", plan), "body": plan, "author": "a"}
+    )
+    made, customer = site.books, site.books.people["wanjiku"]
+    incoming = IncomingPayments(NodeParts(made.view, made.pipeline, made.admission, None, None, None, None, {}))
+
+    async def receive(reference, name):
+        fields = {"partner": "hub", "amount_minor": 700, "currency": "KES", "payee": "254712000001"}
+        received = await incoming.receive(rails_pb2.Incoming(reference=reference, payer_name=name, **fields))
+        assert received.result == rails_pb2.INCOMING_RESULT_CREDITED
+        return await site.screened()
+
+    site.import_list(OTHER)
+    async with working(made, site.records, Screening):
+        await site.screened()
+        assert await receive("1", "Grace Otieno") == []
+        assert await receive("2", "MWACHENGULA SALEEM") == [customer]
+        assert await receive("3", "MWACHENGULA SALEEM") == [customer] * 2
+        site.change(case_alerts.update().values(decision=subjects.CLEAR))
+        assert await receive("4", "MWACHENGULA SALEEM") == [customer] * 2
+    assert {(one.rule, len(one.places)) for one in site.alerts()} == {(subjects.OUTSIDE_RULE, 1)}
+
+
+async def test_the_worker_keeps_every_account_of_a_confirmed_person_frozen_until_it_is_lifted(site):
+    account, second, namesake, reused = (
+        site.open(name) for name in (LISTED, "Another Name", "A Stranger", "B Stranger")
+    )
+    site.record_id(account, LISTED)
+    site.record_id(namesake, "A Stranger", born="2001-01-01")
+    site.import_list(LISTED)
+    holders = [
+        AccountHolder(account_number=account, create_time_ns=site.node.store.columns.item(account, Column.CREATED_NS)),
+        AccountHolder(account_number=reused, create_time_ns=1),  # A restore has given this number to somebody else.
+    ]
+    with site.records.transaction() as db:
+        freezes.add_freezes(db, {"alert": 1, "case_number": 1, "list_name": "KE", "reference": LISTED}, holders, 1)
+    async with working(site.books, site.records, Screening):
+        await until(lambda: site.is_frozen(account))
+        site.record_id(second, "Another Name")
+        await until(lambda: site.is_frozen(second))
+        site.node.command(change_flags={"account_number": account, "remove": AccountFlag.FROZEN})  # by an older leader
+        await until(lambda: site.is_frozen(account))
+        assert not site.is_frozen(namesake) | site.is_frozen(reused)
+        site.change(sanctions_freezes.update().values(lifted_ns=2))
+        await until(lambda: not site.is_frozen(account) and not site.is_frozen(second))
+
+
+async def test_a_restore_screens_everybody_again(site):
+    site.import_list(LISTED)
+    async with working(site.books, site.records, Screening):
+        await site.screened()
+    account = site.open(LISTED)
+    site.change(sanctions_progress.update().values(position=site.node.store.applied_position + 50))
+    async with working(site.books, site.records, Screening):
+        await until(site.alerts)
+        assert await site.screened() == [account]
